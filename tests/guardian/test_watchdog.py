@@ -109,6 +109,48 @@ def test_orders_that_wait_are_read_before_anything_is_done() -> None:
         assert process.poll() is None
 
 
+def test_an_order_that_arrives_during_a_stall_counts() -> None:
+    """The watchdog stalls right after it has read its orders. The release arrives, and then the deadline passes."""
+    read, write = os.pipe()
+
+    class Stalled(Watchdog):
+        def _obey(self) -> None:
+            super()._obey()
+            if not orders.closed:
+                orders.write(ORDER.pack(1, RELEASED))
+                orders.close()
+                time.sleep(0.6)
+
+    with victim() as process, os.fdopen(write, "wb", buffering=0) as orders:
+        pidfd = os.pidfd_open(process.pid)
+        orders.write(ORDER.pack(1, now_ns() + NS // 2))
+        Stalled(pidfd, read).run()
+        os.close(pidfd)
+        os.close(read)
+        process.terminate()
+        assert process.wait(PATIENCE_S) == -signal.SIGTERM
+
+
+def test_it_sleeps_between_the_end_of_orders_and_the_deadline() -> None:
+    read, write = os.pipe()
+    rounds = []
+
+    class Counted(Watchdog):
+        def _obey(self) -> None:
+            rounds.append(now_ns())
+            super()._obey()
+
+    with victim() as process:
+        pidfd = os.pidfd_open(process.pid)
+        os.write(write, ORDER.pack(1, now_ns() + NS // 5))
+        os.close(write)
+        Counted(pidfd, read).run()
+        os.close(pidfd)
+        os.close(read)
+        assert process.wait(PATIENCE_S) == -signal.SIGKILL
+    assert len(rounds) <= 2
+
+
 def test_orders_in_pieces_are_put_together() -> None:
     read, write = os.pipe()
     pid = os.getpid()

@@ -16,6 +16,7 @@ import signal
 import struct
 import sys
 import time
+from contextlib import suppress
 from typing import Final
 
 from incumbent.runtime.clock import TimerFd
@@ -46,14 +47,16 @@ class Watchdog:
         for fd in (self._pidfd, self._orders_fd, timer.fd):
             poller.register(fd, select.POLLIN)
         while True:
+            # The clock is read before the orders, so an order that came in time counts wherever this process stalls.
+            now_ns = _now_ns()
             self._obey()
             if self._orders_ended:
                 if not self._deadlines:
                     return
-                # a closed pipe is always readable, so do not wait for it any more
-                poller.register(self._orders_fd, 0)
+                with suppress(KeyError):  # done in an earlier round
+                    poller.unregister(self._orders_fd)  # a closed pipe ends every wait at once
             earliest_ns = min(self._deadlines.values(), default=None)
-            if earliest_ns is not None and self._past(earliest_ns):
+            if earliest_ns is not None and now_ns >= earliest_ns:
                 self._kill()
                 return
             wait_ns = None if earliest_ns is None else max(1, earliest_ns - _now_ns())
@@ -61,10 +64,6 @@ class Watchdog:
             ready = dict(poller.poll())
             if self._pidfd in ready:
                 return
-
-    def _past(self, deadline_ns: int) -> bool:
-        """Whether the deadline has passed. The orders were read before the clock, so an order that came in time counts."""
-        return _now_ns() >= deadline_ns
 
     def _obey(self) -> None:
         while not self._orders_ended:

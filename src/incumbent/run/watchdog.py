@@ -87,7 +87,8 @@ class TreeWatchdog:
             return
         self._waiting = self._forked()
         self._report(TreeReport.READY, int(self._cgroup is not None))
-        while not self._is_over():
+        now_ns, listening = _now_ns(), True
+        while not self._is_over(now_ns):
             due_ns = self._next_ns()
             timer.arm(None if due_ns is None else max(1, due_ns - _now_ns()))
             ready = dict(poller.poll())
@@ -97,16 +98,17 @@ class TreeWatchdog:
                 self._orphaned = True
                 poller.unregister(self._supervisor)
                 self._supervisor = None
-            if self._channel.fileno() in ready and not self._obey():
-                self._orphaned = True
+            # The clock is read before the orders, so a HOLD that came in time counts wherever this process stalls.
+            now_ns = _now_ns()
+            if listening and not self._obey():
+                self._orphaned, listening = True, False
                 poller.unregister(self._channel.fileno())
         self._waiting.close()
         if self._declared:
             self._say_dead()
         if self._supervisor is not None:
-            rest = (
-                select.poll()
-            )  # `select` takes no descriptor above 1023, and COMMAND's caller may leave many open
+            # `select` takes no descriptor above 1023, and COMMAND's caller may leave many open.
+            rest = select.poll()
             rest.register(self._supervisor, select.POLLIN)
             self._orphaned |= bool(rest.poll(REST_MS))
         if self._cgroup is not None:
@@ -116,8 +118,8 @@ class TreeWatchdog:
 
             remove(Path(self._plan.leftover))
 
-    def _is_over(self) -> bool:
-        """Do what is due. Returns whether there is nothing left to do."""
+    def _is_over(self, now_ns: int) -> bool:
+        """Do what was due at `now_ns`. Returns whether there is nothing left to do."""
         if not self._lives:
             return self._orphaned
         has_ended = self._reap()
@@ -133,7 +135,6 @@ class TreeWatchdog:
             return False
         if has_ended:
             self._end_others()
-        now_ns = _now_ns()
         if (
             self._orphaned
             or now_ns >= self._until_ns

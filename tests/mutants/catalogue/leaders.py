@@ -391,6 +391,13 @@ LEADERS: Final[tuple[Mutant, ...]] = (
         promises=("P27",),
     ),
     Mutant(
+        "a stalled watchdog overlooks an order that came in time",
+        WATCHDOG,
+        "now_ns >= earliest_ns",
+        "_now_ns() >= earliest_ns",
+        (suite(f"{OF_WATCHDOG}::test_an_order_that_arrives_during_a_stall_counts"),),
+    ),
+    Mutant(
         "the end of orders takes every deadline back",
         WATCHDOG,
         "                if not self._deadlines:",

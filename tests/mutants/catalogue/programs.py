@@ -22,6 +22,13 @@ PROGRAMS: Final[tuple[Mutant, ...]] = (
         promises=("P72",),
     ),
     Mutant(
+        "a stalled watchdog ends a tree whose lease was renewed",
+        WATCHDOG,
+        "self._is_over(now_ns)",
+        "self._is_over(_now_ns())",
+        (suite("tests/run/test_tree_watchdog.py"),),
+    ),
+    Mutant(
         "a program that ended is taken for the end of its tree",
         WATCHDOG,
         "return not has_children() and",
