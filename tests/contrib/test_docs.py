@@ -31,9 +31,14 @@ def test_one_worker_cleans_up(tmp_path) -> None:
     server = Server(tmp_path)
     with server.running(*UVICORN.split(), "shop:app") as process:
         server.wait(lambda _: server.log.count("cleaning up, with token") > 2)
+        serving = server.log
         process.terminate()
         process.wait(20)
-    assert len({line for line in server.log.splitlines() if line.startswith("cleaning up")}) == 1
+    token = re.compile(r"cleaning up, with token (\d+)\n")
+    assert len(set(token.findall(serving))) == 1
+    # Workers end one after the other, so the last one may take over. The former leader does nothing after that.
+    tokens = [int(found) for found in token.findall(server.log)]
+    assert tokens == sorted(tokens)
 
 
 @pytest.mark.slow
@@ -45,7 +50,7 @@ def test_one_scheduler_reports(tmp_path) -> None:
         server.wait(lambda _: server.log.count("sending, with token") > 2)
         assert one.poll() is None
         assert two.poll() is None
-    assert len({line for line in server.log.splitlines() if line.startswith("sending")}) == 1
+        assert len({line for line in server.log.splitlines() if line.startswith("sending")}) == 1
 
 
 @pytest.mark.slow
