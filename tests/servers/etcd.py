@@ -65,6 +65,7 @@ class Etcd(Ensemble):
         self._options = options
         self._tls = tls
         self._scheme = "http" if tls is None else "https"
+        self._version = version
         self._program = program("etcd", version)
 
     def start(self, name: str) -> None:
@@ -87,6 +88,15 @@ class Etcd(Ensemble):
                 ],
                 stdout=log, stderr=log,
             )  # fmt: skip
+
+    def restart(self) -> None:
+        # A member of 3.5.1 may store that it has applied a write before it stores the write (etcd issue 13766). Killed in between,
+        # it loses the write for good. The doctor reports that version as faulty; the other versions are killed unprepared.
+        if self._version == "3.5.1":
+            for name in self.processes:
+                self.ask(name, "/v3/kv/range", key="AA==")  # waits until the member has applied every write
+                self.ask(name, "/v3/maintenance/defragment")  # stores them
+        super().restart()
 
     def ask(self, name: str, path: str, /, **body: Any) -> dict[str, Any]:
         """Over the JSON gateway. Raises OSError."""
