@@ -10,6 +10,7 @@ import sys
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -189,8 +190,9 @@ def test_an_isolated_command_gets_signals_and_gives_its_exit_code(hosts: Hosts) 
 
 
 def sleeping(seconds: str) -> bool:
-    return any(
-        path.read_bytes() == f"sleep\0{seconds}\0".encode() and is_alive(int(path.parent.name))
-        for path in Path("/proc").glob("[0-9]*/cmdline")
-        if path.exists()
-    )
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # it ended meanwhile
+            command = (process / "cmdline").read_bytes()
+            if command == f"sleep\0{seconds}\0".encode() and is_alive(int(process.name)):
+                return True
+    return False

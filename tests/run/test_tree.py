@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -21,3 +22,21 @@ def test_a_thread_that_ends_is_no_reason_to_search_all_processes(monkeypatch: py
             assert child.pid in tree.children(os.getpid())
         child.kill()
     assert not searched
+
+
+def test_a_process_that_ends_does_not_break_the_search(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The kernel answers ESRCH for the files of a process that is ending."""
+
+    def ending(method):
+        def call(path, *arguments, **options):
+            if path.parent == Path(f"/proc/{os.getpid()}"):
+                raise ProcessLookupError
+            return method(path, *arguments, **options)
+
+        return call
+
+    with subprocess.Popen(["sleep", "3"]) as child:
+        monkeypatch.setattr(Path, "stat", ending(Path.stat))
+        monkeypatch.setattr(Path, "open", ending(Path.open))
+        assert child.pid in tree._children_by_search(os.getpid())
+        child.kill()

@@ -11,10 +11,10 @@ from pathlib import Path
 def family(pid: int) -> list[int]:
     """`pid` and all that descend from it. PostgreSQL's children each have a session of their own, so a group will not do."""
     children: dict[int, list[int]] = {}
-    for path in Path("/proc").glob("[0-9]*/stat"):
+    for path in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it ended meanwhile
-            parent = int(path.read_text().rpartition(")")[2].split()[1])
-            children.setdefault(parent, []).append(int(path.parent.name))
+            parent = int((path / "stat").read_bytes().rpartition(b")")[2].split()[1])
+            children.setdefault(parent, []).append(int(path.name))
     found, unseen = list[int](), [pid]
     while unseen:
         found.append(unseen.pop())

@@ -52,11 +52,12 @@ def children(pid: int) -> list[int]:
 def _children_by_search(pid: int) -> list[int]:
     """For kernels that do not list the children of a process."""
     found = []
-    for stat in Path("/proc").glob("[0-9]*/stat"):
+    # A pattern that names a file of the process raises ProcessLookupError when any process ends meanwhile.
+    for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
             # After the name in brackets, which can hold anything, come the state and the parent.
-            if int(stat.read_bytes().rpartition(b")")[2].split()[1]) == pid:
-                found.append(int(stat.parent.name))
+            if int((process / "stat").read_bytes().rpartition(b")")[2].split()[1]) == pid:
+                found.append(int(process.name))
     return found
 
 

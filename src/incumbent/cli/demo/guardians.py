@@ -6,11 +6,10 @@ import os
 import signal
 from collections.abc import Collection
 from contextlib import ExitStack
-from pathlib import Path
+from itertools import chain
 from types import TracebackType
 
-STAT_PARENT = 1
-"""The position of ppid after the command's closing bracket; see proc(5), field 4."""
+from incumbent.run.tree import children
 
 
 class GuardianProcesses:
@@ -19,7 +18,7 @@ class GuardianProcesses:
     def __init__(self, parents: Collection[int]) -> None:
         self._stack = ExitStack()
         self._pidfds: list[int] = []
-        for pid in _children_of(parents) if hasattr(os, "pidfd_open") else []:
+        for pid in chain.from_iterable(map(children, parents)) if hasattr(os, "pidfd_open") else []:
             try:
                 pidfd = os.pidfd_open(pid)
             except OSError:
@@ -41,16 +40,3 @@ class GuardianProcesses:
                 signal.pidfd_send_signal(pidfd, signal.SIGKILL)
             except ProcessLookupError:
                 continue  # it is dead
-
-
-def _children_of(parents: Collection[int]) -> list[int]:
-    """The children's pids, from /proc; empty on systems without it."""
-    found: list[int] = []
-    for stat in Path("/proc").glob("[0-9]*/stat"):
-        try:
-            fields = stat.read_text().rpartition(")")[2].split()
-        except OSError:
-            continue  # it is dead
-        if int(fields[STAT_PARENT]) in parents:
-            found.append(int(stat.parent.name))
-    return found
