@@ -97,7 +97,7 @@ def test_a_demo_that_is_ended_leaves_no_process(
         assert guardians
         demo.send_signal(number)
         _, errors = demo.communicate(timeout=PATIENCE_S)
-        assert demo.returncode == code
+        assert demo.returncode == code, errors
         assert "Traceback" not in errors
         wait_until("all nodes are dead", lambda: not any(is_alive(pid) for pid in nodes))
         if guardians_too:
@@ -108,6 +108,25 @@ def test_a_demo_that_is_ended_leaves_no_process(
         for pid in guardians:
             if is_alive(pid):
                 os.kill(pid, signal.SIGKILL)
+
+
+@pytest.mark.slow
+async def test_a_demo_can_end_before_a_worker_has_begun_its_history(tmp_path: Path) -> None:
+    nodes = DemoNodes(tmp_path, ttl=1.0, on_line=lambda _name, _message: None)
+    await nodes._start("a")
+    await nodes.end()
+    assert [event.kind for event in history.parse(nodes.history())] == [EventName.KILLED]
+    assert (tmp_path / "history-a-1.jsonl").stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.slow
+async def test_a_killed_process_gets_no_second_signal(tmp_path: Path, monkeypatch) -> None:
+    child = await DemoProcess("b", "asyncio", [], tmp_path / "b.log", lambda _name, _message: None).start()
+    child.signal(signal.SIGKILL)
+    sent = []
+    monkeypatch.setattr(child.process, "send_signal", sent.append)
+    await child.end()
+    assert (sent, child.process.returncode) == ([], -signal.SIGKILL)
 
 
 def test_kin_are_killed_after_their_parent() -> None:

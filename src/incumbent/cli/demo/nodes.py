@@ -47,6 +47,7 @@ class DemoProcess:
     identity: str = ""  # pid and start time
     stopped: bool = False
     said: list[Message] = field(default_factory=list)  # since its start
+    _killed: bool = False
     _news: asyncio.Event = field(default_factory=asyncio.Event)
     _reading: asyncio.Task[None] | None = None
 
@@ -60,6 +61,7 @@ class DemoProcess:
             )  # fmt: skip
         self.identity = process_name(self.process.pid)
         self.said = []
+        self._killed = False
         self._reading = asyncio.create_task(self._read(self.process))
         return self
 
@@ -76,7 +78,10 @@ class DemoProcess:
         """Send a signal. Returns the time right before."""
         assert self.process is not None
         signalled_ns = CLOCK.now_ns()
-        self.process.send_signal(number)
+        # `send_signal` reaps a process that is dead, and asyncio then warns of an unknown child.
+        if not self._killed:
+            self.process.send_signal(number)
+            self._killed = number is signal.SIGKILL
         return signalled_ns
 
     async def wait_for(self, what: str, matches: Callable[[Message], bool], *, since: int = 0) -> Message:
@@ -172,6 +177,7 @@ class DemoNodes:
 
     async def _start(self, name: str) -> None:
         self._starts[name] += 1
+        self._history_of(name).touch(0o600)  # Ctrl-C may end the worker before it opens the file
         self.workers[name].arguments = [
             name, self._urls[name], str(self._ttl), str(self._resource_port), str(self._history_of(name)),
         ]  # fmt: skip
