@@ -34,6 +34,25 @@ REQUIRABLE: Final = tuple(f.name for f in fields(Guarantees) if f.type in (bool,
 """The guarantees that a caller can require: those that are true or false."""
 
 
+def check_url(url: str, *, require: Iterable[str] = ()) -> None:
+    """Validate a URL at start-up, without contacting a server or creating anything.
+
+    Calls ``check_engine_url(url)`` in the engine's package. For an engine without that function, only the
+    scheme and the import are checked. Files that the URL names need not exist until the first connection.
+
+    Raises InvalidInput for a wrong scheme, option or guarantee name, and Unsupported for a missing driver.
+    """
+    _guarantee_names(require)
+    scheme = scheme_of(url)
+    module, _ = _find(scheme)
+    try:
+        package = import_module(module)
+    except ImportError as error:
+        raise Unsupported(f"{scheme}:// cannot be loaded: {error}; install the missing package") from error
+    if hasattr(package, "check_engine_url"):
+        package.check_engine_url(url)
+
+
 async def try_out(url: str) -> Engine:
     """Open the engine to measure it, and leave no trace where no election was ever held. An engine that needs more than `connect`
     for that has ``async def try_out(url: str) -> Engine`` beside it. Raises what `connect` raises."""
@@ -62,10 +81,7 @@ async def connect(url: str, *, require: Iterable[str] = (), **options: object) -
     `require` names fields of `Guarantees` that must be true.
     Raises InvalidInput for an unknown scheme, option or guarantee, Unsupported when the engine lacks a required guarantee.
     """
-    required = (require,) if isinstance(require, str) else tuple(require)
-    unknown = sorted(set(required) - set(REQUIRABLE))
-    if unknown:
-        raise InvalidInput("require", f"{unknown[0]!r} is not a guarantee", f"known: {', '.join(REQUIRABLE)}")
+    required = _guarantee_names(require)
     module, function = _find(scheme_of(url))
     if options:
         url += ("&" if "?" in url else "?") + urlencode({name: str(v) for name, v in options.items()})
@@ -106,6 +122,14 @@ async def bump(url: str) -> int:
 def known_schemes() -> list[str]:
     """The schemes that `connect` accepts: built in and registered."""
     return sorted({*BUILT_IN, *_registered()})
+
+
+def _guarantee_names(require: Iterable[str]) -> tuple[str, ...]:
+    required = (require,) if isinstance(require, str) else tuple(require)
+    unknown = sorted(set(required) - set(REQUIRABLE))
+    if unknown:
+        raise InvalidInput("require", f"{unknown[0]!r} is not a guarantee", f"known: {', '.join(REQUIRABLE)}")
+    return required
 
 
 def _part(url: str, part: str) -> ModuleType:

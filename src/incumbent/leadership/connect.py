@@ -69,7 +69,9 @@ def connect(
 
     At the end of the block all terms end (bodies are cancelled and awaited), then the sessions.
 
-    Raises InvalidInput before anything is done, Unsupported for what this engine or platform cannot do, and EngineUnavailable.
+    The call itself raises InvalidInput for a wrong argument, scheme or URL option, and logs a warning if the
+    engine's driver is missing. Entering the block raises Unsupported for a missing driver or a feature that
+    the engine or platform lacks, and EngineUnavailable.
     """
     ttl_s = check_ttl(seconds("ttl", ttl))
     required = (require,) if isinstance(require, str) else tuple(require)
@@ -82,7 +84,11 @@ def connect(
     if engine is not None and required:
         raise InvalidInput("require", "works only with a URL", "check the engine object's own guarantees")
     if url is not None:
-        scheme_of(url)
+        try:
+            registry.check_url(url, require=required)
+        except Unsupported as error:
+            # A module that calls `connect` on import must still load in processes that never use the engine.
+            log.warning("connecting will fail: %s", error)
     path = None
     if resume is not None:
         from incumbent.leadership.session.session_file import path_of

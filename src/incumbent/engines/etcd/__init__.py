@@ -11,7 +11,12 @@ from __future__ import annotations
 from incumbent.engines.api import Engine
 from incumbent.engines.etcd.settings import ENDPOINTS_MAX, OPTIONS, parse
 
-__all__ = ["ENDPOINTS_MAX", "OPTIONS", "connect", "parse"]
+__all__ = ["ENDPOINTS_MAX", "OPTIONS", "check_engine_url", "connect", "parse"]
+
+
+def check_engine_url(url: str) -> None:
+    """See `registry.check_url`."""
+    parse(url)
 
 
 async def connect(url: str) -> Engine:

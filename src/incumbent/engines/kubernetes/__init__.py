@@ -8,10 +8,29 @@ $KUBECONFIG or ~/.kube/config.
 
 from __future__ import annotations
 
-from incumbent.engines.api import Engine
-from incumbent.engines.kubernetes.settings import OPTIONS, parse
+import os
+from importlib.util import find_spec
+from pathlib import Path
 
-__all__ = ["OPTIONS", "connect", "parse"]
+from incumbent.engines.api import Engine
+from incumbent.engines.kubernetes.settings import OPTIONS, parse, parse_text
+from incumbent.errors import InvalidInput, Unsupported
+
+__all__ = ["OPTIONS", "check_engine_url", "connect", "parse"]
+
+
+def check_engine_url(url: str) -> None:
+    """See `registry.check_url`."""
+    parse_text(url)
+    if find_spec("yaml") is not None:
+        return
+    try:
+        paths = parse(url)[0].kubeconfig.split(os.pathsep)
+        contents = [Path(path).read_bytes().strip() for path in paths if path]
+    except (InvalidInput, OSError):
+        return  # the kubeconfig may be written before the first connection
+    if any(content and not content.startswith(b"{") for content in contents):
+        raise Unsupported("a YAML kubeconfig needs PyYAML: pip install 'incumbent[kubernetes]'")
 
 
 async def connect(url: str) -> Engine:

@@ -33,6 +33,12 @@ class KubernetesSettings(msgspec.Struct, frozen=True, array_like=True):
 
 def parse(url: str) -> tuple[KubernetesSettings, float]:
     """Where the Leases are, and how long a call may take in seconds. Raises InvalidInput."""
+    given, timeout_s = parse_text(url)
+    return find_settings(given.kubeconfig, given.context, given.namespace), timeout_s
+
+
+def parse_text(url: str) -> tuple[KubernetesSettings, float]:
+    """Like `parse`, but does not look for the kubeconfig."""
     parsed = EngineUrl.parse(url)
     parsed.allow_options(OPTIONS)
     if parsed.user is not None or parsed.password is not None:
@@ -45,7 +51,7 @@ def parse(url: str) -> tuple[KubernetesSettings, float]:
             "url", f"{namespace[:80]!r} is not a namespace", "lowercase letters, digits and '-'"
         )
     options = parsed.options
-    settings = find_settings(options.get("kubeconfig", ""), options.get("context", ""), namespace)
+    settings = KubernetesSettings(options.get("kubeconfig", ""), options.get("context", ""), namespace)
     return settings, parsed.seconds("timeout", TIMEOUT_S)
 
 

@@ -19,6 +19,11 @@ from incumbent.errors import InvalidInput
 OPTIONS = ("busy_timeout", "detect_death")
 
 
+def check_engine_url(url: str) -> None:
+    """See `registry.check_url`."""
+    parse(url)
+
+
 async def connect(url: str) -> Engine:
     """Open the engine. Creates the directory (0700) if it is missing.
 

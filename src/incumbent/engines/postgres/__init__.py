@@ -8,11 +8,19 @@ session when it has seen the session's renewal counter unchanged for a whole TTL
 
 from __future__ import annotations
 
+from importlib import import_module
+
 from incumbent.engines.api import Engine
 from incumbent.engines.postgres.settings import OPTIONS, PostgresSettings
 from incumbent.errors import Unsupported
 
-__all__ = ["OPTIONS", "connect"]
+__all__ = ["OPTIONS", "check_engine_url", "connect"]
+
+
+def check_engine_url(url: str) -> None:
+    """See `registry.check_url`."""
+    PostgresSettings.parse(url)
+    _require_driver()
 
 
 async def connect(url: str) -> Engine:
@@ -31,9 +39,14 @@ async def look(url: str) -> Engine:
 
 async def _open(url: str, *, look: bool) -> Engine:
     settings = PostgresSettings.parse(url)
-    try:
-        from incumbent.engines.postgres.engine import PostgresEngine
-    except ModuleNotFoundError as error:
-        raise Unsupported("the client library is missing: pip install incumbent[postgres]") from error
+    _require_driver()
+    from incumbent.engines.postgres.engine import PostgresEngine
 
     return await PostgresEngine.open(settings, look=look)
+
+
+def _require_driver() -> None:
+    try:
+        import_module("psycopg")
+    except ImportError as error:  # also raised when psycopg is installed but libpq is not
+        raise Unsupported("the client library is missing: pip install incumbent[postgres]") from error

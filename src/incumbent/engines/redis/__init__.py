@@ -8,7 +8,12 @@ from __future__ import annotations
 from incumbent.engines.api import Engine
 from incumbent.engines.redis.settings import OPTIONS, RedisSettings
 
-__all__ = ["OPTIONS", "connect"]
+__all__ = ["OPTIONS", "check_engine_url", "connect"]
+
+
+def check_engine_url(url: str) -> None:
+    """See `registry.check_url`."""
+    RedisSettings.parse(url)
 
 
 async def connect(url: str) -> Engine:

@@ -9,14 +9,22 @@ candidates instead; ``tls_ca``, ``tls_certificate`` and ``tls_key``, PEM files.
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import TYPE_CHECKING
 
-from incumbent.engines.zookeeper.settings import OPTIONS, parse
+from incumbent.engines.zookeeper.settings import OPTIONS, parse, parse_text
+from incumbent.errors import Unsupported
 
-__all__ = ["OPTIONS", "connect"]
+__all__ = ["OPTIONS", "check_engine_url", "connect"]
 
 if TYPE_CHECKING:
     from incumbent.engines.api import Engine
+
+
+def check_engine_url(url: str) -> None:
+    """See `registry.check_url`."""
+    parse_text(url)
+    _require_driver()
 
 
 async def connect(url: str) -> Engine:
@@ -31,13 +39,15 @@ async def look(url: str) -> Engine:
 
 
 async def _open(url: str, *, look: bool) -> Engine:
-    from incumbent.errors import Unsupported
-
     settings = parse(url)
-    try:
-        from incumbent.engines.zookeeper.engine import ZooKeeperEngine
-    except ModuleNotFoundError as error:
-        if error.name is None or error.name.partition(".")[0] != "kazoo":
-            raise
-        raise Unsupported("zookeeper:// needs kazoo: pip install 'incumbent[zookeeper]'") from error
+    _require_driver()
+    from incumbent.engines.zookeeper.engine import ZooKeeperEngine
+
     return await ZooKeeperEngine.open(settings, look=look)
+
+
+def _require_driver() -> None:
+    try:
+        import_module("kazoo")
+    except ImportError as error:
+        raise Unsupported("zookeeper:// needs kazoo: pip install 'incumbent[zookeeper]'") from error

@@ -62,6 +62,14 @@ class ZooKeeperSettings:
 
 def parse(url: str) -> ZooKeeperSettings:
     """Raises InvalidInput naming the part of the URL and the fix."""
+    settings = parse_text(url)
+    if settings.tls is not None:
+        settings.tls.context()
+    return settings
+
+
+def parse_text(url: str) -> ZooKeeperSettings:
+    """Like `parse`, but does not open the TLS files."""
     parsed = EngineUrl.parse(url)
     parsed.allow_options(OPTIONS)
     if not parsed.hosts:
@@ -107,6 +115,4 @@ def _tls(parsed: EngineUrl) -> TlsPaths | None:
         raise InvalidInput("tls_ca", "is missing", "name the PEM file with the authority to trust")
     if (certificate is None) != (key is None):
         raise InvalidInput("tls_certificate", "and tls_key come together", "name both, or neither")
-    paths = TlsPaths(ca, certificate, key)
-    paths.context()
-    return paths
+    return TlsPaths(ca, certificate, key)
