@@ -55,8 +55,7 @@ def test_a_tick_that_cannot_be_recorded_does_not_begin(election_engine: MemoryEn
 
 def test_the_record_keeps_the_jobs_that_ran_last(election_engine: MemoryEngine) -> None:
     leader = elected(election_engine)
-    assert leader._record is not None
-    leader._record.last.update({f"old-{number}": 1.0 for number in range(JOBS_MAX)})
+    assert leader.begin_all({f"old-{number}": 1.0 for number in range(JOBS_MAX)})
     assert leader.begin("new", 5.0)
     assert len(leader._record.last) == JOBS_MAX
     assert (leader.last("new"), leader.last("old-0"), leader.last("old-1")) == (5.0, None, 1.0)

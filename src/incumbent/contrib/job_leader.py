@@ -1,36 +1,64 @@
-"""For schedulers of other libraries: a term that their threads share, and at most one run of each tick.
+"""Leadership for third-party schedulers: one term shared by their threads, and at most one run of each tick.
 
-Such a scheduler finds out when a job is due. `JobLeader.begin` decides whether this process may run it: only as the leader, and only
-if no leader has begun that tick or a later one. A tick is recorded before it begins, so it begins at most once, whatever fails.
+The scheduler decides when a job is due. `JobLeader.begin_all` decides whether this process may run it: only
+as the leader, and only if no leader has begun that tick or a later one. Ticks are recorded before they run.
 """
 
 from __future__ import annotations
 
+import asyncio
+import atexit
+import json
 import os
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import aclosing, contextmanager
 from typing import Final
 
-from incumbent.contrib.tick_record import TickRecord
-from incumbent.durations import Duration
-from incumbent.errors import IncumbentError
-from incumbent.leadership.blocking.blocking import connect, portal_of
+from incumbent.contrib.tick_record import Tick, TickCell, TickRecord, digest
+from incumbent.durations import Duration, seconds
+from incumbent.engines.inputs import check_name
+from incumbent.engines.registry import check_url
+from incumbent.errors import IncumbentError, InvalidInput, LeadershipLost, NotAllowed, Unsupported
+from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, connect, portal_of
+from incumbent.leadership.blocking.portal import CallingThread, Job
+from incumbent.leadership.connect import context_of
+from incumbent.leadership.election import RELEASE_DELAY_S, Election
+from incumbent.leadership.support.engine_status import TOLD_AGAIN_S, in_words
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
-LOOK_S: Final = 0.1  # how often the leader checks whether it has to leave
-STAND_AGAIN_S: Final = 2.0
-"""The pause after an error that does not pass by itself."""
+
+LOOK_S: Final = 0.1
+"""How often the leader checks whether it should resign, and records finished ticks."""
+STANDBY_LOOK_S: Final = 0.5
+"""How often a standby checks that its scheduler still works."""
+RETRY_S: Final = 2.0
+"""How long a process stays out of the election after an error."""
+START_S_MAX: Final = 3.0
+"""How long `start` waits for the engine to accept or reject the configuration."""
+STEP_S_MAX: Final = 60.0
+"""A scheduler that makes no progress in an `acting` block for this long is considered stuck."""
+SAVE_FAILURES_MAX: Final = 3
+"""The leader resigns after this many failed writes in a row."""
+TASKS_SHOWN_MAX: Final = 16
+NAME_SHOWN_MAX: Final = 64
 
 
 class JobLeader:
-    """One candidate of this process. Thread-safe.
+    """One scheduler's candidate in an election. Thread-safe. Raises InvalidInput.
 
-    `on_elected` is called before a term's first job. Leadership is handed on only when `is_idle` returns True. Raises InvalidInput.
+    The callbacks run on other threads, and all but the first must not block:
+
+    - `on_elected` is called at the start of each term, after the record is loaded and before any step.
+    - `is_idle` returns False while jobs run. Leadership is not handed over until they have finished.
+    - `obstacle` returns why the scheduler cannot work, or None. It only campaigns while there is none.
+    - `scheduled` returns the jobs whose entries must be kept when the record is full.
+
+    `setting` is what the user calls the election's name, for messages.
     """
 
     def __init__(
@@ -42,115 +70,337 @@ class JobLeader:
         fenced: bool = False,
         on_elected: Callable[[], object] = lambda: None,
         is_idle: Callable[[], bool] = lambda: True,
+        obstacle: Callable[[], str | None] = lambda: None,
+        scheduled: Callable[[], Collection[str]] = tuple,
+        setting: str = "election",
     ) -> None:
         self.term: Term | None = None
+        self._name = check_name(setting, election)
+        if isinstance(url, str):
+            check_url(url)
         self._cluster = connect(url, ttl=ttl)
-        self._name, self._fenced = election, fenced
-        self._on_elected, self._is_idle = on_elected, is_idle
-        self._record: TickRecord | None = None
-        self._ended = deque[str]()  # jobs that are done, and open in the record
+        # How long a failover can take. Some engines notice an expired lease up to one TTL late.
+        self.failover_s: Final = 2 * seconds("ttl", ttl) + RELEASE_DELAY_S + RETRY_S
+        self._fenced, self._setting = fenced, setting
+        self._on_elected, self._is_idle, self._obstacle = on_elected, is_idle, obstacle
+        self._scheduled = scheduled
+        self._application, self._tasks = "", set[str]()
+
+        self._record = TickRecord(election, scheduled)
+        self._record_lock = threading.RLock()
+        self._cell: TickCell | None = None
+        self._finished = deque[str]()
+        self._save_failures = 0
+
+        self._step_lock = threading.RLock()
+        self._step: tuple[int, float] | None = None  # the thread in `acting`, and when it last made progress
+        self._resigned = ("", 0.0)  # why, and until when
+
+        self._thread: threading.Thread | None = None
+        self._pid = os.getpid()
+        self._campaign: Job[None] | None = None
         self._stopped = threading.Event()
-        # Held while the scheduler acts. Reentrant, because a signal's handler may call `close` in the middle.
-        self._lock = threading.RLock()
+        self._attempted = threading.Event()
+        self._error: Exception | None = None
+        self._logged = ("", 0.0)  # the last error in the log, and when
 
-    def start(self) -> None:
-        """Stand in the election, on a thread of its own."""
-        threading.Thread(target=self._stand, name=f"incumbent-jobs-{self._name}", daemon=True).start()
+    def start(self, application: str = "", tasks: Collection[str] = ()) -> None:
+        """Campaign on a background thread. Call it once, outside `acting`.
 
-    def close(self) -> None:
-        """Leave the election. May be called again."""
-        with self._lock:
-            self._save_ended()
-            self.term = None
-            self._stopped.set()
-        self._cluster.close()
+        A standby logs a warning if the leader has another `application` name or none of the same `tasks`.
+        Raises InvalidInput, Unsupported or NotAllowed if the engine rejects the configuration. An engine
+        that is unreachable is retried in the background.
+        """
+        self._application, self._tasks = application[:NAME_SHOWN_MAX], {digest(task) for task in tasks}
+        self._pid = os.getpid()
+        self._record = TickRecord(self._name, self._scheduled)  # forked workers must not share a writer id
+        self._thread = threading.Thread(target=self._run, name=f"incumbent-jobs-{self._name}", daemon=True)
+        self._thread.start()
+        atexit.register(self._close_at_exit)
+        deadline_s, pause_s = time.monotonic() + START_S_MAX, 0.002
+        while not (self._attempted.wait(pause_s) or self._is_accepted()) and time.monotonic() < deadline_s:
+            pause_s = min(2 * pause_s, LOOK_S)
+        if isinstance(error := self._error, (InvalidInput, Unsupported, NotAllowed)):
+            self.close()
+            raise error
+
+    def close(self, *, wait: bool = True) -> None:
+        """Begin no more ticks, and leave the election once running jobs have finished. Idempotent.
+
+        Never waits when called inside `acting`, as a signal handler may be.
+        """
+        if os.getpid() != self._pid:
+            return
+        self._stopped.set()
+        self.term = None
+        if self._cell is None and self._campaign is not None:
+            self._campaign.cancel()
+        step = self._step
+        in_step = step is not None and step[0] == threading.get_ident()
+        if wait and not in_step and self._thread and self._thread is not threading.current_thread():
+            self._thread.join()
+
+    def resign(self, reason: str, pause_s: float = RETRY_S) -> None:
+        """Let another process lead, and campaign again after `pause_s`. Does not wait."""
+        self._resigned = (reason, time.monotonic() + pause_s)
 
     @property
     def leads(self) -> bool:
         """Whether this process leads at this moment."""
         term = self.term
-        return term is not None and term.is_valid
+        return term is not None and term.is_valid and not self._stopped.is_set()
 
     @contextmanager
     def acting(self) -> Iterator[bool]:
-        """Gives whether this process leads. It leaves the election only after the block."""
-        with self._lock:
-            yield self.leads
+        """Wrap one step of the scheduler, and yield whether it may run jobs. A handover waits for it."""
+        with self._step_lock:
+            outer, self._step = self._step, (threading.get_ident(), time.monotonic())
+            try:
+                yield self.leads and not self._problem()
+            finally:
+                self._step = outer and self._step  # a nested block counts as progress
 
-    def last(self, job: str) -> float | None:
-        """When the last tick of the job was due, in seconds since 1970, or None if none is known."""
-        return None if self._record is None else self._record.last.get(job)
+    def last(self, job: str, schedule: str = "") -> float | None:
+        """Return the Unix time of the job's last tick, unless it was recorded for a different `schedule`."""
+        tick = self._record.last.get(job)
+        if tick is None or (schedule and tick.schedule and tick.schedule != digest(schedule)):
+            return None
+        return tick.at
+
+    def begin_all(
+        self, ticks: Mapping[str, float], schedules: Mapping[str, str] | None = None
+    ) -> set[str] | None:
+        """Record a tick for each job in one write, and return the jobs to run. The others have begun before.
+
+        Returns None if this process may run nothing now. The ticks then stay due, and can be passed again.
+        """
+        with self.acting() as leads:
+            if not leads:
+                return None
+            digests = {text: digest(text) for text in set((schedules or {}).values())}
+            with self._record_lock:
+                new = {
+                    job: Tick(at, digests[schedules[job]] if schedules and job in schedules else "")
+                    for job, at in ticks.items()
+                    if at > (self.last(job) or 0.0)
+                }
+                if not new:
+                    return set()
+                self._collect_finished()
+                self._record.begin(new)
+                may_run = False
+                try:
+                    may_run = self._save() and self.leads  # the response may arrive after the lease has ended
+                finally:
+                    if not may_run:
+                        self.undo(*new)
+                return set(new) if may_run else None
 
     def begin(self, job: str, at: float) -> bool:
-        """Record that the tick which was due `at` begins. Returns False if this process must not run it."""
-        with self.acting() as leads:
-            if not leads or self._record is None or at <= self._record.last.get(job, 0.0):
-                return False
-            self._note_ended()
-            self._record.begin(job, at)
-            # The engine's answer may have come when the lease was over. Then the next leader reports the tick as lost.
-            return self._save(f"the tick of {job} at {at} is not run") and self.leads
+        """Record one tick, and return whether to run it."""
+        return bool(self.begin_all({job: at}))
+
+    def seed(self, times: Mapping[str, float]) -> None:
+        """Give jobs without an entry a time to count their first interval from. Saved in the background."""
+        with self._record_lock:
+            for job, at in times.items():
+                self._record.seed(job, Tick(at))
+
+    def undo(self, *jobs: str) -> None:
+        """Make ticks of the latest `begin_all` due again. Only for ticks that certainly did not run."""
+        with self._record_lock:
+            for job in jobs:
+                self._record.undo(job)
 
     def done(self, job: str) -> None:
-        """The job's last tick has ended, and is not to be reported as lost. Does not wait: the record learns of it within LOOK_S."""
-        self._ended.append(job)
+        """Mark the job's last tick as finished, so that it is not reported as lost. Does not wait."""
+        self._finished.append(job)
 
-    def _note_ended(self) -> None:
-        while self._record is not None and self._ended:
-            self._record.open.discard(self._ended.popleft())
+    def _collect_finished(self) -> None:
+        while self._finished:
+            self._record.finish(self._finished.popleft())
 
-    def _save_ended(self) -> None:
-        with self._between_steps() as is_open:
-            if is_open and self.term is not None and self._ended:
-                self._note_ended()
-                self._save("the next leader may report ticks as lost that were not")
+    def _flush(self, term: Term) -> None:
+        with self._record_lock:
+            self._collect_finished()
+            if self._record.unsaved and term.is_valid:
+                self._save()
 
-    def _save(self, otherwise: str) -> bool:
-        assert self._record is not None
-        try:
-            portal_of(self._cluster)[0].call(self._record.save())
-        except (IncumbentError, TimeoutError) as error:
-            logger.warning("%s: %s: %r", self._name, otherwise, error)
+    def _save(self) -> bool:
+        if (cell := self._cell) is None:
             return False
+        portal, cluster = portal_of(self._cluster)
+        try:
+            portal.call(cell.write(self._record.dump(cluster.guarantees.cell_bytes_max)))
+        except (IncumbentError, TimeoutError) as error:
+            self._save_failures += 1
+            if self._save_failures <= SAVE_FAILURES_MAX:
+                logger.warning(
+                    "%s: the engine did not confirm the record of runs, so due jobs wait: %s",
+                    self._name,
+                    in_words(error),
+                )
+            if self._save_failures >= SAVE_FAILURES_MAX:
+                self.resign(f"runs cannot be recorded ({in_words(error)})")
+            return False
+        self._record.unsaved, self._save_failures = False, 0
         return True
 
-    # --- the thread that stands ---------------------------------------------------------------------------------------
+    def _is_stuck(self) -> bool:
+        step = self._step
+        return step is not None and time.monotonic() - step[1] > STEP_S_MAX
 
-    def _stand(self) -> None:
-        while not self._stopped.is_set():
-            try:
-                self._cluster.election(self._name, fenced=self._fenced).run(self._lead)
-            except Exception as error:
-                if not self._stopped.is_set():
-                    logger.error("%s: stands again in %s s: %r", self._name, STAND_AGAIN_S, error)
-                    self._stopped.wait(STAND_AGAIN_S)
+    def _problem(self) -> str | None:
+        """Return why this process should not lead now, or None."""
+        if self._is_stuck():
+            return f"the scheduler has made no progress for {STEP_S_MAX:g} s"
+        reason, until_s = self._resigned
+        return reason if time.monotonic() < until_s else self._obstacle()
 
-    @contextmanager
-    def _between_steps(self) -> Iterator[bool]:
-        """Wait until the scheduler's present step has ended. Gives False at once after `close`, which may be called inside that step."""
-        while not (held := self._lock.acquire(timeout=LOOK_S)) and not self._stopped.is_set():
-            pass
+    def _is_accepted(self) -> bool:
+        if self._campaign is None:
+            return False
+        return context_of(portal_of(self._cluster)[1]).engine_status.was_accepted(self._name)
+
+    def _close_at_exit(self) -> None:
+        self.close(wait=False)
+        if self._thread is not None:
+            self._thread.join(AT_EXIT_S_MAX)
+
+    # The rest runs on the background thread, or on the event loop.
+
+    def _run(self) -> None:
         try:
-            yield not self._stopped.is_set()
+            while not self._stopped.is_set():
+                try:
+                    self._campaign_once()
+                except Exception as error:
+                    self._error = error
+                    self._attempted.set()
+                    if not self._stopped.wait(LOOK_S):  # unless `start` raises it
+                        self._log_error(in_words(error))
+                        self._stopped.wait(RETRY_S)
         finally:
-            if held:
-                self._lock.release()
+            self._cluster.close()
+            atexit.unregister(self._close_at_exit)
+
+    def _log_error(self, message: str) -> None:
+        if message != self._logged[0] or time.monotonic() - self._logged[1] > TOLD_AGAIN_S:
+            self._logged = (message, time.monotonic())
+            logger.error("%s: cannot run jobs, retrying every %g s: %s", self._name, RETRY_S, message)
+
+    def _campaign_once(self) -> None:
+        portal, cluster = portal_of(self._cluster)
+        if problem := self._problem():
+            self._attempted.set()
+            logger.info("%s: not campaigning: %s", self._name, problem)
+            while self._problem() and not self._stopped.wait(LOOK_S):
+                pass
+            return
+        election, here = cluster.election(self._name, fenced=self._fenced), CallingThread()
+        identity = {"application": self._application, "tasks": sorted(self._tasks)[:TASKS_SHOWN_MAX]}
+
+        async def campaign() -> None:
+            try:
+                await election.run(
+                    lambda term: here.do(lambda: self._lead(term)),
+                    value=json.dumps(identity),
+                    standby=lambda: self._stand_by(election),
+                )
+            except _Withdrawn:
+                return
+
+        self._campaign = portal.begin(campaign())
+        if self._stopped.is_set():
+            self._campaign.cancel()
+        here.until_ended(self._campaign)
+
+    async def _stand_by(self, election: Election) -> None:
+        reporting = asyncio.create_task(self._report_leaders(election))
+        try:
+            while not (self._stopped.is_set() or self._problem()):  # noqa: ASYNC110  - callbacks must be polled
+                await asyncio.sleep(STANDBY_LOOK_S)
+            raise _Withdrawn
+        finally:
+            reporting.cancel()
+            await asyncio.gather(reporting, return_exceptions=True)  # the campaign reports engine errors
+
+    async def _report_leaders(self, election: Election) -> None:
+        async with aclosing(election.observe()) as leaders:
+            async for leader in leaders:
+                if not leader or leader.candidate == election.candidate:
+                    continue
+                logger.info("%s: on standby; the leader is %s", self._name, leader.candidate)
+                if difference := self._difference_from(leader.value):
+                    logger.warning(
+                        "%s: the leader, %s, seems to be a different application (%s). This process runs no "
+                        "jobs while it leads. Give each application its own name in `%s`",
+                        self._name,
+                        leader.candidate,
+                        difference,
+                        self._setting,
+                    )
+
+    def _difference_from(self, value: bytes) -> str | None:
+        try:
+            identity = json.loads(value)
+            application, tasks = identity["application"], set(identity["tasks"])
+        except (ValueError, KeyError, TypeError):  # version 0.2.0 publishes nothing
+            return None
+        if application and self._application and application != self._application:
+            return f"{application!r}, not {self._application!r}"
+        if tasks and self._tasks and tasks.isdisjoint(self._tasks):
+            return "it schedules other tasks"
+        return None
 
     def _lead(self, term: Term) -> None:
         portal, cluster = portal_of(self._cluster)
-        record = TickRecord(cluster, self._name, term)
-        portal.call(record.load())
-        with self._between_steps() as is_open:
-            if is_open:
-                self._record = record
+        self._cell = cell = TickCell(context_of(cluster), term)
+        try:
+            stored = portal.call(cell.read())
+            if self._stopped.is_set() or self._problem():
+                return
+            with self._between_steps():
+                with self._record_lock:
+                    self._collect_finished()
+                    self._record.load(stored)
                 self._on_elected()
                 self.term = term
-        try:
-            while not (self._stopped.wait(LOOK_S) or term.handover_requested):
-                term.check()
-                self._save_ended()
+            self._attempted.set()
+            logger.info("%s: this process is the leader (token %d)", self._name, term.token)
+            self._hold(term)
+        except LeadershipLost as lost:
+            logger.warning("%s: this process is no longer the leader (%s)", self._name, lost.reason)
+            raise
         finally:
             with self._between_steps():
                 self.term = None
             while not self._is_idle():
                 time.sleep(LOOK_S)
+            self._flush(term)
+            self._cell = None
+
+    def _hold(self, term: Term) -> None:
+        """Return when this process should stop leading. Raises LeadershipLost."""
+        while not (self._stopped.wait(LOOK_S) or term.handover_requested):
+            term.check()
+            if (problem := self._problem()) and self._is_idle():
+                logger.warning("%s: resigning: %s", self._name, problem)
+                return
+            self._flush(term)
+        logger.info("%s: handing over leadership", self._name)
+
+    @contextmanager
+    def _between_steps(self) -> Iterator[None]:
+        """Wait for the scheduler's current step to end, unless it is stuck."""
+        while not (held := self._step_lock.acquire(timeout=LOOK_S)) and not self._is_stuck():
+            pass
+        try:
+            yield
+        finally:
+            if held:
+                self._step_lock.release()
+
+
+class _Withdrawn(Exception):
+    """Ends the campaign of a standby whose scheduler cannot work."""

@@ -1,14 +1,27 @@
-"""The record of each job's last tick: one cell of an election, which only its leader can write."""
+"""The last tick of each scheduled job, stored in a cell that only the election's leader can write.
+
+The cell is a JSON object:
+
+- `last`: when each job's last tick was due, as a Unix time. The most recently recorded job comes last.
+- `open`: the jobs whose last tick has not been reported as finished.
+- `schedules`: for each entry of `last`, in order, a digest of the schedule that produced it, or "".
+- `writer`: a random id of the process that wrote the cell.
+
+Version 0.2.0 reads the first two keys and drops the others when it writes, so those are optional.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
-from typing import Final
+import secrets
+from collections.abc import Callable, Collection, Mapping
+from typing import Final, NamedTuple
 
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import VersionConflict
-from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.context import ClientContext
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
 
@@ -16,69 +29,159 @@ logger = get_logger(__name__)
 
 CELL: Final = "last-ticks"
 JOBS_MAX: Final = 2000
-"""The record keeps the jobs that ran last. With names of 100 bytes it fits into a cell of every engine."""
+"""Above this many entries, the oldest entries of jobs that are no longer scheduled are dropped."""
+
+
+def digest(text: str) -> str:
+    """Return a short hash that is the same in every process and release."""
+    return hashlib.blake2s(text.encode(errors="backslashreplace"), digest_size=6).hexdigest()
+
+
+class Tick(NamedTuple):
+    at: float
+    schedule: str = ""
 
 
 class TickRecord:
-    """As one leader has read it. Its methods run on the event loop of `cluster`, and end with the term.
+    """This process's copy of the record, kept across terms. Does no I/O and is not thread-safe."""
 
-    The version matters although no other process can write: a request whose answer was lost may arrive late, and must not put an
-    old record over a newer one.
+    def __init__(self, election: str, scheduled: Callable[[], Collection[str]]) -> None:
+        self.last = dict[str, Tick]()
+        self.unsaved = False
+        self._election = election
+        self._scheduled = scheduled
+        self._open = set[str]()
+        self._previous = dict[str, Tick | None]()  # what the latest `begin` replaced
+        self._writer = secrets.token_hex(8)
+        self._reported_full = False
+
+    def load(self, value: bytes | None) -> None:
+        """Take over the stored record, and log the ticks that the previous leader may have lost."""
+        if value is None:
+            return
+        content = json.loads(value)
+        # If this process wrote last, its copy is better: it knows which unconfirmed ticks never began.
+        if content.get("writer") != self._writer:
+            schedules = content.get("schedules") or [""] * len(content["last"])
+            self.last = {
+                job: Tick(at, schedule)
+                for (job, at), schedule in zip(content["last"].items(), schedules, strict=True)
+            }
+            self._open = set(content["open"])
+            self._previous.clear()
+        for job in sorted(self._open):
+            self.finish(job)  # so that the next leader does not report it again
+            logger.warning(
+                "%s: the tick of %s at %s may be lost: its leader ended",
+                self._election,
+                job,
+                self.last[job].at,
+            )
+
+    def begin(self, ticks: Mapping[str, Tick]) -> None:
+        self._previous = {job: self.last.pop(job, None) for job in ticks}
+        self.last.update(ticks)
+        self._open.update(ticks)
+        self.unsaved = True
+
+    def seed(self, job: str, tick: Tick) -> None:
+        if job not in self.last:
+            self.last[job] = tick
+            self.unsaved = True
+
+    def undo(self, job: str) -> None:
+        """Take back the job's tick, if it is from the latest `begin`."""
+        if job in self._previous:
+            self.last.pop(job, None)
+            if (previous := self._previous.pop(job)) is not None:
+                self.last[job] = previous
+            self._open.discard(job)
+            self.unsaved = True
+
+    def finish(self, job: str) -> None:
+        if job in self._open:
+            self._open.remove(job)
+            self.unsaved = True
+
+    def dump(self, bytes_max: int) -> bytes:
+        """Return the value to store, dropping the least useful entries if the record is too large."""
+        if len(self.last) <= JOBS_MAX and len(value := self._encode()) <= bytes_max:
+            return value
+        needed = {*self._scheduled(), *self._previous}
+        obsolete = [job for job in self.last if job not in needed]
+        self._drop(obsolete, len(self.last) - JOBS_MAX)
+        while len(value := self._encode()) > bytes_max:
+            count = len(self.last) // 10 + 1
+            if obsolete:
+                self._drop(obsolete, count)
+                continue
+            self._report_full(bytes_max)
+            if self._open:
+                self._open.clear()
+            else:
+                self._drop(list(self.last), count)
+        return value
+
+    def _drop(self, jobs: list[str], count: int) -> None:
+        for _ in range(min(count, len(jobs))):
+            job = jobs.pop(0)
+            del self.last[job]
+            self._open.discard(job)
+
+    def _report_full(self, bytes_max: int) -> None:
+        if not self._reported_full:
+            self._reported_full = True
+            logger.error(
+                "%s: the record of %d jobs exceeds this engine's limit of %d bytes, so a failover may repeat "
+                "a run or lose one unreported; use shorter job ids, or split the jobs between elections",
+                self._election,
+                len(self.last),
+                bytes_max,
+            )
+
+    def _encode(self) -> bytes:
+        content = {
+            "last": {job: tick.at for job, tick in self.last.items()},
+            "open": sorted(self._open),
+            "schedules": [tick.schedule for tick in self.last.values()],
+            "writer": self._writer,
+        }
+        return json.dumps(content, separators=(",", ":")).encode()
+
+
+class TickCell:
+    """Reads and writes the record during one term. Raises TimeoutError if the engine does not respond.
+
+    Writes are conditional although there is one writer: a delayed request must not overwrite a newer one.
     """
 
-    def __init__(self, cluster: Cluster, election: str, term: Term) -> None:
-        self.last = dict[
-            str, float
-        ]()  # when it was due, in seconds since 1970, by job; the newest at the end
-        self.open = set[str]()  # the jobs whose last tick began, and was not reported as done
-        self._context = context_of(cluster)
-        self._election = election
+    def __init__(self, context: ClientContext, term: Term) -> None:
+        self._context = context
         self._term = term
-        self._version: int | None = None  # None: not known
+        self._version = 0
 
-    async def load(self) -> None:
-        """As the last leader left it. Logs the ticks that it may have lost."""
+    async def read(self) -> bytes | None:
         async with asyncio.timeout(self._term.remaining()):
-            cell = await self._read()
-        if cell.value is not None:
-            content = json.loads(cell.value)
-            self.last = dict(content["last"])
-            for job in content["open"]:
-                at = self.last[job]
-                logger.warning(
-                    "%s: the tick of %s at %s may be lost: its leader ended", self._election, job, at
-                )
-
-    def begin(self, job: str, at: float) -> None:
-        """The tick of that job which was due `at` begins, once this is saved."""
-        self.last.pop(job, None)
-        self.last[job] = at  # the newest stands at the end
-        self.open.add(job)
-
-    async def save(self) -> None:
-        """Raises TimeoutError if the term ends before the engine has answered, and what the engine raises when another leads."""
-        while len(self.last) > JOBS_MAX:
-            self.last.pop(next(iter(self.last)))
-        self.open &= self.last.keys()
-        value = json.dumps({"last": self.last, "open": sorted(self.open)}, separators=(",", ":")).encode()
-        async with asyncio.timeout(self._term.remaining()):
-            while not await self._write(value):
-                pass
-
-    async def _read(self) -> Cell:
-        cell = await self._context.ask(lambda: self._context.engine.read_cell(self._election, CELL))
+            cell = await self._context.ask(self._read_once)
         self._version = cell.version
+        return cell.value
+
+    async def write(self, value: bytes) -> None:
+        async with asyncio.timeout(self._term.remaining()):
+            while True:
+                try:
+                    self._version = (await self._context.ask(lambda: self._write_once(value))).version
+                except VersionConflict:  # a request whose response was lost has been applied
+                    if await self.read() != value:
+                        continue
+                return
+
+    async def _read_once(self) -> Cell:
+        self._term.check()
+        return await self._context.engine.read_cell(self._term.election, CELL)
+
+    async def _write_once(self, value: bytes) -> Cell:
+        self._term.check()
+        write = CellWrite(CELL, value, self._version)
+        (cell,) = await self._context.engine.write_cells(self._term.election, [write], self._term.claimed)
         return cell
-
-    async def _write(self, value: bytes) -> bool:
-        """Returns False if an earlier request of this leader arrived meanwhile."""
-        version, self._version = self._version, None
-        write = CellWrite(CELL, value, version if version is not None else (await self._read()).version)
-        try:
-            (cell,) = await self._context.ask(
-                lambda: self._context.engine.write_cells(self._election, [write], self._term.claimed)
-            )
-        except VersionConflict:
-            return (await self._read()).value == value
-        self._version = cell.version
-        return True

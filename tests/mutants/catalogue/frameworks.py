@@ -23,7 +23,7 @@ FRAMEWORKS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a tick that an earlier leader began begins again",
         JOB_LEADER,
-        " or at <= self._record.last.get(job, 0.0)",
+        "if at > (self.last(job) or 0.0)",
         "",
         (suite(OF_JOB_LEADER),),
         promises=("P78",),
