@@ -58,6 +58,17 @@ async def connect(url: str) -> Engine:
     return await open_engine(config)
 
 
+def check_engine_url(url: str) -> None:
+    """See `registry.check_url`."""
+    parsed = EngineUrl.parse(url)
+    if parsed.hosts:
+        parse_remote(url)
+        _tls(parsed)
+        _flag(parsed, "insecure")
+    else:
+        parse(url)
+
+
 def parse_remote(url: str) -> tuple[list[tuple[str, int]], str]:
     """The addresses in `url`, and the cluster's name if there is one. Raises InvalidInput."""
     parsed = EngineUrl.parse(url)
