@@ -137,9 +137,5 @@ def warn_if_open(listen: tuple[str, int], *, insecure: bool) -> None:
     """Warn at every start that other hosts can read the pages. They have no TLS and no login."""
     if is_loopback(listen[0]):
         return
-    advice = (
-        ""
-        if insecure
-        else "; the next release refuses this without the setting insecure (--insecure): add it now"
-    )
+    advice = "" if insecure else "; set insecure (--insecure) to confirm that this is intended"
     logger.warning("http=%s:%s: every host that reaches it can read the status pages%s", *listen, advice)
