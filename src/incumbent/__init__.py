@@ -38,6 +38,8 @@ if TYPE_CHECKING:
     from incumbent.leadership.view.history import Record
     from incumbent.leadership.view.leader import UNKNOWN, Candidate, Leader
 
+__version__ = "0.3.0"
+
 __all__ = [
     "UNKNOWN",
     "Candidate",

@@ -366,6 +366,10 @@ class Replica(Protocol):
 
     def summary(self) -> ReplicaSummary: ...
 
+    def standing(self) -> ReplicaSummary:
+        """The name of `summary` in 0.1.0."""
+        return self.summary()
+
     def led_ns(self, term: Term) -> int:
         """A time of this node's clock at which it certainly led `term`, and no later leader had been elected. 0 if there is none, or
         if it no longer leads that term."""
@@ -415,3 +419,14 @@ class ConsensusProtocol:
     changes_membership: Callable[[LogEntry], bool]  # whether a stored entry holds a membership
     # Whether a member can vote without data. If not, a membership with a witness is refused as UNSUPPORTED.
     witnesses: bool = True
+
+
+# The names of 0.1.0, which remain public.
+Committed = CommittedEntry
+Entry = LogEntry
+Piece = SnapshotPiece
+Pieced = ReceivedBytes
+Record = DurableRecord
+Refusal = ReplicaRefused
+Standing = ReplicaSummary
+Why = ReplicaRefusedReason

@@ -95,3 +95,10 @@ class NodeStatus:
     requests: int
     agreed: Digested | None  # the newest digest that a majority of the voters with data has
     split: Index | None  # the index at which no digest can reach a majority
+
+
+# The names of 0.1.0, which remain public.
+Done = RequestDone
+Outcome = RequestResult
+Refused = RequestRefused
+Unknown = RequestUnknown

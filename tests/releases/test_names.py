@@ -1,0 +1,73 @@
+"""Every Python name of every release still exists, with the same parameters, defaults and enum values."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from enum import StrEnum
+
+import pytest
+
+import incumbent
+from incumbent import errors
+from incumbent.engines import api, inputs
+from tests.releases.names import breaks
+from tests.releases.trees import RECORDED, as_tuple, released_env, released_tree, releases
+
+
+def recorded(version, prefix=""):
+    names = json.loads((RECORDED / version / "names.json").read_text())
+    return {name: description for name, description in names.items() if name.startswith(prefix)}
+
+
+@pytest.mark.parametrize("version", releases())
+def test_released_names_are_unchanged(version):
+    assert breaks(recorded(version)) == []
+
+
+def test_version_is_not_older_than_the_last_release():
+    assert releases()[:2] == ["0.1.0", "0.2.0"]
+    assert as_tuple(incumbent.__version__) >= as_tuple(releases()[-1])
+
+
+@pytest.mark.slow
+def test_released_env_imports_the_old_source():
+    command = [sys.executable, "-c", "import incumbent; print(incumbent.__file__)"]
+    path = subprocess.check_output(command, env=released_env("0.1.0"), text=True)
+    assert path.startswith(str(released_tree("0.1.0")))
+
+
+def test_removed_name_is_detected(monkeypatch):
+    monkeypatch.delattr(inputs, "check_beside")
+    assert breaks(recorded("0.1.0", inputs.__name__)) == ["incumbent.engines.inputs:check_beside is gone"]
+
+
+def test_changed_default_is_detected(monkeypatch):
+    monkeypatch.setitem(incumbent.Cluster.election.__kwdefaults__, "fenced", True)
+    assert breaks(recorded("0.1.0", "incumbent:Cluster")) == [
+        "incumbent:Cluster.election changed the default of fenced from False to True"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("module", "name", "replacement", "fault"),
+    [
+        (inputs, "check_name", lambda name, field: None, "takes field in a different position"),
+        (inputs, "check_name", lambda field, *, name: None, "takes name in a different position"),
+        (inputs, "check_name", lambda field, text: None, "lost the parameter name"),
+        (inputs, "check_name", lambda field, name, limit: None, "now requires limit"),
+        (api, "NAME_BYTES_MAX", 1, "is lower than"),
+        (errors, "SessionGone", type("SessionGone", (Exception,), {}), "is no longer a IncumbentError"),
+        (errors, "InvalidInput", type("InvalidInput", (Exception,), {}), "InvalidInput.field is gone"),
+        (incumbent, "Reason", StrEnum("Reason", {"RESIGNED": "quit"}), "lost RESIGNED = 'resigned'"),
+    ],
+)
+def test_incompatible_change_is_detected(monkeypatch, module, name, replacement, fault):
+    monkeypatch.setattr(module, name, replacement)
+    assert fault in "\n".join(breaks(recorded("0.1.0", f"{module.__name__}:{name}")))
+
+
+def test_new_optional_parameter_is_compatible(monkeypatch):
+    monkeypatch.setattr(inputs, "check_name", lambda field, name, limit=1, **options: None)
+    assert breaks(recorded("0.1.0", inputs.__name__)) == []
