@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.run.hosts import Hosts, candidates, environment, hosts_in, is_alive, until, until_written
+from tests.run.hosts import Hosts, candidates, hosts_in, is_alive, until, until_written
 
 pytestmark = pytest.mark.slow
 
@@ -46,18 +46,20 @@ def test_standard_input_and_output_are_those_of_the_command(hosts: Hosts) -> Non
     assert process.wait(30) == 128 + signal.SIGPIPE
 
 
-def test_the_commands_environment_has_no_secrets_and_no_service_manager(hosts: Hosts) -> None:
-    given = environment(INCUMBENT_URL="local:///none", NOTIFY_SOCKET="/none", WATCHDOG_USEC="1", KEPT="yes")
-    _, out, _ = hosts.run("env", env=given)
-    names = {line.partition("=")[0] for line in out.splitlines()}
-    assert {"KEPT", "INCUMBENT_TOKEN", "INCUMBENT_TOKEN_FILE"} <= names
-    assert not names & {
-        "INCUMBENT_URL",
-        "NOTIFY_SOCKET",
-        "WATCHDOG_USEC",
-        "INCUMBENT_HELPER_OF",
-        "PYTHONPATH",
+def test_the_command_gets_exactly_the_callers_environment(hosts: Hosts) -> None:
+    """Without a locale, as under cron, Python adds LC_CTYPE to its own."""
+    kept = {name: value for name, value in os.environb.items() if not name.startswith((b"LC_", b"LANG"))}
+    kept |= {b"INCUMBENT_URL": b"local:///none", b"a.b": b"\xff=\n", b"EMPTY": b""}
+    ours = {
+        b"INCUMBENT_RUN_URL": b"local:///secret",
+        b"NOTIFY_SOCKET": b"/none",
+        b"WATCHDOG_USEC": b"9999999",
     }
+    out, _ = hosts.start("env", "-0", env=kept | ours, stdout=subprocess.PIPE).communicate(timeout=30)
+    seen = dict(entry.split(b"=", 1) for entry in out.split(b"\0")[:-1])
+    assert seen.pop(b"INCUMBENT_TOKEN")
+    assert seen.pop(b"INCUMBENT_TOKEN_FILE")
+    assert [name for name in seen | kept if seen.get(name) != kept.get(name)] == []
 
 
 def test_a_command_gets_the_descriptors_of_its_caller_and_no_others(hosts: Hosts) -> None:

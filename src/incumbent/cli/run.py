@@ -14,6 +14,7 @@ from typing import Final
 from incumbent.cli.options import find_url, parse_address
 from incumbent.errors import IncumbentError, InvalidInput
 from incumbent.run import signals
+from incumbent.run.environment import PRIVATE_URL
 from incumbent.run.options import EXIT_OWN_ERROR, RunOptions
 from incumbent.run.refusal import STARTS_ELSEWHERE, refusal
 from incumbent.run.token_file import TokenFile
@@ -32,7 +33,9 @@ def run(arguments: argparse.Namespace) -> int:
     if arguments.election is None:  # one word is the election, and the URL is in the environment
         arguments.url, arguments.election = None, arguments.url
     try:
-        options = RunOptions.of(find_url(arguments.url), arguments, _http(arguments.http))
+        options = RunOptions.of(
+            find_url(arguments.url or os.environ.get(PRIVATE_URL)), arguments, _http(arguments.http)
+        )
         refused = refusal(options.command[0])
         if refused is not None:
             code, why = refused

@@ -12,9 +12,10 @@ from itertools import count
 from incumbent.errors import Unsupported
 from incumbent.guardian.tree_proofs import TreeProofs
 from incumbent.run.command_tree import NS_PER_S, CommandTree
+from incumbent.run.environment import callers_environment
 from incumbent.run.options import RunOptions
 from incumbent.run.orders import TreePlan
-from incumbent.run.token_file import TokenFile
+from incumbent.run.token_file import TOKEN_FILE, TokenFile
 from incumbent.runtime.cgroup import own_cgroup
 from incumbent.runtime.process import process_start_ticks
 
@@ -31,7 +32,7 @@ class Launcher:
         )
         self.token_file = token_file
         self._options = options
-        self._environment = token_file.environment(os.environ)
+        self._environment = {**callers_environment(), TOKEN_FILE: str(token_file.path)}
         self._inherited = inherited
         self._ticks = ticks
         self._ids = count(1)

@@ -16,6 +16,7 @@ GRACE_PARTS: Final = 4
 """The grace after a loss is taken from the lease, and renewals need the rest. The same bound as in `leadership.supervision`."""
 DEFAULT_GRACE_PARTS: Final = 6
 HEALTH_START_S: Final = 30.0
+ONCE_PER_S_MAX: Final = 3660 * 86400.0
 
 EXIT_NOT_LEADING: Final = 75
 EXIT_OWN_ERROR: Final = 125
@@ -23,80 +24,85 @@ EXIT_CANNOT_EXECUTE: Final = 126
 EXIT_NOT_FOUND: Final = 127
 
 HELP: Final = f"""\
-COMMAND starts when this host is elected, and is ended, with everything that it started, before another host can begin.
-It finds its fencing token in INCUMBENT_TOKEN, and always the latest one in the file that INCUMBENT_TOKEN_FILE names.
+COMMAND starts when this host is elected. It is stopped, with all its child processes, before another
+host can take over. The fencing token is in INCUMBENT_TOKEN and in the file $INCUMBENT_TOKEN_FILE.
+Times are seconds, or have a unit: 500ms, 5m, 1h, 1d.
 
-examples:
-  incumbent run etcd://10.0.0.1 scheduler -- python scheduler.py
-  incumbent run --wait 0 etcd://10.0.0.1 backup -- ./backup.sh     # in cron, on three hosts: one runs it
+examples (use the same line on every host):
+  a service   incumbent run --restart etcd://10.0.0.1 scheduler -- python scheduler.py
+  a cron job  0 3 * * *  incumbent run --once-per 1d --quiet etcd://10.0.0.1 backup -- ./backup.sh
 
-how COMMAND is ended, always with SIGTERM first:
-  leadership is lost       SIGKILL after --grace, before the lease is over
-  this process is stopped  SIGKILL after --stop-grace; the lease is renewed until COMMAND has ended
+COMMAND is stopped with SIGTERM, followed by SIGKILL:
+  when leadership is lost  after --grace, before the lease expires
+  on SIGTERM               after --stop-grace; the lease is renewed until COMMAND has exited
+Other signals are forwarded to COMMAND.
 
-exit codes: those of COMMAND, 128 + N if signal N ended it, and
-  {EXIT_NOT_LEADING}   not elected in time, or leadership was lost
-  {EXIT_OWN_ERROR}  incumbent itself failed; 2 for wrong options
+exit codes: that of COMMAND, 128 + N if signal N ended it, or
+  {EXIT_NOT_LEADING}   skipped by --once-per, not elected in time, or leadership was lost
+  {EXIT_OWN_ERROR}  incumbent itself failed, or a value is invalid; 2 for a usage error
   {EXIT_CANNOT_EXECUTE}  COMMAND cannot be executed
   {EXIT_NOT_FOUND}  COMMAND was not found
 """
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """All but the URL and the election."""
+    """Add all but the URL and the election. `RunOptions.of` fills in the defaults."""
     parser.usage = "incumbent run [OPTION …] [URL] ELECTION -- COMMAND …"
     parser.description = "Run COMMAND on one host at a time: on the leader of ELECTION."
     parser.epilog = HELP
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    parser.add_argument(
-        "--wait", metavar="S", help="give up when not elected within S seconds; 0: when another one leads"
+    add = parser.add_argument
+    add(
+        "--once-per",
+        metavar="DURATION",
+        help="for cron jobs: skip COMMAND if any host has already started it in this period",
     )
-    parser.add_argument(
-        "--ttl", default=TTL_S, metavar="S", help=f"a silent leader is replaced after this time ({TTL_S:g})"
+    add(
+        "--wait",
+        metavar="S",
+        help="give up if not elected within this time; 0: if another host is ahead "
+        "(default: no limit, or 0 with --once-per)",
     )
-    parser.add_argument(
-        "--grace", metavar="S", help="time for COMMAND to end after a loss (TTL/6, at most TTL/4)"
+    add("--ttl", metavar="S", help=f"replace an unresponsive leader after this time (default: {TTL_S:g})")
+    add(
+        "--grace",
+        metavar="S",
+        help="time for COMMAND to exit when leadership is lost (default: TTL/6; at most TTL/4)",
     )
-    parser.add_argument(
-        "--stop-grace", default=STOP_GRACE_S, metavar="S", help=f"the same for a stop ({STOP_GRACE_S:g})"
-    )
-    parser.add_argument(
+    add("--stop-grace", metavar="S", help=f"time for COMMAND to exit on SIGTERM (default: {STOP_GRACE_S:g})")
+    add(
         "--fenced",
         action="store_true",
         help="every resource checks the token, so a successor need not wait a second for late writes",
     )
-    parser.add_argument(
+    add(
         "--restart",
         action="store_true",
-        help="start COMMAND again when it ends, and stand again after a loss",
+        help="restart COMMAND when it exits, and campaign again when leadership is lost",
     )
-    parser.add_argument(
-        "--standby", metavar="COMMAND", help="a line for the shell, run while this host waits"
-    )
-    parser.add_argument(
-        "--health",
-        metavar="COMMAND",
-        help="a line for the shell, run every TTL/3; leadership ends when it fails",
-    )
-    parser.add_argument(
+    add("--standby", metavar="COMMAND", help="shell command to run while this host waits")
+    add("--health", metavar="COMMAND", help="shell command to run every TTL/3; resign if it fails")
+    add(
         "--health-start",
-        default=HEALTH_START_S,
         metavar="S",
-        help=f"its failures do not count for so long after a start, before it first succeeds ({HEALTH_START_S:g})",
+        help="ignore failed health checks for this long after a start, until one succeeds "
+        f"(default: {HEALTH_START_S:g})",
     )
-    parser.add_argument("--priority", type=int, default=0, metavar="N", help="the highest leads next (0)")
-    parser.add_argument(
-        "--http", metavar="[HOST:]PORT", help="serve /leader, /ready, /livez and /metrics (host: 127.0.0.1)"
+    add("--priority", type=int, metavar="N", help="the waiting host with the highest leads next (default: 0)")
+    add(
+        "--http",
+        metavar="[HOST:]PORT",
+        help="serve /leader, /ready, /livez and /metrics (default host: 127.0.0.1)",
     )
-    parser.add_argument("--isolate", action="store_true", help="run COMMAND in a pid namespace; needs root")
-    parser.add_argument(
+    add("--isolate", action="store_true", help="run COMMAND in a PID namespace; requires root")
+    add(
         "--config",
         metavar="FILE",
-        help="run a COMMAND for each election of this TOML file; SIGHUP reads it again",
+        help="run a command for each election in this TOML file; SIGHUP reloads it",
     )
-    parser.add_argument("--candidate", metavar="NAME", help="this host's name in the election")
-    parser.add_argument("--token-file", metavar="FILE", help="where to write the token (a temporary file)")
-    parser.add_argument("--quiet", action="store_true", help="report errors only")
+    add("--candidate", metavar="NAME", help="this host's name in the election")
+    add("--token-file", metavar="FILE", help="where to write the token (default: a temporary file)")
+    add("--quiet", action="store_true", help="report errors only")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +112,7 @@ class RunOptions:
     url: str
     election: str
     command: tuple[str, ...]
+    once_per: float | None
     wait: float | None
     ttl: float
     grace: float
@@ -130,8 +137,13 @@ class RunOptions:
             raise InvalidInput(
                 "COMMAND", "is missing", "write it after --, as in: incumbent run URL ELECTION -- COMMAND"
             )
-        ttl = seconds("--ttl", given.ttl)
-        grace = ttl / DEFAULT_GRACE_PARTS if given.grace is None else seconds("--grace", given.grace, 0.0)
+        once_per = wait = None
+        if given.once_per is not None:
+            once_per, wait = seconds("--once-per", given.once_per, most=ONCE_PER_S_MAX), 0.0
+            if given.restart:
+                raise InvalidInput("--once-per", "cannot be combined with --restart", "remove one of them")
+        ttl = TTL_S if given.ttl is None else seconds("--ttl", given.ttl)
+        grace = _time("--grace", given.grace, ttl / DEFAULT_GRACE_PARTS)
         if grace > ttl / GRACE_PARTS:
             raise InvalidInput(
                 "--grace",
@@ -142,18 +154,23 @@ class RunOptions:
             url=url,
             election=given.election,
             command=tuple(given.program),
-            wait=None if given.wait is None else seconds("--wait", given.wait, 0.0),
+            once_per=once_per,
+            wait=wait if given.wait is None else seconds("--wait", given.wait, 0.0),
             ttl=ttl,
             grace=grace,
-            stop_grace=seconds("--stop-grace", given.stop_grace, 0.0),
+            stop_grace=_time("--stop-grace", given.stop_grace, STOP_GRACE_S),
             fenced=given.fenced,
             restart=given.restart,
             standby=given.standby,
             health=given.health,
-            health_start=seconds("--health-start", given.health_start, 0.0),
-            priority=given.priority,
+            health_start=_time("--health-start", given.health_start, HEALTH_START_S),
+            priority=given.priority or 0,
             http=http,
             isolate=given.isolate,
             candidate=given.candidate,
             token_file=given.token_file,
         )
+
+
+def _time(flag: str, given: str | None, default: float) -> float:
+    return default if given is None else seconds(flag, given, 0.0)

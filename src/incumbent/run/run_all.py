@@ -9,18 +9,16 @@ import asyncio
 import os
 import signal
 import sys
-from typing import Final
 
 from incumbent.errors import InvalidInput
 from incumbent.run.entries import ElectionEntry, read_entries
+from incumbent.run.environment import PRIVATE_URL, callers_environment
 from incumbent.run.restarts import PAUSE_S_MAX, Restarts
 from incumbent.run.service_manager import ServiceManager
 from incumbent.run.tree import die_with_parent
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")
-
-FOR_THE_FIRST_PROCESS: Final = ("NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
 
 
 async def run_all(file: str) -> int:
@@ -92,9 +90,9 @@ class _Running:
 
 async def _supervised(entry: ElectionEntry) -> int:
     """One life of a supervisor. When cancelled, it is asked to stop, and awaited."""
-    environment = {name: value for name, value in os.environ.items() if name not in FOR_THE_FIRST_PROCESS}
+    environment = callers_environment()
     if entry.url is not None:
-        environment["INCUMBENT_URL"] = entry.url  # not an argument: other users can read those
+        environment[PRIVATE_URL] = entry.url
     parent = os.getpid()
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-P", "-m", "incumbent", "run", *entry.words,

@@ -15,15 +15,17 @@ from incumbent.errors import EngineUnavailable, LeadershipLost
 from incumbent.leadership.campaign.candidate import BehindAnother
 from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.campaign.run import WaitingWork
-from incumbent.leadership.connect import Cluster, connect_supervisor
-from incumbent.leadership.election import Election
+from incumbent.leadership.connect import Cluster, connect_supervisor, context_of
+from incumbent.leadership.election import RELEASE_DELAY_S, Election
 from incumbent.leadership.session.lease import RELEASED
 from incumbent.leadership.supervision.options import PROBE_PARTS
 from incumbent.leadership.term import Term
+from incumbent.recipes.schedule import wall_s
 from incumbent.run import signals
 from incumbent.run.beside import HealthCommand, stand_by
 from incumbent.run.command_tree import CommandTree, TreeEnd
 from incumbent.run.launcher import Launcher
+from incumbent.run.once_per import OncePer
 from incumbent.run.options import EXIT_CANNOT_EXECUTE, EXIT_NOT_FOUND, EXIT_NOT_LEADING, RunOptions
 from incumbent.run.restarts import Restarts
 from incumbent.run.service_manager import ServiceManager
@@ -81,6 +83,8 @@ class Supervisor:
         self._finished = False  # COMMAND has ended, and its exit code is to be returned
         self._ready = False  # it stands or leads, and was not told to stop
         self._restarts = options.restart
+        self._started = wall_s()
+        self._once_per: OncePer | None = None
 
     async def run(self) -> int:
         become_subreaper()
@@ -88,8 +92,9 @@ class Supervisor:
         self._leading = asyncio.create_task(self._lead())
         alive = asyncio.create_task(self._manager.keep_alive())
         if self._options.wait is not None:
-            limit_s = self._options.wait or ANSWER_S_MAX
-            asyncio.get_running_loop().call_later(limit_s, self._on_waited)
+            # Some engines reveal a dead leader only to a client that watches it for a whole lease.
+            limit_s = self._options.wait or ANSWER_S_MAX + self._options.ttl + RELEASE_DELAY_S
+            asyncio.get_running_loop().call_later(limit_s, self._on_waited, limit_s)
         try:
             return await self._leading
         except asyncio.CancelledError:
@@ -123,9 +128,8 @@ class Supervisor:
         elif not from_terminal:
             tree.signal(number)
 
-    def _on_waited(self) -> None:
+    def _on_waited(self, limit_s: float) -> None:
         if not self._began and self._gave_up is None:
-            limit_s = self._options.wait or ANSWER_S_MAX
             if self._ready:
                 logger.info("not elected within %g s", limit_s)
             else:
@@ -157,6 +161,16 @@ class Supervisor:
             await self._prepare()
             cluster = await self._connected(stack)
             election = self._election(cluster, await self._prepared_health(stack))
+            if options.once_per is not None:
+                self._once_per = OncePer(
+                    context_of(cluster),
+                    options.election,
+                    period=options.once_per,
+                    started=self._started,
+                    wall=wall_s,
+                )
+                if not await self._once_per.is_due():
+                    return EXIT_NOT_LEADING
             self._ready = True
             self._manager.say("READY=1", "STATUS=stands in the election")
             while True:
@@ -249,8 +263,10 @@ class Supervisor:
         tree = await self._prepare()
         try:
             self._token_file.write(term.token)
+            self._began = True  # before the record: --wait must not abandon a run that is recorded
+            if self._once_per is not None and not await self._once_per.claim(term):
+                return TreeEnd(EXIT_NOT_LEADING), 0.0
             tree.start(term.token)
-            self._began = True
             return await self._until_dead(tree, term), tree.lives_s
         finally:
             self._close_tree()
@@ -284,6 +300,7 @@ class Supervisor:
             case None:
                 return end.code
             case 0:
+                logger.error("COMMAND was not started, because the lease was about to expire")
                 return EXIT_NOT_LEADING
             case errno.ENOENT:
                 return EXIT_NOT_FOUND

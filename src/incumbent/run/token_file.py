@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import tempfile
-from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -12,8 +11,6 @@ from typing import Final
 from incumbent.errors import InvalidInput
 
 TOKEN_FILE: Final = "INCUMBENT_TOKEN_FILE"  # noqa: S105  - a variable's name
-KEPT_FROM_COMMAND: Final = ("INCUMBENT_URL", "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
-"""The engine's URL can hold a password, and the others are for the service's first process alone."""
 
 
 class TokenFile:
@@ -50,11 +47,6 @@ class TokenFile:
                 f"{self.path} cannot be written: {error.strerror}",
                 "name a file on a disk with room",
             ) from error
-
-    def environment(self, given: Mapping[str, str]) -> dict[str, str]:
-        """COMMAND's environment, but for the token."""
-        kept = {name: value for name, value in given.items() if name not in KEPT_FROM_COMMAND}
-        return {**kept, TOKEN_FILE: str(self.path)}
 
     def close(self) -> None:
         if self.own is not None:

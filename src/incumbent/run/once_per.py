@@ -1,0 +1,149 @@
+"""`--once-per`: decides from the record in the engine whether COMMAND is due, and records the run.
+
+A run is due one period after the last one, less a tolerance. Fixed slots such as calendar hours would not
+work: hosts that start around a slot's boundary would run the job twice, and then miss the next slot.
+
+The record is the election's cell `last-runs`: ``{"runs":[SECONDS,…],"token":"N","polled":false}``.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Final
+
+from incumbent.engines.api import CellWrite, Claimed
+from incumbent.errors import IncarnationChanged, InvalidInput, MemberGone, NotFirst, VersionConflict
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.term import Term
+from incumbent.text import get_logger
+
+logger = get_logger("incumbent.run")
+
+CELL: Final = "last-runs"
+TOLERANCE_PARTS: Final = 4
+TOLERANCE_S_MAX: Final = 2 * 3600.0
+"""Covers the 23-hour day on which daylight saving time begins, with an hour to spare."""
+RUNS_MAX: Final = 3
+"""More than one run is kept, so that a host with a wrong clock does not erase the other hosts' last run."""
+WRITES_MAX: Final = 5
+"""Other hosts write only to set `polled`, so a leader's second attempt normally succeeds."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunRecord:
+    runs: tuple[float, ...] = ()  # Unix times, the most recently recorded first
+    token: int = 0  # of the leader that recorded the first of them
+    polled: bool = False  # whether a start was skipped in the middle of the period since then
+
+    def encode(self) -> bytes:
+        content = {"runs": self.runs, "token": str(self.token), "polled": self.polled}
+        return json.dumps(content, separators=(",", ":")).encode()
+
+    @classmethod
+    def decode(cls, value: bytes) -> RunRecord:
+        try:
+            content = json.loads(value)
+            return cls(tuple(map(float, content["runs"])), int(content["token"]), bool(content["polled"]))
+        except (ValueError, KeyError, TypeError) as error:
+            raise InvalidInput(
+                "--once-per", f"the cell {CELL} contains other data", "use another election name"
+            ) from error
+
+
+class OncePer:
+    """One invocation's view of the record.
+
+    `started` is the time of the invocation. It identifies the period, however long the election takes.
+    """
+
+    def __init__(
+        self,
+        context: ClientContext,
+        election: str,
+        *,
+        period: float,
+        started: float,
+        wall: Callable[[], float],
+    ) -> None:
+        self._context = context
+        self._election = election
+        self._period = period
+        self._tolerance = min(period / TOLERANCE_PARTS, TOLERANCE_S_MAX)
+        self._gap = period - self._tolerance
+        self._started = started
+        self._wall = wall
+
+    async def is_due(self) -> bool:
+        """Check before campaigning, so that a host with nothing to do never turns away one that is due."""
+        record, version = await self._read()
+        if record.runs and max(record.runs) >= self._wall() + self._gap:
+            logger.error(
+                "%s: a run is recorded for %s, which is in the future. The job may run more than once per "
+                "period; check the clocks of all hosts",
+                self._election,
+                _shown(max(record.runs)),
+            )
+        if not self._has_run(record):
+            return True
+        if not record.polled and self._tolerance < self._started - record.runs[0] < self._gap:
+            with suppress(VersionConflict):
+                await self._write(replace(record, polled=True), version, None)
+        return False
+
+    async def claim(self, term: Term) -> bool:
+        """Record the run as the leader. COMMAND may start only if this returns True."""
+        runs: tuple[float, ...] | None = None
+        for _ in range(WRITES_MAX):
+            record, version = await self._read()
+            if record.token == term.token and record.runs == runs:
+                return True  # the write succeeded, and its response was lost
+            if self._has_run(record):
+                return False
+            runs = (self._time_to_record(record), *record.runs)[:RUNS_MAX]
+            try:
+                await self._write(RunRecord(runs, term.token), version, term.claimed)
+            except VersionConflict:
+                continue
+            except (NotFirst, MemberGone, IncarnationChanged) as error:
+                logger.error("%s: not started, because leadership was lost: %s", self._election, error)
+                return False
+            return True
+        logger.error("%s: not started, because another process keeps writing %s", self._election, CELL)
+        return False
+
+    def _has_run(self, record: RunRecord) -> bool:
+        # Runs far in the future are ignored: one start with a wrong clock must not stop the job for years.
+        horizon = max(self._started, self._wall()) + self._gap
+        for at in record.runs:
+            if self._started - self._gap < at < horizon:
+                logger.info(
+                    "%s: skipped, because it already ran for %s; the next run can start at %s",
+                    self._election,
+                    _shown(at),
+                    _shown(at + self._gap),
+                )
+                return True
+        return False
+
+    def _time_to_record(self, record: RunRecord) -> float:
+        # A caller that tries several times per period always starts early by the tolerance. Recording the
+        # due time keeps that from adding up. Any other caller's own rhythm is the one to follow.
+        if record.polled and record.runs[0] < self._started:
+            return max(self._started, record.runs[0] + self._period)
+        return self._started
+
+    async def _read(self) -> tuple[RunRecord, int]:
+        cell = await self._context.ask(lambda: self._context.engine.read_cell(self._election, CELL))
+        return RunRecord() if cell.value is None else RunRecord.decode(cell.value), cell.version
+
+    async def _write(self, record: RunRecord, version: int, claimed: Claimed | None) -> None:
+        write = CellWrite(CELL, record.encode(), version)
+        await self._context.ask(lambda: self._context.engine.write_cells(self._election, [write], claimed))
+
+
+def _shown(at: float) -> str:
+    return datetime.fromtimestamp(at, UTC).astimezone().isoformat(" ", "seconds")
