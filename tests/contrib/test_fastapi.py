@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import socket
 import time
+from functools import partial
 
 import pytest
 
+from incumbent.contrib import fastapi
 from incumbent.contrib.fastapi import leader_lifespan
 from incumbent.errors import InvalidInput
 from tests.contrib.judge import acts, faults
@@ -64,8 +67,46 @@ def test_a_blocking_function_and_a_wrong_url_are_refused_at_once(tmp_path) -> No
         leader_lifespan("nowhere", "e", asyncio.sleep)
 
 
-async def test_an_engine_that_fails_keeps_no_worker_from_starting(tmp_path, caplog) -> None:
+def test_invalid_election_and_signature_are_rejected(tmp_path) -> None:
+    with pytest.raises(InvalidInput, match="election: has 0 bytes"):
+        leader_lifespan(tmp_path, "", asyncio.sleep)
+    with pytest.raises(InvalidInput, match="work: cannot be called as work"):
+        leader_lifespan(tmp_path, "e", lambda: asyncio.sleep(1))
+
+
+@pytest.mark.parametrize("form", ["lambda", "partial", "object"])
+async def test_work_may_be_any_async_callable(form, tmp_path) -> None:
+    ran = asyncio.Event()
+
+    async def work(term, event) -> None:
+        event.set()
+
+    class Work:
+        async def __call__(self, term) -> None:
+            ran.set()
+
+    forms = {"lambda": lambda term: work(term, ran), "partial": partial(work, event=ran), "object": Work()}
+    async with leader_lifespan(tmp_path / "x", "e", forms[form], fenced=True)(None):
+        assert await asyncio.wait_for(ran.wait(), 20)
+
+
+async def test_permanent_engine_error_fails_startup(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(fastapi, "STARTUP_WAIT_S", 30)
     (tmp_path / "x").touch()  # where the engine needs a directory
-    async with leader_lifespan(f"local://{tmp_path}/x", "e", asyncio.sleep)(None), asyncio.timeout(20):
-        while "this worker stands again in 2.0 s" not in caplog.text:
-            await asyncio.sleep(0.01)
+    with pytest.raises(InvalidInput, match="url"):
+        async with leader_lifespan(f"local://{tmp_path}/x", "e", asyncio.sleep)(None):
+            pass
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_unreachable_engine_does_not_prevent_startup(hangs, caplog, monkeypatch) -> None:
+    monkeypatch.setattr(fastapi, "STARTUP_WAIT_S", 0.05 if hangs else 30)
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        if hangs:
+            server.listen()
+        url = f"redis://127.0.0.1:{server.getsockname()[1]}?timeout=0.3"
+        async with leader_lifespan(url, "e", asyncio.sleep)(None), asyncio.timeout(20):
+            while "this worker campaigns again in 2.0 s" not in caplog.text:
+                await asyncio.sleep(0.01)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import signal
 import ssl
@@ -9,13 +10,15 @@ import time
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import yaml
 
 import incumbent
+from incumbent.contrib import kubernetes
 from incumbent.contrib.kubernetes import leader_endpoint
-from incumbent.errors import InvalidInput, NotAllowed, StaleToken
+from incumbent.errors import InvalidInput, NotAllowed, StaleToken, Unsupported
 from tests.contrib.server import Server
 from tests.examples import ROOT, blocks, programs
 from tests.servers.apiservers import ADMIN, VERBS, ApiServers, api_servers, user
@@ -45,7 +48,12 @@ class Cluster:
     def addresses(self) -> list[str]:
         found = self._send("GET", f"{SLICES}/{self.name}")
         assert found["ports"] == self.slice["ports"]
+        assert all(endpoint["conditions"]["ready"] for endpoint in found["endpoints"] or ())
         return [address for endpoint in found["endpoints"] or () for address in endpoint["addresses"]]
+
+    def apply_again(self) -> None:
+        path = f"{SLICES}/{self.name}"
+        self._send("PUT", path, self._send("GET", path) | {"endpoints": []})
 
     def wait(self, *addresses: str) -> None:
         end_s = time.monotonic() + 40
@@ -104,6 +112,47 @@ async def test_a_former_leader_cannot_take_the_traffic_back(api: Cluster, tmp_pa
                 async with leader_endpoint(api.url, api.name, new):
                     pass
         assert api.addresses() == []
+
+
+@pytest.fixture
+def term(api: Cluster):
+    """A stand-in for a term, and a slice without the tokens of earlier tests."""
+    api._send("DELETE", f"{SLICES}/{api.name}")
+    api._send("POST", SLICES, api.slice)
+    return SimpleNamespace(token=1, is_valid=True)
+
+
+async def test_leader_restores_emptied_slice(api: Cluster, term, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(kubernetes, "REPAIR_INTERVAL_S", 0.02)
+    async with leader_endpoint(api.url, api.name, term, address="10.0.0.2"):
+        await asyncio.sleep(0.2)
+        assert "was overwritten" not in caplog.text
+        api.apply_again()
+        await asyncio.to_thread(api.wait, "10.0.0.2")
+
+
+@pytest.mark.parametrize("address", ["fd00::1", "10.0.0.2:80"])
+async def test_address_of_wrong_type_is_rejected(api: Cluster, term, address) -> None:
+    with pytest.raises(InvalidInput, match="does not match the slice's addressType, IPv4"):
+        async with leader_endpoint(api.url, api.name, term, address=address):
+            pass
+    assert api.addresses() == []
+
+
+@pytest.mark.parametrize(("status", "error"), [(422, InvalidInput), (400, Unsupported)])
+async def test_permanent_rejection_reaches_caller(api: Cluster, term, monkeypatch, status, error) -> None:
+    """The test server does not validate endpoints, so its responses to updates are replaced."""
+    ask, statuses = kubernetes.ApiServer.ask, [503, 409, status]
+
+    async def reject(self, method, *args):
+        if method == "GET":
+            return await ask(self, method, *args)
+        return SimpleNamespace(status=statuses.pop(0), body=b'{"kind": "Status", "message": "the reason"}')
+
+    monkeypatch.setattr(kubernetes.ApiServer, "ask", reject)
+    with pytest.raises(error, match=f"{status}: the reason"):
+        async with leader_endpoint(api.url, api.name, term, address="10.0.0.2"):
+            pass
 
 
 def test_the_manifests_belong_together() -> None:

@@ -11,6 +11,7 @@ cannot take the traffic back.
 from __future__ import annotations
 
 import asyncio
+import ipaddress
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -28,14 +29,19 @@ from incumbent.errors import (
     NotAllowed,
     OutcomeUnknown,
     StaleToken,
+    Unsupported,
 )
 from incumbent.leadership.support.environment import until_answered
 from incumbent.leadership.term import Term
+from incumbent.text import get_logger
 
 __all__ = ["leader_endpoint"]
 
+logger = get_logger(__name__)
 PATH: Final = "{}/apis/discovery.k8s.io/v1/namespaces/{}/endpointslices/{}"
 ANNOTATION: Final = "incumbent/token"
+REPAIR_INTERVAL_S: Final = 10.0
+"""How often the leader checks the slice, which is emptied when its manifest is applied again."""
 LEAVE_S_MAX: Final = 1.0
 """How long the end of the block waits for the API server. The next leader replaces the address anyway."""
 
@@ -44,10 +50,11 @@ LEAVE_S_MAX: Final = 1.0
 async def leader_endpoint(
     url: str, name: str, term: Term, *, address: str | None = None
 ) -> AsyncIterator[None]:
-    """During the block the EndpointSlice called `name` has `address` alone, by default that of the environment's POD_IP.
+    """Make `address` (default: $POD_IP) the only endpoint of the EndpointSlice `name` during the block.
 
-    The slice has to exist; its ports stay as they are. While the API server does not answer, the call is repeated, until the term
-    ends. Raises InvalidInput, NotAllowed, and StaleToken if a later leader was there already.
+    The slice must exist, and its ports are left unchanged. Temporary errors are retried until the term ends.
+    Raises InvalidInput, NotAllowed or Unsupported if the API server rejects the update, and StaleToken if a
+    later leader has already written the slice.
     """
     address = address or os.environ.get("POD_IP")
     if not address:
@@ -55,13 +62,16 @@ async def leader_endpoint(
     settings, timeout_s = parse(url)
     endpoints = _Endpoints(ApiServer(open_access(settings)), name, term.token, timeout_s)
     try:
-        await until_answered(lambda: endpoints.write([{"addresses": [address]}]), Random())
+        await until_answered(lambda: endpoints.write(address), Random())
+        repairing = asyncio.create_task(endpoints.repair(address, term), name=f"incumbent-endpoint-{name}")
         try:
             yield
         finally:
+            repairing.cancel()
+            await asyncio.wait({repairing})
             with suppress(IncumbentError, TimeoutError):
                 async with asyncio.timeout(LEAVE_S_MAX):
-                    await endpoints.write([])
+                    await endpoints.write(None)
     finally:
         await endpoints.server.close()
 
@@ -76,16 +86,38 @@ class _Endpoints:
         self._timeout_s = timeout_s
         self._path = PATH.format(server.access.prefix, server.access.namespace, name)
 
-    async def write(self, endpoints: list[dict[str, Any]]) -> None:
-        """Only over the version that was read, so that no late request replaces a newer one. Raises EngineUnavailable if another
-        client was faster."""
+    async def repair(self, address: str, term: Term) -> None:
+        """Restore the address whenever something else removes it. Runs until cancelled."""
+        while True:
+            await asyncio.sleep(REPAIR_INTERVAL_S)
+            try:
+                if term.is_valid and await self.write(address):
+                    logger.warning("EndpointSlice %s was overwritten; restored %s", self._name, address)
+            except (IncumbentError, TimeoutError) as error:
+                logger.warning("cannot check EndpointSlice %s: %r", self._name, error)
+
+    async def write(self, address: str | None) -> bool:
+        """Set or clear the endpoint, and return whether that changed the slice.
+
+        The update is conditional on the version read, so a late request cannot overwrite a newer one.
+        Raises EngineUnavailable on a conflict.
+        """
         found = await self._ask("GET")
         notes = found["metadata"].setdefault("annotations", {})
         highest = int(notes.get(ANNOTATION, "0"))
         if highest > self._token:
             raise StaleToken(self._name, self._token, highest)
+        endpoints = []
+        if address is not None:
+            _check_address(address, found.get("addressType"))
+            # Kubernetes treats a missing condition as ready, but some ingress controllers do not.
+            conditions = {"ready": True, "serving": True, "terminating": False}
+            endpoints.append({"addresses": [address], "conditions": conditions})
+        if highest == self._token and found.get("endpoints") == endpoints:
+            return False
         notes[ANNOTATION] = str(self._token)
         await self._ask("PUT", found | {"endpoints": endpoints})
+        return True
 
     async def _ask(self, method: str, body: object = None) -> dict[str, Any]:
         reply = await self.server.ask(method, self._path, body, self._timeout_s)
@@ -102,5 +134,22 @@ class _Endpoints:
                 )
             case 401 | 409 | 429:
                 raise EngineUnavailable(what)
+            case 422:
+                raise InvalidInput("address", f"was rejected: {what}", "use the pod's own IP address")
+            case 400 | 405 | 406 | 413 | 415 if said.get("kind") == "Status":
+                raise Unsupported(what)
             case _:
                 raise OutcomeUnknown(what)
+
+
+def _check_address(address: str, address_type: str | None) -> None:
+    try:
+        actual = f"IPv{ipaddress.ip_address(address).version}"
+    except ValueError:
+        actual = "FQDN"
+    if address_type not in (None, actual):
+        raise InvalidInput(
+            "address",
+            f"{address!r} does not match the slice's addressType, {address_type}",
+            "pass an address of that type, or create the slice with another addressType",
+        )
