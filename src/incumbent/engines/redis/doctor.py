@@ -114,7 +114,7 @@ def _judge_server(info: dict[str, str], config: dict[str, str], replicas: int) -
     version = tuple(int(part) for part in re.findall(r"\d+", info.get("redis_version", "0.0"))[:3])
     if version < VERSION_MIN:
         yield Finding(
-            Severity.FAULT, "redis-old", f"Redis {info.get('redis_version')} is not tested; use 6.0 or newer"
+            Severity.FAULT, "redis-old", f"Redis {info.get('redis_version')} is not tested; use 6.2 or newer"
         )
     if info.get("role") != "master":
         yield Finding(Severity.FAULT, "redis-replica", "this server is a replica; name the primary")

@@ -32,12 +32,17 @@ from hashlib import sha1
 from typing import Final
 
 FORMAT: Final = "1"
-# Redis 6 has no acl_check_cmd: there a missing right shows only when it is used
+# Redis 6 has no acl_check_cmd, so there a missing permission shows only when the command is used. Redis 8.8
+# also checks the number of arguments: `arguments` lists it for the commands that do not take two.
 _RIGHTS: Final = """
 local function lacks(commands)
     local prefix = string.sub(KEYS[1], 1, -5)
+    local arguments = {
+        time = 0, hgetall = 1, pttl = 1, del = 1, hset = 3, hincrby = 3, zrange = 3, zrangebylex = 3, zadd = 3
+    }
     for command in string.gmatch(redis.acl_check_cmd and commands or '', '%S+') do
-        if not redis.acl_check_cmd(command, prefix .. (command == 'publish' and 'wake' or 's:')) then return command end
+        local words = {prefix .. (command == 'publish' and 'wake' or 's:'), '0', '0'}
+        if not redis.acl_check_cmd(command, unpack(words, 1, arguments[command] or 2)) then return command end
     end
 end
 """
