@@ -17,6 +17,7 @@ from incumbent.guardian import helper as helper_module
 from incumbent.guardian import supervisor
 from incumbent.guardian.supervisor import Guardian
 from tests.guardian.harness import Order, install_recorder, is_guardian
+from tests.runtime.test_syscalls import remove_pidfd
 
 pytestmark = pytest.mark.slow
 
@@ -29,7 +30,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 async def test_without_pidfd_the_ttl_alone_protects(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(os, "pidfd_open")
+    remove_pidfd(monkeypatch)
     with pytest.raises(Unsupported, match="only the TTL protects"):
         await Guardian.start()
 

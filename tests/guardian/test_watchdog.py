@@ -19,6 +19,7 @@ from incumbent.guardian import watchdog_client as client_module
 from incumbent.guardian.watchdog import ORDER, READY, RELEASED, Watchdog
 from incumbent.guardian.watchdog_client import WatchdogClient
 from incumbent.runtime.process import open_pidfd, process_start_ticks
+from incumbent.runtime.syscalls import pidfd_open
 
 NS = 1_000_000_000
 PATIENCE_S = 20.0
@@ -122,7 +123,7 @@ def test_an_order_that_arrives_during_a_stall_counts() -> None:
                 time.sleep(0.6)
 
     with victim() as process, os.fdopen(write, "wb", buffering=0) as orders:
-        pidfd = os.pidfd_open(process.pid)
+        pidfd = pidfd_open(process.pid)
         orders.write(ORDER.pack(1, now_ns() + NS // 2))
         Stalled(pidfd, read).run()
         os.close(pidfd)
@@ -141,7 +142,7 @@ def test_it_sleeps_between_the_end_of_orders_and_the_deadline() -> None:
             super()._obey()
 
     with victim() as process:
-        pidfd = os.pidfd_open(process.pid)
+        pidfd = pidfd_open(process.pid)
         os.write(write, ORDER.pack(1, now_ns() + NS // 5))
         os.close(write)
         Counted(pidfd, read).run()

@@ -11,6 +11,7 @@ import time
 from pathlib import Path
 
 import pytest
+from tests.runtime.test_syscalls import remove_pidfd
 
 from incumbent.errors import Unsupported
 from incumbent.runtime import clock as clock_module
@@ -244,7 +245,7 @@ def test_where_proc_hides_processes_nothing_is_proven(monkeypatch: pytest.Monkey
 
 
 def test_without_pidfd_it_says_what_protects(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(os, "pidfd_open")
+    remove_pidfd(monkeypatch)
     with pytest.raises(Unsupported, match="the TTL alone protects"):
         open_pidfd(os.getpid(), 1)
 

@@ -34,6 +34,7 @@ from incumbent.guardian.wire import (
     WatchSession,
 )
 from incumbent.runtime.process import process_start_ticks
+from incumbent.runtime.syscalls import has_pidfd
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -85,7 +86,7 @@ class Guardian:
                 "end_timeout", f"{end_timeout!r} is not a positive number", "give seconds, above 0"
             )
         ticks = process_start_ticks(os.getpid())
-        if not hasattr(os, "pidfd_open") or ticks is None:
+        if not has_pidfd() or ticks is None:
             raise Unsupported("this platform cannot report the end of a process; only the TTL protects")
         hello = GuardianHello(os.getpid(), ticks, end_timeout)
         hello = _with_trees(hello, trees)

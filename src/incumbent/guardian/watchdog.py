@@ -21,6 +21,7 @@ from typing import Final
 
 from incumbent.runtime.clock import TimerFd
 from incumbent.runtime.process import open_pidfd
+from incumbent.runtime.syscalls import pidfd_send_signal
 
 ORDER: Final = struct.Struct("<QQ")
 """A key and its deadline in nanoseconds; RELEASED deletes the key. Shorter than PIPE_BUF, so each order is written as a whole."""
@@ -83,7 +84,7 @@ class Watchdog:
 
     def _kill(self) -> None:
         try:
-            signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+            pidfd_send_signal(self._pidfd, signal.SIGKILL)
         except ProcessLookupError:
             return  # it has ended by itself
 

@@ -18,6 +18,7 @@ from incumbent.guardian.helper import START_TIMEOUT_S, spawn_module
 from incumbent.guardian.watchdog import ORDER, READY, RELEASED
 from incumbent.runtime.fork import call_in_child
 from incumbent.runtime.process import process_start_ticks
+from incumbent.runtime.syscalls import has_pidfd
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -119,7 +120,7 @@ class WatchdogClient:
 
     async def _start(self) -> None:
         ticks = process_start_ticks(os.getpid())
-        if not hasattr(os, "pidfd_open") or ticks is None:
+        if not has_pidfd() or ticks is None:
             raise Unsupported("on_stuck='kill' needs pidfd, which this platform lacks; use 'exit'")
         try:
             process = spawn_module("incumbent.guardian.watchdog", str(os.getpid()), str(ticks))

@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 
 from incumbent.errors import Unsupported
+from incumbent.runtime.syscalls import has_pidfd, pidfd_open
 
 STAT_START_TIME = 19
 """The position of starttime after the closing bracket of the command's name; see proc(5), field 22."""
@@ -30,12 +31,12 @@ def open_pidfd(pid: int, start_ticks: int) -> int | None:
     None if the process is dead already, and another one may have its pid. Raises Unsupported if the kernel has no pidfd: then only the TTL
     protects.
     """
-    if not hasattr(os, "pidfd_open"):
+    if not has_pidfd():
         raise Unsupported(
             "this platform has no pidfd, so a process's death cannot be proven; the TTL alone protects"
         )
     try:
-        pidfd = os.pidfd_open(pid)
+        pidfd = pidfd_open(pid)
     except ProcessLookupError:
         return None
     except OSError as error:

@@ -10,6 +10,7 @@ from itertools import chain
 from types import TracebackType
 
 from incumbent.run.tree import children
+from incumbent.runtime.syscalls import has_pidfd, pidfd_open, pidfd_send_signal
 
 
 class GuardianProcesses:
@@ -18,9 +19,9 @@ class GuardianProcesses:
     def __init__(self, parents: Collection[int]) -> None:
         self._stack = ExitStack()
         self._pidfds: list[int] = []
-        for pid in chain.from_iterable(map(children, parents)) if hasattr(os, "pidfd_open") else []:
+        for pid in chain.from_iterable(map(children, parents)) if has_pidfd() else []:
             try:
-                pidfd = os.pidfd_open(pid)
+                pidfd = pidfd_open(pid)
             except OSError:
                 continue  # it is dead
             self._stack.callback(os.close, pidfd)
@@ -37,6 +38,6 @@ class GuardianProcesses:
     def kill(self) -> None:
         for pidfd in self._pidfds:
             try:
-                signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+                pidfd_send_signal(pidfd, signal.SIGKILL)
             except ProcessLookupError:
                 continue  # it is dead

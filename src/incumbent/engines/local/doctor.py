@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import shutil
 import sqlite3
 from typing import Final
@@ -14,6 +13,7 @@ from incumbent.engines.local import look, parse
 from incumbent.engines.local.boot import this_boot
 from incumbent.engines.local.directory import is_used, nearest, prepare_directory
 from incumbent.runtime.clock import BoottimeClock
+from incumbent.runtime.syscalls import has_pidfd
 
 FREE_BYTES_LOW: Final = 100 * 1024 * 1024
 
@@ -36,7 +36,7 @@ async def examine(url: str) -> Examination:
                 "this platform's clock may stop during suspend: after a suspend only fencing tokens protect",
             )
         )
-    if not hasattr(os, "pidfd_open"):
+    if not has_pidfd():
         findings.append(
             Finding(
                 Severity.WARNING,

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from incumbent.runtime.process import process_start_ticks
+from incumbent.runtime.syscalls import has_pidfd, pidfd_open
 
 NAMESPACE = Path("/proc/self/ns/pid")
 
@@ -47,10 +48,10 @@ class HolderProcess:
         `here` is the caller's pid namespace. None: the process cannot be watched from there.
         Raises ProcessLookupError if the process is dead.
         """
-        if not self.namespace or self.namespace != here or not hasattr(os, "pidfd_open"):
+        if not self.namespace or self.namespace != here or not has_pidfd():
             return None
         try:
-            pidfd = os.pidfd_open(self.pid)
+            pidfd = pidfd_open(self.pid)
         except ProcessLookupError:
             raise
         except OSError as error:
