@@ -6,6 +6,8 @@ import signal
 
 from hypothesis import HealthCheck, settings
 
+pytest_plugins = ["tests.skips"]
+
 # No deadline per example: a busy machine is no fault of the code. A failure prints the line that replays it.
 settings.register_profile(
     "incumbent", deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow]

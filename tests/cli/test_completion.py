@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from incumbent.cli import main
+from tests.servers.packages import tool
 
 ASK = {
     "bash": """
@@ -44,12 +44,14 @@ complete -C "incumbent {plain}"
     ],
 )
 def test_the_shell_completes(shell: str, typed: list[str], found: list[str]) -> None:
-    if shutil.which(shell) is None:
-        pytest.skip(f"{shell} is not installed")
     script = ASK[shell].format(words=" ".join(f"'{word}'" for word in typed), plain=" ".join(typed))
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     done = subprocess.run(
-        [shell, "-c", script], env=os.environ | {"PATH": path}, capture_output=True, text=True, check=True
+        [tool(shell), "-c", script],
+        env=os.environ | {"PATH": path},
+        capture_output=True,
+        text=True,
+        check=True,
     )
     assert done.stderr == ""
     assert sorted(line.split("\t")[0] for line in done.stdout.splitlines()) == found

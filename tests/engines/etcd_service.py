@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,12 +10,9 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-import pytest
-
 from incumbent.engines import registry
 from incumbent.engines.api import Engine
 from tests.servers.etcd import VERSION, Etcd, etcd
-from tests.servers.packages import NotAvailable
 
 FAST: Final = ("--heartbeat-interval", "50", "--election-timeout", "500", "--unsafe-no-fsync")
 """The least TTL is then 1 s."""
@@ -60,11 +56,5 @@ class EtcdService:
 def serving(
     directory: Path, members: int = 1, *options: str, version: str = VERSION, **settings: object
 ) -> Iterator[EtcdService]:
-    """Skips on a machine that cannot have the packages; under CI that is a failure."""
-    try:
-        with etcd(directory, members, *FAST, *options, version=version, **settings) as server:  # type: ignore[arg-type]
-            yield EtcdService(server)
-    except NotAvailable as reason:
-        if os.environ.get("CI"):
-            raise
-        pytest.skip(str(reason))
+    with etcd(directory, members, *FAST, *options, version=version, **settings) as server:  # type: ignore[arg-type]
+        yield EtcdService(server)

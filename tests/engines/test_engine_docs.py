@@ -14,7 +14,7 @@ from pathlib import Path
 
 from incumbent.engines.api import Guarantees
 from incumbent.engines.registry import BUILT_IN
-from tests.interop import page
+from tests.interop import libraries, page
 from tests.interop.versions import EVERY
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -51,7 +51,11 @@ def table(engines: dict[str, Guarantees]) -> str:
 
 
 def with_tables(text: str) -> str:
-    for name, rows in (("declared", table(declared())), ("tested", page.summary())):
+    for name, rows in (
+        ("declared", table(declared())),
+        ("tested", page.summary()),
+        ("libraries", libraries.table()),
+    ):
         begin, end = (f"<!-- {name}: {edge} -->\n" for edge in ("begin", "end"))
         before, _, rest = text.partition(begin)
         text = before + begin + rows + end + rest.partition(end)[2]

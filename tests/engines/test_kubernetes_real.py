@@ -17,8 +17,8 @@ from incumbent.engines.kubernetes.engine import KubernetesEngine
 from incumbent.engines.registry import bump
 from incumbent.errors import IncarnationChanged, Overloaded
 from tests.engines.kubernetes_lab import joined, leading
-from tests.servers.apiservers import VERSION_ETCD, ApiServers, api_servers
-from tests.servers.etcd import etcd, program
+from tests.servers.apiservers import ApiServers, api_servers
+from tests.servers.etcd import VERSION_NEWEST, etcd, program
 from tests.servers.kubernetes import FAKE, VERSION
 
 pytestmark = [
@@ -54,7 +54,7 @@ async def turn(engine: KubernetesEngine) -> int:
 def save(servers: ApiServers, backup: Path) -> None:
     ((host, port),) = servers.etcd.clients.values()
     endpoint = f"--endpoints=http://{host}:{port}"
-    command = [program("etcdctl", VERSION_ETCD), endpoint, "snapshot", "save", backup]
+    command = [program("etcdctl", VERSION_NEWEST), endpoint, "snapshot", "save", backup]
     subprocess.run(command, check=True, capture_output=True)
 
 
@@ -67,7 +67,7 @@ def restore(servers: ApiServers, backup: Path, *options: str) -> None:
     host, port = servers.etcd._peers["m0"]
     peer = f"http://{host}:{port}"
     cluster = ["--name=m0", f"--initial-cluster=m0={peer}", f"--initial-advertise-peer-urls={peer}"]
-    command = [program("etcdutl", VERSION_ETCD), "snapshot", "restore", backup, f"--data-dir={data}"]
+    command = [program("etcdutl", VERSION_NEWEST), "snapshot", "restore", backup, f"--data-dir={data}"]
     subprocess.run([*command, *cluster, *options], check=True, capture_output=True)
     servers.etcd.restart()
     servers.restart()
@@ -105,7 +105,7 @@ async def test_no_token_comes_twice_after_a_restore(
 async def test_who_leaves_an_etcd_without_space_is_gone(tmp_path: Path) -> None:
     """Deletions need none."""
     with (
-        etcd(tmp_path, 1, f"--quota-backend-bytes={QUOTA_BYTES}", version=VERSION_ETCD) as store,
+        etcd(tmp_path, 1, f"--quota-backend-bytes={QUOTA_BYTES}", version=VERSION_NEWEST) as store,
         ApiServers(tmp_path, store).running() as servers,
     ):
         async with connected(servers) as engine, connected(servers) as other:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import sqlite3
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -20,7 +19,6 @@ import incumbent
 from incumbent.engines.registry import BUILT_IN
 from incumbent.testing.kubernetes import KubernetesFake
 from tests.servers.etcd import etcd
-from tests.servers.packages import NotAvailable
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
 from tests.servers.zookeeper import zookeeper
@@ -198,17 +196,12 @@ async def test_looking_changes_nothing(engine: str, tmp_path: Path) -> None:
                 changed.append(f"{words[0]}, {state}: {before!r:.1500}\nbecame {after!r:.1500}\n{out}")
             before = after
 
-    try:
-        async with STORES[engine](tmp_path / "server") as (url, content):
-            await look_at_all(url, content, "fresh")
-            fresh = await content()
-            async with incumbent.connect(url, ttl=5) as cluster, cluster.election("jobs").campaign():
-                pass
-            await asyncio.sleep(0.5)  # what the end of a term writes behind it
-            assert await content() != fresh  # the comparison sees changes
-            await look_at_all(url, content, "used")
-    except NotAvailable as reason:
-        if os.environ.get("CI"):
-            raise
-        pytest.skip(str(reason))
+    async with STORES[engine](tmp_path / "server") as (url, content):
+        await look_at_all(url, content, "fresh")
+        fresh = await content()
+        async with incumbent.connect(url, ttl=5) as cluster, cluster.election("jobs").campaign():
+            pass
+        await asyncio.sleep(0.5)  # what the end of a term writes behind it
+        assert await content() != fresh  # the comparison sees changes
+        await look_at_all(url, content, "used")
     assert not changed, "\n".join(changed)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sqlite3
 from itertools import pairwise
 from pathlib import Path
@@ -14,7 +13,6 @@ from incumbent.engines.registry import BUILT_IN
 from tests.engines import user_program
 from tests.engines.candidates import Candidates, candidates
 from tests.servers.every import EVERY
-from tests.servers.packages import NotAvailable
 
 pytestmark = pytest.mark.slow
 
@@ -31,26 +29,21 @@ def test_one_program_runs_on_every_engine(engine: str, tmp_path: Path) -> None:
     database = tmp_path / "jobs.db"
     program = (user_program.__file__, str(database), "none")
     (tmp_path / "server").mkdir()
-    try:
-        with (
-            EVERY[engine](tmp_path / "server") as url,
-            candidates(tmp_path, TTL_S, program) as standing,
-        ):
-            standing.start("a", url)
-            first = until_written(standing, 0)
-            standing.start("b", url)
-            standing.kill("a")
-            second = until_written(standing, first.token)
-            standing.start("a", url)
-            assert standing.terminate("b") == 0
-            until_written(standing, second.token)
-            assert [event.candidate for event in standing.elected()] == ["a", "b", "a"]
-            assert standing.until_ended(second.token).reason == "resigned"
-            standing.check()
-    except NotAvailable as reason:
-        if os.environ.get("CI"):
-            raise
-        pytest.skip(str(reason))
+    with (
+        EVERY[engine](tmp_path / "server") as url,
+        candidates(tmp_path, TTL_S, program) as standing,
+    ):
+        standing.start("a", url)
+        first = until_written(standing, 0)
+        standing.start("b", url)
+        standing.kill("a")
+        second = until_written(standing, first.token)
+        standing.start("a", url)
+        assert standing.terminate("b") == 0
+        until_written(standing, second.token)
+        assert [event.candidate for event in standing.elected()] == ["a", "b", "a"]
+        assert standing.until_ended(second.token).reason == "resigned"
+        standing.check()
     assert written(database) == [event.token for event in standing.elected()]
 
 

@@ -35,7 +35,7 @@ from incumbent.errors import (
 )
 from tests.engines.leading import ended_by_the_guardian, incarnation_raised, lead, opened, until_reached
 from tests.servers.pgbouncer import pgbouncer
-from tests.servers.postgres import STANDBY, WHOLE, Postgres, postgres
+from tests.servers.postgres import STANDBY, Postgres, postgres
 
 pytestmark = pytest.mark.slow
 
@@ -416,7 +416,6 @@ async def test_passwords_are_not_shown(server: Postgres) -> None:
         assert "s3cret" not in repr(session) + repr(engine)
 
 
-@pytest.mark.skipif(not WHOLE, reason="npm's PostgreSQL is built without TLS")
 async def test_tls_proves_who_the_server_is(tmp_path: Path) -> None:
     """Through libpq's sslmode, also in the guardian's ender."""
     ours, other = trustme.CA(), trustme.CA()

@@ -13,7 +13,7 @@ from incumbent.engines.api import Waiting
 from incumbent.engines.postgres.engine import SCHEME
 from incumbent.engines.reference import Reference
 from tests.engines.leading import lead, opened, until_reached
-from tests.servers.postgres import PRIMARY, WHOLE, Postgres, postgres
+from tests.servers.postgres import PRIMARY, Postgres, postgres
 
 pytestmark = pytest.mark.slow
 STORED = Path(__file__).parent / "stored" / "postgresql-d909ef1.sql"
@@ -38,7 +38,6 @@ def next_timeline(server: Postgres) -> None:
 
 
 @pytest.mark.timeout(180)  # an upgrade starts and stops both servers several times
-@pytest.mark.skipif(not WHOLE, reason="npm's PostgreSQL comes without pg_upgrade and pg_dump")
 async def test_tokens_rise_over_a_major_upgrade_and_a_dump(server: Postgres) -> None:
     """P30, P31: pg_upgrade begins with timeline 1 again. Who was connected all the time leads on, too."""
     async with opened(f"{server.url()}?timeout=2") as engine:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import sqlite3
 import time
 from collections.abc import Callable
@@ -22,7 +21,6 @@ from incumbent.runtime.machine_id import machine_id
 from tests.engines import user_program
 from tests.engines.candidates import PATIENCE_S, Candidates, candidates
 from tests.servers.every import EVERY
-from tests.servers.packages import NotAvailable
 
 pytestmark = pytest.mark.slow
 
@@ -37,13 +35,8 @@ def test_a_restarted_leader_does_not_wait_for_its_own_ttl(engine: str, tmp_path:
     (tmp_path / "server").mkdir()
     program = (user_program.__file__, str(tmp_path / "jobs.db"), str(tmp_path / "leader"))
     ttl_s = TTL_S_OF_ZOOKEEPER if engine == "zookeeper" else TTL_S
-    try:
-        with EVERY[engine](tmp_path / "server") as url, candidates(tmp_path, ttl_s, program) as standing:
-            _resumed(tmp_path, url, standing, ttl_s, proves_death=engine == "local")
-    except NotAvailable as reason:
-        if os.environ.get("CI"):
-            raise
-        pytest.skip(str(reason))
+    with EVERY[engine](tmp_path / "server") as url, candidates(tmp_path, ttl_s, program) as standing:
+        _resumed(tmp_path, url, standing, ttl_s, proves_death=engine == "local")
 
 
 def _resumed(directory: Path, url: str, standing: Candidates, ttl_s: float, *, proves_death: bool) -> None:

@@ -1,39 +1,42 @@
-"""``make interop``: each engine on the servers of today, beside the candidates that others write; prints one table.
+"""``make interop``: test each engine on every listed server version, and next to other libraries' candidates.
 
-The last line says how much passed and failed; the exit status is 1 when anything failed. Servers that cannot be had are named; under CI that is a
-failure, too.
+Every test runs once. The exit status is 1 if a test failed, or if nothing ran on a server.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
+import re
 import shutil
 import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
 from typing import Final
+
+import pytest
 
 from tests.interop import page, programs
 from tests.interop.results import Case, Result, cases, command
 from tests.interop.versions import EVERY, Server
-from tests.servers.packages import NotAvailable
+from tests.servers.packages import NotAvailable, fetch_all
 
 ROOT: Final = Path(__file__).parents[2]
-BY_MAKE_TEST: Final = (ROOT / ".pytest_cache" / "fast.xml", ROOT / ".pytest_cache" / "slow.xml")
+REPORTS: Final = [
+    ROOT / ".cache" / "reports" / f"{step}.xml" for step in ("fast", "slow", "timing", "long", "long-timing")
+]
 AT_ONCE: Final = 3
 """Most tests wait for time."""
 
 
 def told_by_make_test() -> Sequence[Case]:
-    """Its results, when they are of the code that is there."""
+    """The results of `make test` and `make test-long`, unless the code has changed since."""
     changed = max(path.stat().st_mtime for place in ("src", "tests") for path in (ROOT / place).rglob("*.py"))
-    fresh = all(report.exists() and report.stat().st_mtime > changed for report in BY_MAKE_TEST)
-    return list(cases(BY_MAKE_TEST)) if fresh else []
+    fresh = all(report.exists() and report.stat().st_mtime > changed for report in REPORTS)
+    return list(cases(REPORTS)) if fresh else []
 
 
 def run(server: Server, words: Sequence[str], report: Path) -> Sequence[Case]:
@@ -42,7 +45,7 @@ def run(server: Server, words: Sequence[str], report: Path) -> Sequence[Case]:
         **{f"INCUMBENT_TEST_{name}": version for name, version in server.chosen.items()},
     }
     with report.with_suffix(".log").open("wb") as log:
-        subprocess.run(
+        done = subprocess.run(
             command(report, *words),
             cwd=ROOT,
             env=environment,
@@ -51,44 +54,35 @@ def run(server: Server, words: Sequence[str], report: Path) -> Sequence[Case]:
             stderr=log,
             check=False,
         )
-    return list(cases([report])) if report.exists() else []
+    found = list(cases([report])) if report.exists() else []
+    if (
+        done.returncode not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
+        and not Result.of(server, found).failed
+    ):
+        # A crash or an import error belongs to no test, and must not pass unnoticed.
+        file, _, name = server.tests[0].partition("::")
+        said = f"pytest exited with {done.returncode}: {report.with_suffix('.log').read_text()[-250:]}"
+        found.append(Case(file, name or " ".join(("pytest", *server.only)), "failed", said, ""))
+    return found
 
 
-def result(server: Server, before: Sequence[Case], directory: Path) -> Result | NotAvailable:
-    """`before`: what `make test` told, which need not run twice."""
+def step(server: Server, marker: str, before: Sequence[Case], directory: Path) -> Sequence[Case]:
+    """Run the server's tests that match `marker`, except for those whose results are in `before`."""
     began = time.monotonic()
-    try:
-        server.fetch()
-    except NotAvailable as reason:
-        return reason
-    name = "".join(letter if letter.isalnum() else "-" for letter in f"{server.engine} {server.name}")
-    usual = [] if server.chosen else before
-    known = {name for case in usual for name in (case.file, case.id)}
+    known = set() if server.chosen else {name for case in before for name in (case.file, case.id)}
     tests = [test for test in (*server.tests, server.beside) if test and test not in known]
+    if not tests:
+        return []
+    name = re.sub(r"\W", "-", f"{server.engine} {server.name} {marker}")
     words = ["-k", " or ".join(server.only)] if server.only else []
-    found = [] if not tests else run(server, [*words, *tests], directory / f"{name}.xml")
-    told = Result.of(server, [*usual, *found])
-    if told.failed:  # alone, since others took the processors meanwhile
-        ids = [case.id for case in told.failed]
-        again = {case.id: case for case in run(server, ids, directory / f"{name}-again.xml")}
-        told = Result.of(
-            server, [again.get(case.id, case) for case in (*told.checks, *told.others, *told.beside)]
+    found = run(server, ["-m", marker, *words, *tests], directory / f"{name}.xml")
+    if found:
+        failed = sum(case.outcome == "failed" for case in found)
+        print(
+            f"{server.name} ({marker}): {failed} of {len(found)} failed in {time.monotonic() - began:.0f} s",
+            flush=True,
         )
-    print(
-        f"{server.engine}, {server.name}: {told.passed} passed, {len(told.failed)} failed, {time.monotonic() - began:.0f} s",
-        flush=True,
-    )
-    return told
-
-
-def fetch(servers: Sequence[Server]) -> int:
-    """Before they are needed, one after the other. What cannot be had is said by the run that wants it."""
-    for get in (*programs.EVERY, *(server.fetch for server in servers)):
-        try:
-            get()
-        except NotAvailable as reason:
-            print(reason, file=sys.stderr)
-    return 0
+    return found
 
 
 def tell(results: Mapping[Server, Result | NotAvailable], directory: Path) -> int:
@@ -100,7 +94,7 @@ def tell(results: Mapping[Server, Result | NotAvailable], directory: Path) -> in
     for server, told in found.items():
         for case in told.failed:
             print(f"FAILED on {server.name}: {case.id}: {case.said[:300]}")
-    failed = sum(len(told.failed) for told in found.values()) + (len(missing) if os.environ.get("CI") else 0)
+    failed = sum(len(told.failed) for told in found.values())
     empty = [server.name for server, told in found.items() if not told.passed]
     if empty:
         print(f"FAILED: nothing ran on {', '.join(empty)}")
@@ -127,17 +121,29 @@ def main() -> int:
         for each in EVERY
         if any(word.lower() in f"{each.engine} {each.name}".lower() for word in options.only)
     ]
+    missing = fetch_all(
+        {
+            f"{build.__name__} candidate": build
+            for build in programs.EVERY
+            if any(each.beside for each in chosen)
+        }
+        | {each.name: each.fetch for each in chosen}
+    )
     if options.fetch:
-        return fetch(chosen)
+        return 0
     directory = ROOT / ".cache" / "interop" / str(os.getpid())
     directory.mkdir(parents=True)
-    results = dict[Server, Result | NotAvailable]()
-    with ThreadPoolExecutor(AT_ONCE) as at_once:
-        told = at_once.map(partial(result, before=told_by_make_test(), directory=directory), chosen)
-        for server, one in zip(chosen, told, strict=True):
-            results[server] = one
-            if options.write and isinstance(one, Result) and one.passed and not one.failed:
-                page.write({server: one})
+    results: dict[Server, Result | NotAvailable] = {
+        each: missing[each.name] for each in chosen if each.name in missing
+    }
+    available, before = [each for each in chosen if each not in results], told_by_make_test()
+    with ThreadPoolExecutor(AT_ONCE) as threads:
+        parallel = list(threads.map(lambda each: step(each, "not timing", before, directory), available))
+    for server, found in zip(available, parallel, strict=True):
+        serial = step(server, "timing", before, directory)
+        results[server] = result = Result.of(server, [*([] if server.chosen else before), *found, *serial])
+        if options.write and result.passed and not result.failed:
+            page.write({server: result})
     return tell(results, directory)
 
 

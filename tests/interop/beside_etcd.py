@@ -54,7 +54,7 @@ class EtcdCtl(Foreign):
 
 @pytest.mark.timeout(300)
 def test_ours_share_an_election_with_gos_and_etcdctls(tmp_path: Path, record_property) -> None:
-    programs.need(programs.etcd)
+    programs.etcd()
     history, servers = tmp_path / "history.jsonl", tmp_path / "servers"
     servers.mkdir()
 

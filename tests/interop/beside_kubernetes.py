@@ -20,7 +20,7 @@ TTL_S: Final = 3
 
 @pytest.mark.timeout(300)
 def test_ours_share_a_lease_with_client_gos(tmp_path: Path, record_property) -> None:
-    programs.need(programs.kubernetes)
+    programs.kubernetes()
     history, servers = tmp_path / "history.jsonl", tmp_path / "servers"
     servers.mkdir()
     with api_servers(servers, SERVERS) as api:

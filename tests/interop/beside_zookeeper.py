@@ -42,7 +42,7 @@ def curator(recipe: str, relay: Relay, name: str) -> list[str]:
 @pytest.mark.parametrize("layout", ["kazoo", "curator"])
 def test_ours_share_an_election(layout: str, tmp_path: Path, record_property) -> None:
     if layout == "curator":
-        programs.need(programs.curator)
+        programs.curator()
     history, servers = tmp_path / "history.jsonl", tmp_path / "servers"
     servers.mkdir()
 
@@ -71,7 +71,7 @@ def test_ours_share_an_election(layout: str, tmp_path: Path, record_property) ->
 @pytest.mark.timeout(120)
 def test_a_leader_latch_is_refused(tmp_path: Path) -> None:
     """Curator's `LeaderLatch` looks only at nodes of its own recipe, so it leads whoever else does. Ours lead beside none."""
-    programs.need(programs.curator)
+    programs.curator()
     path, servers = tmp_path / "history.jsonl", tmp_path / "servers"
     servers.mkdir()
     history = History(path)

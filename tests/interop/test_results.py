@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.interop import page
-from tests.interop.__main__ import tell
+from tests.interop.__main__ import run, tell
 from tests.interop.results import Result, cases, command
 from tests.interop.versions import Server
-from tests.servers.packages import NotAvailable
+from tests.servers.packages import FetchFailed, NotAvailable, fetch_all
 
 SUITE = """
 import pytest
@@ -36,19 +36,26 @@ def test_beside_go(record_property):
 """
 
 
-@pytest.mark.parametrize(("under_ci", "status"), [("", 0), ("true", 1)])
-def test_a_server_that_cannot_be_had_is_named(
-    under_ci: str,
-    status: int,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    monkeypatch.setenv("CI", under_ci)
-    assert tell({Server("etcd", "etcd 9", []): NotAvailable("there is no go")}, tmp_path) == status
-    said = capsys.readouterr().out
-    assert "NOT TRIED: etcd 9: there is no go" in said
-    assert said.splitlines()[-1] == f"0 passed, {status} failed"
+def test_server_that_this_machine_cannot_have_is_named(tmp_path, capsys):
+    assert tell({Server("etcd", "etcd 9", []): NotAvailable("it needs Debian")}, tmp_path) == 0
+    assert "NOT TRIED: etcd 9: it needs Debian" in capsys.readouterr().out
+
+
+def test_failed_download_fails_the_run():
+    def fetch():
+        raise FetchFailed("no such version")
+
+    with pytest.raises(SystemExit, match="no such version"):
+        fetch_all({"etcd 9": fetch})
+
+
+@pytest.mark.slow
+def test_crash_of_pytest_counts_as_a_failure(tmp_path):
+    test = tmp_path / "test_crash.py"
+    test.write_text("import os\nos._exit(9)\n")
+    server = Server("etcd", "etcd 9", [str(test)])
+    (failed,) = Result.of(server, run(server, server.tests, tmp_path / "report.xml")).failed
+    assert "exited with 9" in failed.said
 
 
 @pytest.fixture

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -69,27 +69,36 @@ def _redis(name: str, version: str, **chosen: str) -> Server:
     )
 
 
-def _kubernetes(name: str, servers: int) -> Server:
+def _kubernetes(name: str, servers: int, version: str = apiservers.VERSION) -> Server:
     return Server(
-        "kubernetes", f"{name} {apiservers.VERSION}", _tests("kubernetes"), "tests/interop/beside_kubernetes.py",
-        {"KUBERNETES": apiservers.VERSION, "KUBERNETES_SERVERS": str(servers)}, fetch=apiservers.program,
+        "kubernetes", f"{name} {version}", _tests("kubernetes"), "tests/interop/beside_kubernetes.py",
+        {"KUBERNETES": version, "KUBERNETES_SERVERS": str(servers)}, fetch=lambda: apiservers.program(version),
     )  # fmt: skip
+
+
+def _suite(server: Server, *more: str) -> Server:
+    """Only the conformance suite, and the test files with these words in their name."""
+    tests = [test for test in server.tests if any(word in test for word in ("conformance", *more))]
+    return replace(server, tests=tests, beside="")
 
 
 EVERY: Final = (
     Server("local", "a directory", _tests("local")),
     Server("cluster", "three voters", _tests("cluster")),
-    _etcd("3.7.4", ETCD="3.7.4"),
+    _etcd(etcd.VERSION_NEWEST),
     _etcd("3.6.17", ETCD="3.6.17"),
-    _etcd(etcd.VERSION_WHEEL),
     _etcd(etcd.VERSION_DEBIAN, ETCD=etcd.VERSION_DEBIAN),
     _zookeeper("3.9.6", ZOOKEEPER="3.9.6"),
     _zookeeper(zookeeper.DEBIAN_VERSION),
-    _postgres("18", POSTGRES="18"),
+    _suite(_zookeeper("3.5.10", ZOOKEEPER="3.5.10")),
+    _postgres("18.6", POSTGRES="18.6"),
     _postgres(postgres.DEBIAN),
+    _suite(_postgres("13.23", POSTGRES="13.23"), "functions"),
     Server("postgresql", "PgBouncer", _tests("postgres"), only=("pgbouncer", "pool")),
-    _redis("Valkey 9.1.2", "valkey-9.1.2", REDIS="valkey-9.1.2"),
+    _redis("Redis 8.8.0", "8.8.0", REDIS="8.8.0"),
     _redis("Redis 7", redis.DEBIAN),
+    _suite(_redis("Redis 6.2.5", "6.2.5", REDIS="6.2.5"), "processes"),
+    _redis("Valkey 9.1.0", "valkey-9.1.0", REDIS="valkey-9.1.0"),
     Server(
         "redis", "Redis Cluster",
         ("tests/interop/redis_cluster_conformance.py", "tests/engines/test_redis_cluster.py"),
@@ -97,4 +106,5 @@ EVERY: Final = (
     Server("kubernetes", "the fake of `incumbent.testing`", _tests("kubernetes")),
     _kubernetes("an API server", 1),
     _kubernetes("two API servers", 2),
+    _suite(_kubernetes("kube-apiserver", 1, "1.29.4")),
 )  # fmt: skip

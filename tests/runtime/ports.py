@@ -2,23 +2,39 @@
 
 from __future__ import annotations
 
+import fcntl
+import os
 import random
 import socket
+import tempfile
+from pathlib import Path
 
 from incumbent.runtime.frames import Address
 
-EPHEMERAL_PORTS_MIN = 32768
-"""Linux hands these to outgoing connections, so a port above could be taken while its voter is down."""
+PORTS = range(10_000, 32_768)
+"""Linux assigns higher ports to outgoing connections, so one could be taken while its voter is down."""
+LAST_PORT = Path(tempfile.gettempdir(), f"incumbent-test-port-{os.geteuid()}")
 
 
 def free_addresses(*names: str) -> dict[str, Address]:
-    """A free loopback port per name, out of the range that outgoing connections take theirs from."""
+    """A free loopback port for each name."""
     found: dict[str, Address] = {}
     while len(found) < len(names):
-        port = random.SystemRandom().randrange(10_000, EPHEMERAL_PORTS_MIN)
+        port = _next_port()
         try:
             with socket.create_server(("127.0.0.1", port)):
                 found[names[len(found)]] = ("127.0.0.1", port)
         except OSError:
             continue
     return found
+
+
+def _next_port() -> int:
+    """All test processes share one counter: a port also looks free while another test's server is down."""
+    with os.fdopen(os.open(LAST_PORT, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600), "r+") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        last = int(file.read() or random.SystemRandom().choice(PORTS))
+        port = last + 1 if last + 1 in PORTS else PORTS.start
+        file.seek(0)
+        file.write(str(port))
+    return port

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import secrets
 from pathlib import Path
 
@@ -13,7 +12,6 @@ import incumbent
 from incumbent.engines import registry
 from incumbent.errors import LeadershipLost, NotAllowed
 from tests.servers.every import EVERY
-from tests.servers.packages import NotAvailable
 from tests.servers.postgres import postgres
 
 pytestmark = pytest.mark.slow
@@ -34,13 +32,8 @@ def test_whoever_may_take_part_can_end_any_term(engine: str, tmp_path: Path) -> 
             async with other.election("e").campaign() as next_term:
                 assert next_term.token > token
 
-    try:
-        with EVERY[engine](tmp_path) as url:
-            asyncio.run(evict(url))
-    except NotAvailable as reason:
-        if os.environ.get("CI"):
-            raise
-        pytest.skip(str(reason))
+    with EVERY[engine](tmp_path) as url:
+        asyncio.run(evict(url))
 
 
 async def test_a_role_of_postgresql_without_rights_neither_leads_nor_looks() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from pathlib import Path
 
 import pytest
@@ -11,7 +10,6 @@ import pytest
 from incumbent.engines import examination, registry
 from incumbent.engines.examination import Severity, plain_text
 from tests.servers.every import EVERY
-from tests.servers.packages import NotAvailable
 
 
 def test_this_host_needs_no_tls() -> None:
@@ -28,13 +26,8 @@ def test_every_doctor_warns_of_plain_text(
     engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The servers are on loopback, which is taken for another host."""
-    try:
-        with EVERY[engine](tmp_path) as url:
-            monkeypatch.setattr(examination, "is_loopback", lambda _: False)
-            found = {finding.code: finding for finding in asyncio.run(registry.examine(url)).findings}
-    except NotAvailable as reason:
-        if os.environ.get("CI"):
-            raise
-        pytest.skip(str(reason))
+    with EVERY[engine](tmp_path) as url:
+        monkeypatch.setattr(examination, "is_loopback", lambda _: False)
+        found = {finding.code: finding for finding in asyncio.run(registry.examine(url)).findings}
     words = found[f"{engine}-plain-text"].words
     assert "others on the network can read and change what is sent; " in words

@@ -9,7 +9,6 @@ import asyncio
 import http.client
 import json
 import logging
-import os
 import re
 import sqlite3
 import traceback
@@ -40,7 +39,6 @@ from incumbent.server.http import StatusServer
 from incumbent.server.terms import pages
 from incumbent.text import get_logger, one_line
 from tests.servers.every import EVERY
-from tests.servers.packages import NotAvailable
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
 
@@ -74,13 +72,8 @@ def test_elections_and_candidates_of_odd_names_never_meet(engine: str, tmp_path:
             for name in NAMES:
                 assert [r.candidate for r in await cluster.election(name).operations.history()] == [name]
 
-    try:
-        with EVERY[engine](tmp_path) as url:
-            asyncio.run(lead(url))
-    except NotAvailable as reason:
-        if os.environ.get("CI"):
-            raise
-        pytest.skip(str(reason))
+    with EVERY[engine](tmp_path) as url:
+        asyncio.run(lead(url))
 
 
 async def test_names_that_no_engine_takes_are_refused_at_the_door(tmp_path: Path) -> None:

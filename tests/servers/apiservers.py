@@ -12,13 +12,14 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
+import trustme
+
 from tests.runtime.ports import free_addresses
 from tests.servers.ensemble import Ensemble
-from tests.servers.etcd import Etcd, etcd
-from tests.servers.packages import NotAvailable, chosen, go_source
+from tests.servers.etcd import VERSION_NEWEST, Etcd, etcd
+from tests.servers.packages import chosen, conda, go_source
 
 VERSION: Final = "1.37"
-VERSION_ETCD: Final = "3.7.4"
 SOURCE: Final = Path(__file__).parent / "apiserver"
 LEASES: Final = "/apis/coordination.k8s.io/v1/namespaces/{}/leases"
 VERBS: Final = ("get", "list", "watch", "create", "update", "delete", "deletecollection")
@@ -28,9 +29,9 @@ ADMIN: Final = "admin"
 
 
 def program(version: str = VERSION) -> Path:
-    """The first build takes up to eight minutes, one after a change ten seconds."""
+    """Our small server on Kubernetes's own libraries, or for another version the whole kube-apiserver."""
     if version != VERSION:
-        raise NotAvailable(f"{SOURCE}/go.mod is of Kubernetes {VERSION}, not {version}")
+        return conda("kubernetes-server", version) / "kube-apiserver"
     return go_source(SOURCE) / SOURCE.name
 
 
@@ -62,11 +63,13 @@ class ApiServers(Ensemble):
         new.write_text(json.dumps({"users": users, "namespaces": namespaces}))
         new.rename(self._directory / "cluster.json")
 
+    def _options(self, stores: str, host: str, port: int) -> dict[str, object]:
+        return {"etcd": stores, "host": host, "port": port, "dir": self._directory}
+
     def start(self, name: str) -> None:
-        host, port = self.clients[name]
         stores = ",".join(f"http://{at}:{number}" for at, number in self.etcd.clients.values())
-        options = {"etcd": stores, "host": host, "port": str(port), "dir": str(self._directory)}
-        command = [str(self._program), *(f"-{option}={value}" for option, value in options.items())]
+        options = self._options(stores, *self.clients[name])
+        command = [str(self._program), *(f"--{option}={value}" for option, value in options.items())]
         with self._said(name).open("wb") as said, (self._directory / f"{name}.log").open("ab") as log:
             self.processes[name] = subprocess.Popen(command, stdout=said, stderr=log)
 
@@ -122,11 +125,47 @@ class ApiServers(Ensemble):
         return path
 
 
+class KubeApiServer(ApiServers):
+    """The released kube-apiserver. Its only user is ADMIN, so it cannot run the tests of permissions."""
+
+    start_timeout_s = 90.0
+
+    def _options(self, stores: str, host: str, port: int) -> dict[str, object]:
+        identity, tokens = self._directory / "server.pem", self._directory / "tokens.csv"
+        if not identity.exists():
+            authority = trustme.CA()
+            authority.cert_pem.write_to_path(self.ca)
+            authority.issue_cert(host).private_key_and_cert_chain_pem.write_to_path(identity)
+            tokens.write_text(f"{ADMIN},{ADMIN},1,system:masters\n")
+        return {
+            "etcd-servers": stores,
+            "bind-address": host,
+            "advertise-address": host,
+            "secure-port": port,
+            "endpoint-reconciler-type": "none",
+            "tls-cert-file": identity,
+            "tls-private-key-file": identity,
+            "token-auth-file": tokens,
+            "service-account-issuer": self.url,
+            "service-account-key-file": identity,
+            "service-account-signing-key-file": identity,
+        }
+
+    def leader(self) -> str | None:
+        try:
+            self.ask("GET", "/readyz", token=ADMIN)
+            self.ask("GET", "/api/v1/namespaces/default", token=ADMIN)
+        except OSError:
+            return None
+        return next(iter(self.processes), None)
+
+
 @contextmanager
 def api_servers(directory: Path, members: int = 1, *, host: str = "127.0.0.1") -> Iterator[ApiServers]:
     """Serving; gone afterwards, with their etcd."""
+    kind = ApiServers if chosen("kubernetes", VERSION) == VERSION else KubeApiServer
     with (
-        etcd(directory, 1, version=VERSION_ETCD) as store,
-        ApiServers(directory, store, members, host=host).running() as servers,
+        etcd(directory, 1, version=VERSION_NEWEST) as store,
+        kind(directory, store, members, host=host).running() as servers,
     ):
         yield servers

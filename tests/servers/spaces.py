@@ -30,8 +30,8 @@ def can_make() -> str | None:
 
 @contextmanager
 def apart(*names: str) -> Iterator[Spaces]:
-    """A host for each name; gone afterwards."""
-    spaces = Spaces(names)
+    """A host for each name, removed afterwards. Without root, all of them share the loopback interface."""
+    spaces = hosts_for(names)
     try:
         spaces.make()
         yield spaces
@@ -39,7 +39,14 @@ def apart(*names: str) -> Iterator[Spaces]:
         spaces.close()
 
 
+def hosts_for(names: Iterable[str]) -> Spaces:
+    return Spaces(names) if can_make() is None else Loopback(names)
+
+
 class Spaces:
+    separate = True
+    """Whether each host has its own network, so that links can be cut."""
+
     def __init__(self, names: Iterable[str]) -> None:
         number = (os.getpid() + 10_007 * next(NUMBERS)) % 100_000
         self._prefix = f"inc{number}"
@@ -91,3 +98,28 @@ class Spaces:
 
     def _outer(self, name: str) -> str:
         return f"{self._prefix}o{name}"
+
+
+class Loopback(Spaces):
+    """For a user without root: processes can be killed and paused, but not partitioned."""
+
+    separate = False
+
+    def __init__(self, names: Iterable[str]) -> None:
+        self.outside = "127.0.0.1"
+        self.addresses = dict.fromkeys(names, self.outside)
+
+    def make(self) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
+
+    def inside(self, name: str) -> tuple[str, ...]:
+        return ()
+
+    def isolate(self, name: str, *, cut: bool) -> None:
+        raise AssertionError("links cannot be cut without network namespaces")
+
+    def one_way(self, sender: str, *receivers: str, cut: bool) -> None:
+        self.isolate(sender, cut=cut)

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import socket
 import subprocess
 import tempfile
@@ -16,10 +15,10 @@ from typing import Final
 
 from tests.runtime.ports import free_addresses
 from tests.servers.ensemble import Ensemble
-from tests.servers.packages import NotAvailable, chosen, debian, maven
+from tests.servers.packages import chosen, debian, has_debian_packages, maven, tool
 
 DEBIAN_VERSION: Final = "3.8.0"
-VERSION: Final = chosen("zookeeper", DEBIAN_VERSION)
+VERSION: Final = chosen("zookeeper", DEBIAN_VERSION if has_debian_packages() else "3.9.6")
 PACKAGES: Final = (
     "libzookeeper-java", "libslf4j-java", "libdropwizard-metrics-java", "libsnappy-java", "libsnappy-jni",
     "libnetty-java",
@@ -177,24 +176,4 @@ def _jars(version: str) -> list[Path]:
 
 
 def _java() -> list[str]:
-    """This machine's, or the one that Debian prefers."""
-    found = os.environ.get("INCUMBENT_TEST_JAVA") or shutil.which("java")
-    if found:
-        return [found]
-    package = _preferred_java()
-    found = next(map(str, debian(package).glob("usr/lib/jvm/*/bin/java")), None)
-    if found is None:
-        raise NotAvailable(f"{package} holds no java")
-    return [found]
-
-
-def _preferred_java() -> str:
-    asked = ["apt-cache", "depends", "default-jre-headless"]
-    try:
-        told = subprocess.run(asked, capture_output=True, text=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError) as error:
-        raise NotAvailable(f"no java, and no Debian to take one from: {error}") from error
-    found = re.search(r"Depends: (openjdk-\d+-jre-headless)", told)
-    if found is None:
-        raise NotAvailable("Debian names no java")
-    return found[1]
+    return [os.environ.get("INCUMBENT_TEST_JAVA") or tool("java")]

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import hashlib
-import shutil
 import subprocess
 import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from tests.servers.packages import _once, _run
+from tests.servers.packages import _once, _run, conda
 
 HERE: Final = Path(__file__).parent
 SRC: Final = HERE.parents[1] / "src"
 PACKAGES: Final = (
     "apscheduler==3.11.3", "celery==5.7.0", "eventlet==0.41.4", "gevent==26.9.0", "gunicorn==27.0.1", "ipykernel==7.4.0", "uvloop==0.24.0",
 )  # fmt: skip
+OTHERS: Final = ("3.12", "3.13", "3.14")
 CORE: Final = ("msgspec",)
 """What incumbent itself needs, for another Python than that of the tests."""
 
@@ -103,14 +103,14 @@ def installed(packages: tuple[str, ...], python: str = sys.executable) -> Path:
     digest = hashlib.sha256(" ".join(packages).encode()).hexdigest()[:12]
 
     def install(directory: Path) -> None:
-        command = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
+        command = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "--python", python]
         _run([*command, "--target", str(directory), *packages], directory)
 
     return _once(f"python-{version}-{digest}", install)
 
 
-def other_python(version: str) -> Path | None:
-    """An interpreter of that version on this machine: on the path, or one of pyenv's."""
-    pyenv = sorted(Path.home().glob(f".pyenv/versions/{version}.*/bin/python"))
-    found = shutil.which(f"python{version}")
-    return pyenv[-1] if pyenv else None if found is None else Path(found)
+def other_python(version: str) -> str:
+    """conda-forge's interpreter of that version, with CORE fetched for it."""
+    python = str(conda("python", version) / "python")
+    installed(CORE, python)
+    return python

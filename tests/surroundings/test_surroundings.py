@@ -18,13 +18,20 @@ import incumbent
 from tests.engines.programs import run
 from tests.servers.every import EVERY as ENGINES
 from tests.surroundings.leader import TTL_S
-from tests.surroundings.programs import CORE, EVERY, HERE, PACKAGES, SRC, Surrounding, installed, other_python
+from tests.surroundings.programs import (
+    CORE,
+    EVERY,
+    HERE,
+    OTHERS,
+    PACKAGES,
+    SRC,
+    Surrounding,
+    installed,
+    other_python,
+)
 
 PATIENCE_S = 60.0
 AT_ONCE = 7
-OTHERS = {
-    version: python for version in ("3.12", "3.13", "3.14") if (python := other_python(version)) is not None
-}
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
@@ -95,9 +102,7 @@ def leads_and_leaves(surrounding: Surrounding, directory: Path, python: str) -> 
 def trials(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Future[None]]]:
     """Each surrounding's trial, several at a time, since a leader mostly waits."""
     programs = {name: (each, sys.executable) for name, each in EVERY.items()}
-    programs |= {
-        f"Python {version}": (EVERY["the main thread"], str(python)) for version, python in OTHERS.items()
-    }
+    programs |= {f"Python {version}": (EVERY["the main thread"], other_python(version)) for version in OTHERS}
     with ThreadPoolExecutor(AT_ONCE) as threads:
         yield {
             name: threads.submit(leads_and_leaves, surrounding, tmp_path_factory.mktemp("program"), python)

@@ -1,6 +1,6 @@
 """Three nodes as if on hosts of their own: each in a network namespace, on a file system of its own, with its own wall clock.
 
-Needs root. Everything is made here and goes with `close`.
+Without root they share the network and the file system. `close` removes everything.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.ids import DEFAULT_PROTOCOL
-from tests.servers.spaces import Spaces, run
+from tests.runtime.ports import free_addresses
+from tests.servers.spaces import hosts_for, run
 
 NAMES: Final = "abc"
 PORT: Final = 7000
@@ -25,11 +26,15 @@ FAULTS: Final = Path(__file__).parents[1] / "runtime" / "storage" / "faults.c"
 class Hosts:
     def __init__(self, directory: Path, protocol: str = DEFAULT_PROTOCOL) -> None:
         self._protocol = protocol
-        self._spaces = Spaces(NAMES)
+        self._spaces = hosts_for(NAMES)
         self._directory = directory
         self._library = directory / "faults.so"
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.addresses = {name: (host, PORT) for name, host in self._spaces.addresses.items()}
+        self.impossible: tuple[str, ...] = ()  # the faults that cannot be injected
+        if not self._spaces.separate:
+            self.addresses = free_addresses(*NAMES)
+            self.impossible = ("isolate", "one_way", "full_disk")
 
     # --- making and unmaking ---------------------------------------------------------------------------------------
 
@@ -40,7 +45,8 @@ class Hosts:
         for name in NAMES:
             disk = self.disk(name)
             disk.mkdir()
-            run("mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "none", str(disk))
+            if self._spaces.separate:
+                run("mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "none", str(disk))
             self._clock(name).write_bytes(bytes(8))
 
     def close(self) -> None:

@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import os
-import time
-
 import pytest
 
-from tests.servers.packages import NotAvailable
 from tests.torture.partitions.servers import SERVERS
 from tests.torture.run import can_run
 from tests.torture.systems import torture_system
@@ -19,17 +15,11 @@ SECONDS = 5.0
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("engine", SERVERS)
 @pytest.mark.parametrize("system", ["ring", "standby"])
-async def test_a_system_survives_a_slice_of_torture(system, engine):
+async def test_a_system_survives_a_slice_of_torture(system, engine, seed):
     """P67 P70 P71."""
     if (why := can_run()) is not None:
-        assert "CI" not in os.environ, why
         pytest.skip(why)
-    try:
-        summary = await torture_system(system, engine, SECONDS, seed=int(time.time()))
-    except NotAvailable as reason:
-        if "CI" in os.environ:
-            raise
-        pytest.skip(str(reason))
+    summary = await torture_system(system, engine, SECONDS, seed)
     assert summary["clean"], summary
     assert summary["requests"] > 100
     assert summary["faults"]

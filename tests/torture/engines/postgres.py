@@ -80,7 +80,8 @@ class PostgresWorld:
 
 @contextmanager
 def postgreses(_: Path, spaces: Spaces) -> Iterator[World]:
-    with postgres(fsync="off", listen_addresses="*", wal_retrieve_retry_interval="200ms") as server:
+    listen = ",".join({"127.0.0.1", spaces.outside})
+    with postgres(fsync="off", listen_addresses=listen, wal_retrieve_retry_interval="200ms") as server:
         clock = WallClock(server.home.path)
         server.kill()
         server.environment = clock.environment

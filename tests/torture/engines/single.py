@@ -174,7 +174,7 @@ class ApiServersWorld:
 @contextmanager
 def redises(directory: Path, spaces: Spaces) -> Iterator[World]:
     clock = WallClock(directory)
-    with redis(directory, "--bind", "0.0.0.0", "--protected-mode", "no") as server:
+    with redis(directory, "--bind", *{"127.0.0.1", spaces.outside}, "--protected-mode", "no") as server:
         server.kill()
         server.environment = clock.environment
         server.start()

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.servers import kubernetes
-from tests.servers.spaces import Spaces
+from tests.servers.spaces import Spaces, can_make
 from tests.torture.engines import ensembles, postgres, single
 from tests.torture.engines.faults import OF_CANDIDATES, STEPS_S, Kind, Verb, Whom
 from tests.torture.engines.world import World
@@ -19,12 +19,18 @@ from tests.torture.engines.world import World
 class Setting:
     open: Callable[[Path, Spaces], AbstractContextManager[World]]
     """Servers that run, with a directory of theirs."""
-    kinds: Sequence[Kind]
+    all_kinds: Sequence[Kind]
     hosts: Sequence[str] = ()
     """Of the servers, in network namespaces; none where they are on this side."""
     steps_s: Sequence[int] = STEPS_S
     excused: Mapping[Kind, float] = field(default_factory=dict)
     """After such a fault two candidates may think that they lead, for this many TTLs, as the engine declares."""
+
+    @property
+    def kinds(self) -> Sequence[Kind]:
+        """The faults that this user can inject. Cutting links needs root."""
+        impossible = () if can_make() is None else (Verb.CUT, Verb.PART, Verb.MUTE)
+        return [kind for kind in self.all_kinds if kind.verb not in impossible]
 
 
 STEP_SERVERS: Final = Kind(Verb.STEP, Whom.SERVERS)

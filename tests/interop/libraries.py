@@ -1,0 +1,100 @@
+"""``make test-versions``: run tests on the oldest and the newest supported Python and libraries.
+
+Each environment starts from the locked dependencies and replaces the versions that are listed here.
+"""
+
+import argparse
+import hashlib
+import os
+import subprocess
+import sys
+from dataclasses import dataclass
+
+from tests.servers.packages import ROOT, _once, _run, conda, fetch_all
+
+LOCK = ROOT / "requirements-dev.lock"
+INTEGRATION = (
+    "tests/contrib",
+    "tests/fencing/test_postgres.py",
+    "tests/fencing/test_redis.py",
+    "tests/fencing/test_sqlalchemy.py",
+    "tests/engines/test_postgres_conformance.py",
+    "tests/engines/test_postgres_connecting.py",
+    "tests/engines/test_zookeeper_conformance.py",
+    "tests/engines/test_zookeeper_tls.py",
+)
+STEPS = (
+    ("-m", "not slow and not timing and not long", "-n", "2"),
+    ("-m", "slow and not timing and not long", "-n", "3", "--dist", "loadfile", *INTEGRATION),
+    ("-m", "timing and not long", *INTEGRATION),
+)
+PYTHON = ("3.11", "3.13")
+LIBRARIES = {
+    "apscheduler": ("3.11.0", "3.11.3"),
+    "celery": ("5.5.0", "5.7.0"),
+    "cronsim": ("2.6", "2.9"),
+    "django": ("5.2", "6.1.4"),
+    "django-celery-beat": ("2.8.0", "2.9.0"),
+    "kazoo": ("2.11.0", "2.11.0"),
+    "psycopg[binary]": ("3.2.1", "3.3.11"),
+    "redis": ("8.0.0", "8.2.1"),
+}
+"""The oldest and the newest version of each."""
+
+
+@dataclass(frozen=True)
+class Environment:
+    python: str
+    pins: tuple[str, ...]
+
+    def build(self):
+        """Create the environment unless it is cached, and return its `bin` folder."""
+
+        def create(directory):
+            uv = [sys.executable, "-m", "uv", "--quiet"]
+            python = conda("python", self.python) / "python"
+            _run([*uv, "venv", "--relocatable", "--python", str(python), str(directory)], ROOT)
+            install = [*uv, "pip", "install", "--python", str(directory)]
+            _run([*install, "-r", str(LOCK)], ROOT)
+            _run([*install, "--no-deps", "--no-build-isolation", "-e", str(ROOT)], ROOT)
+            # As overrides, because django-celery-beat's upper bound lags behind Django's releases.
+            pins = directory / "pins.txt"
+            pins.write_text("\n".join(self.pins))
+            _run([*install, "--compile-bytecode", "-r", str(pins), "--overrides", str(pins)], ROOT)
+
+        inputs = f"{self}{ROOT}{LOCK.read_text()}{(ROOT / 'pyproject.toml').read_text()}"
+        return _once(f"environment-{hashlib.sha256(inputs.encode()).hexdigest()[:12]}", create) / "bin"
+
+
+ENVIRONMENTS = {
+    name: Environment(PYTHON[at], tuple(f"{library}=={both[at]}" for library, both in LIBRARIES.items()))
+    for at, name in enumerate(("oldest", "newest"))
+}
+
+
+def table():
+    rows = {"Python": PYTHON} | {f"`{name.partition('[')[0]}`": both for name, both in LIBRARIES.items()}
+    lines = (f"| {name} | {oldest} | {newest} |\n" for name, (oldest, newest) in rows.items())
+    return "| | oldest tested | newest tested |\n|---|---|---|\n" + "".join(lines)
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="python -m tests.interop.libraries", description=__doc__)
+    parser.add_argument("--only", choices=ENVIRONMENTS)
+    options, words = parser.parse_known_args()
+    chosen = {name: each for name, each in ENVIRONMENTS.items() if options.only in (None, name)}
+    fetch_all({f"the {name} versions": each.build for name, each in chosen.items()})
+    failed = set()
+    for name, each in chosen.items():
+        print(f"\nPython {each.python} with {', '.join(each.pins)}", flush=True)
+        programs = each.build()
+        environment = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}"}
+        for step in [words] if words else STEPS:
+            command = [programs / "python", "-m", "pytest", "-q", *step]
+            if subprocess.run(command, cwd=ROOT, env=environment, check=False).returncode:
+                failed.add(name)
+    return f"FAILED on the {' and the '.join(sorted(failed))} versions" if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,66 @@
+"""The pytest plugin that decides when a test may be skipped.
+
+A test that raises NotAvailable is skipped. With INCUMBENT_TEST_STRICT=1, which `.ci/run` sets, a skip is a
+failure unless the test does not apply, or this machine really lacks what the reason names.
+"""
+
+import os
+import re
+import shutil
+import subprocess
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from tests.servers.packages import ROOT, NotAvailable, has_debian_packages
+
+NOT_APPLICABLE = (
+    "does not apply",
+    "only Raft has witnesses",
+    "the engine does not declare",
+    "this service cannot be restarted",
+    "this harness cannot kill a client",
+    # `make interop` and `make test-versions` run these on the versions that they apply to.
+    "only the fake has",
+    "needs a real API server",
+    "cannot raise revisions",
+    r"Python 3\.\d+",
+)
+
+
+@cache
+def accepted_reasons():
+    git = ["git", "-C", ROOT, "cat-file", "-e", "d909ef1"]
+    present = {
+        "root|pid namespace|can be mounted": os.geteuid() == 0,
+        "`ip`|iproute2": shutil.which("ip"),
+        "systemd": shutil.which("systemd-analyze"),
+        "the system's Python": Path("/usr/bin/python3").exists(),
+        "packages of Debian": has_debian_packages(),
+        "clone": shutil.which("git") and not subprocess.run(git, capture_output=True, check=False).returncode,
+    }
+    return re.compile("|".join([*NOT_APPLICABLE, *(what for what, found in present.items() if not found)]))
+
+
+def reject_needless_skip(report):
+    if report.skipped and os.environ.get("INCUMBENT_TEST_STRICT") and not hasattr(report, "wasxfail"):
+        reason = report.longrepr[2]
+        if not accepted_reasons().search(reason):
+            report.outcome = "failed"
+            report.longrepr = f"{reason}\nThis machine should be able to run this test; see tests/skips.py."
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item, call):
+    report = yield
+    if call.excinfo is not None and call.excinfo.errisinstance(NotAvailable):
+        report.outcome = "skipped"
+        report.longrepr = (str(item.path), item.location[1] + 1, f"Skipped: {call.excinfo.value}")
+    return reject_needless_skip(report)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    return reject_needless_skip((yield))
