@@ -3,11 +3,16 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+PYTEST := $(BIN)/pytest -q
+REPORTS := .cache/reports
+# Slow tests mostly wait, so more files run at a time than there are cores.
+PARALLEL := -n 4 --dist loadfile
 
-.PHONY: help setup demo test check fix interop bench mutants soak torture explore lock clean
+.NOTPARALLEL:
+.PHONY: help setup servers demo test test-long test-versions check fix interop bench mutants soak torture explore lock clean
 
 help:  ## list the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
 
 setup: $(STAMP)  ## create .venv with the locked dependencies
 $(STAMP): requirements-dev.lock pyproject.toml
@@ -24,15 +29,24 @@ check: setup  ## run linter, type checker and fast tests; changes nothing
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
-	$(BIN)/pytest -q -m "not slow" -n 2 --junitxml=.pytest_cache/fast.xml
+	$(PYTEST) -m "not slow and not timing and not long" -n 2 --junitxml=$(REPORTS)/fast.xml
 
-# Most slow tests wait, so three files run in parallel. Tests that fail there run once more, alone. Benchmarks measure time: never in parallel.
-test: check  ## run all tests, on the servers of your distribution
-	$(BIN)/pytest -q -m slow tests/benches
-	$(BIN)/pytest -q -m slow --ignore=tests/benches -n 3 --dist loadfile --junitxml=.pytest_cache/slow.xml || \
-	  { echo "the tests that failed in parallel run once more, alone:"; $(BIN)/pytest -q -m slow --ignore=tests/benches --last-failed --last-failed-no-failures none; }
+servers: setup  ## fetch and build the servers that the tests start
+	$(BIN)/python -m tests.servers
 
-interop: setup  ## test engines on current server versions, beside other libraries: ARGS="--only etcd"
+# No test gets a second attempt. Those that need an unloaded machine are marked `timing`.
+test: servers check  ## run `check`, then the tests with real processes and servers
+	$(PYTEST) -m "slow and not timing and not long" $(PARALLEL) --junitxml=$(REPORTS)/slow.xml
+	$(PYTEST) -m "timing and not long" --junitxml=$(REPORTS)/timing.xml
+
+test-long: servers  ## run the tests that are too long for `make test`
+	$(PYTEST) -m "long and not timing" -n 3 --dist loadfile --junitxml=$(REPORTS)/long.xml
+	$(PYTEST) -m "long and timing" --junitxml=$(REPORTS)/long-timing.xml
+
+test-versions: servers  ## test on the oldest and newest Python and libraries: ARGS="--only oldest"
+	$(BIN)/python -m tests.interop.libraries $(ARGS)
+
+interop: servers  ## test engines on old and new servers, and next to other libraries: ARGS="--only etcd"
 	$(BIN)/python -m tests.interop $(ARGS)
 
 fix: setup  ## format the code, and fix what the linter can
@@ -55,7 +69,6 @@ explore: setup  ## check every state that three voters can reach, within limits:
 	$(BIN)/python -m incumbent.sim.explore $(ARGS)
 
 lock: setup  ## update the locked dependencies
-	$(BIN)/python -m pip install --quiet uv
 	$(BIN)/uv pip compile pyproject.toml --quiet --group dev --all-extras --universal --python-version 3.11 --upgrade \
 	  --generate-hashes --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" -o requirements-dev.lock
 
