@@ -72,6 +72,11 @@ def _check(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "history", nargs="+", metavar="HISTORY", help="files of JSON lines; - is standard input"
     )
+    parser.add_argument(
+        "--progress-within",
+        metavar="DURATION",
+        help="also fail if an available candidate exists and no work is done for this long",
+    )
     _add_json(parser)
 
 
