@@ -15,6 +15,7 @@ led. Everything is thread-safe.
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import tzinfo
 from typing import ParamSpec, TypeAlias, TypeVar
 
 from incumbent.durations import Duration
@@ -95,6 +96,8 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         *,
         every: Duration | None = None,
         at: Ticks | None = None,
+        cron: str | None = None,
+        timezone: str | tzinfo | None = None,
         missed: Missed = Missed.RUN_ONCE,
         on_time: Duration = 1.0,
         missed_within: Duration = 3600.0,
@@ -111,6 +114,8 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
                 name,
                 every=every,
                 at=at,
+                cron=cron,
+                timezone=timezone,
                 missed=missed,
                 on_time=on_time,
                 missed_within=missed_within,

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from datetime import tzinfo
 from typing import Final, TypeAlias
 
 from incumbent.durations import Duration, seconds
@@ -21,6 +22,7 @@ from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import IncarnationChanged, InvalidInput, MemberGone, NotFirst, VersionConflict
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.term import Term
+from incumbent.recipes.cron import cron_ticks
 from incumbent.recipes.ticks import Mark, Missed, Policy, Tick, Ticks, decode, due, encode, every, next_after
 from incumbent.runtime.clock import wall_ms
 from incumbent.text import get_logger
@@ -32,6 +34,8 @@ LOOK_S_MAX: Final = 1.0
 """A waiting leader reads the wall clock at least this often, because the clock may be set and the host suspended."""
 LOOK_S_MIN: Final = 0.001
 RETRY_S: Final = 0.2
+SKEW_S_MAX: Final = 60.0
+"""A record that is further ahead of the wall clock is reported."""
 
 Work: TypeAlias = Callable[[Tick, Term], Awaitable[object]]
 
@@ -44,8 +48,13 @@ def wall_s() -> float:
 class Schedule:
     """One process's part in the schedule called `name`. Give all processes the same arguments.
 
-    - `every`: seconds; the ticks are its multiples since 1970. Or `at`: a function that returns the first tick after a time, in
-      seconds since 1970, or infinity if there is none. It must depend on nothing else.
+    Pass exactly one of `every`, `cron` and `at`.
+
+    - `every`: a duration. Ticks are its multiples since 1970.
+    - `cron`: a cron expression such as "0 3 * * *", evaluated in `timezone`: an IANA name or a `tzinfo`,
+      by default UTC. Requires the cronsim library.
+    - `at`: a function that returns the first tick after a Unix time, or infinity if there is none. It must
+      depend on nothing else.
     - `missed`: what happens to ticks that were not started within `on_time` seconds, because there was no leader or the last work
       took too long. RUN_ONCE and RUN_ALL skip those older than `missed_within` seconds, and RUN_ALL all but the newest
       `missed_max`.
@@ -54,7 +63,7 @@ class Schedule:
       back, no tick is started again. If it is ahead, ticks are started early and count as done.
     - `candidate`: this process's name in the election `schedule/NAME`. By default unique for each start of a process.
 
-    Raises InvalidInput.
+    Raises InvalidInput, and Unsupported if `cron` is used and cronsim is not installed.
     """
 
     def __init__(
@@ -64,6 +73,8 @@ class Schedule:
         *,
         every: Duration | None = None,
         at: Ticks | None = None,
+        cron: str | None = None,
+        timezone: str | tzinfo | None = None,
         missed: Missed = Missed.RUN_ONCE,
         on_time: Duration = 1.0,
         missed_within: Duration = 3600.0,
@@ -74,7 +85,7 @@ class Schedule:
         fenced: bool = False,
     ) -> None:
         self.name = name
-        self._ticks = _ticks(every, at)
+        self._ticks = _ticks(every, at, cron, timezone)
         self._policy = Policy(
             missed=_missed(missed),
             on_time=seconds("on_time", on_time),
@@ -117,6 +128,13 @@ class Schedule:
                 await asyncio.sleep(RETRY_S)
             return
         last, version = decode(cell.value).at, cell.version
+        if (ahead_s := last - self._wall()) > SKEW_S_MAX:
+            logger.warning(
+                "schedule %s: the last tick is %.0f s in the future, and nothing runs until then; "
+                "check the clocks of all hosts",
+                self.name,
+                ahead_s,
+            )
         while not term.handover_requested:
             now = self._wall()
             tick = due(self._ticks, last, now, self._policy)
@@ -160,12 +178,20 @@ class Schedule:
         return cell.version
 
 
-def _ticks(period: Duration | None, at: Ticks | None) -> Ticks:
-    if at is not None and period is None:
-        return at
-    if period is not None and at is None:
+def _ticks(
+    period: Duration | None, at: Ticks | None, cron: str | None, timezone: str | tzinfo | None
+) -> Ticks:
+    if sum(given is not None for given in (period, at, cron)) != 1:
+        raise InvalidInput("every", "or `cron` or `at` is needed", "give exactly one")
+    if cron is not None:
+        return cron_ticks(cron, timezone)
+    if timezone is not None:
+        raise InvalidInput("timezone", "applies only to `cron`", "use `cron`, or remove `timezone`")
+    if period is not None:
         return every(period)
-    raise InvalidInput("every", "or `at` is needed", "give exactly one")
+    if not callable(at):
+        raise InvalidInput("at", f"{at!r} is not a function", 'for a time of day use cron="0 3 * * *"')
+    return at
 
 
 def _missed(policy: Missed | str) -> Missed:
