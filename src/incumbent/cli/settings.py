@@ -9,10 +9,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from incumbent.cli.options import DEFAULT_CLUSTER, ENVIRONMENT_PREFIX, OPTIONS, TLS_OPTIONS
-from incumbent.consensus.api import ReplicaLimits
 from incumbent.errors import InvalidInput
 from incumbent.ids import DEFAULT_PROTOCOL
-from incumbent.node.limits import Limits
+from incumbent.node.limits import limits_from
 from incumbent.runtime.access import AccessRule, parse_rules
 from incumbent.runtime.config import VoterConfig, timing
 from incumbent.runtime.frames import Address
@@ -53,7 +52,7 @@ def settings(file: str | None, environment: Mapping[str, str], flags: Mapping[st
             election_ns=values.get("election_ms"),
             adaptive_ns=values.get("election_ms_max"),
         ),
-        limits=_limits(values),
+        limits=limits_from(values),
         priority=values.get("priority", 0),
         protocol=values.get("protocol", DEFAULT_PROTOCOL),
         tls=TlsFiles.of(*(values.get(option.key) for option in TLS_OPTIONS)),
@@ -66,16 +65,6 @@ def settings(file: str | None, environment: Mapping[str, str], flags: Mapping[st
 def read_rules(file: str) -> tuple[AccessRule, ...]:
     """The ``[[allow]]`` tables of a configuration file. Raises InvalidInput."""
     return parse_rules(_of_file(file).get("allow", []))
-
-
-def _limits(values: Mapping[str, Any]) -> Limits:
-    """The limits that are set; defaults for the others."""
-    named = (
-        "snapshot_entries", "snapshot_bytes", "history_changes", "history_bytes", "sessions_max", "stored_bytes_max", "watches_max",
-    )  # fmt: skip
-    said = {key: values[key] for key in named if key in values}
-    tail = values.get("log_tail_entries", ReplicaLimits().compaction_tail)
-    return Limits(replica=ReplicaLimits(compaction_tail=tail), **said)
 
 
 CONFIG_BYTES_MAX: Final = 1024 * 1024

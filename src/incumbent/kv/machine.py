@@ -84,7 +84,8 @@ class Machine:
     def __init__(
         self, *, history_changes_max: int = HISTORY_CHANGES_MAX, history_bytes_max: int = HISTORY_BYTES_MAX
     ) -> None:
-        self.stored_bytes = 0  # size of all keys and values, see `stored_size`
+        self.cell_bytes = 0  # `stored_size` of all keys without a lease
+        self.member_bytes = 0  # and of those with a lease
         self.revision = FIRST_REVISION  # one more with each command that changes a key; never decreases
         self.level = FIRST_LEVEL  # commands above this level are not proposed; never decreases
         self.applied = Index(0)  # the log index of the last command
@@ -190,9 +191,10 @@ class Machine:
         found = tuple(self._range(operation) for operation in (then if succeeded else orelse))
         return Result(KvResultCode.OK, self.revision, succeeded, found)
 
-    def sizes(self, key: bytes, end: bytes | None) -> dict[bytes, int]:
-        """What each key of the range counts for in `stored_bytes`."""
-        return {found: stored_size(found, self._values[found].value) for found in self._keys(key, end)}
+    def sizes(self, key: bytes, end: bytes | None, *, leased: bool) -> dict[bytes, int]:
+        """The `stored_size` of each key in the range that has a lease, or of each that has none."""
+        found = map(self._values.__getitem__, self._keys(key, end))
+        return {each.key: stored_size(each.key, each.value) for each in found if bool(each.lease) == leased}
 
     def about_to_delete(self, command: Command) -> Sequence[tuple[bytes, bytes | None]]:
         """The ranges of keys that this command would delete now."""
@@ -245,10 +247,10 @@ class Machine:
             new = KeyValue(put.key, put.value, revision, revision, 1, put.lease)
         else:
             self._detach(old)
-            self.stored_bytes -= stored_size(old.key, old.value)
+            self._count(old, -1)
             new = KeyValue(put.key, put.value, old.create_revision, revision, old.version + 1, put.lease)
         self._values[put.key] = new
-        self.stored_bytes += stored_size(new.key, new.value)
+        self._count(new, 1)
         self._digest.touch(put.key, len(put.value))
         if put.lease != NO_LEASE:
             self._leases[put.lease].keys[put.key] = None
@@ -257,10 +259,16 @@ class Machine:
     def _delete(self, key: bytes) -> None:
         gone = self._values.pop(key)
         self._detach(gone)
-        self.stored_bytes -= stored_size(gone.key, gone.value)
+        self._count(gone, -1)
         self._digest.touch(key)
         del self._sorted[bisect_left(self._sorted, key)]
         self._pending.append(Change(self._next_revision, key, None, Revision(0)))
+
+    def _count(self, value: KeyValue, sign: int) -> None:
+        if value.lease == NO_LEASE:
+            self.cell_bytes += sign * stored_size(value.key, value.value)
+        else:
+            self.member_bytes += sign * stored_size(value.key, value.value)
 
     def _detach(self, value: KeyValue) -> None:
         if value.lease != NO_LEASE:
@@ -431,7 +439,7 @@ class Machine:
             }
             self.revision = self.compacted = loaded.revision
             self._values, self._sorted = loaded.values, loaded.sorted
-            self.stored_bytes = loaded.stored_bytes
+            self.cell_bytes, self.member_bytes = loaded.cell_bytes, loaded.member_bytes
             self._digest.begin(loaded.hashes)
             self._history.clear()
             self._history_bytes = 0

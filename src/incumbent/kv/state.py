@@ -96,11 +96,12 @@ class LoadedMachine:
     sorted: list[bytes] = field(default_factory=list)
     hashes: dict[DigestItem, int] = field(default_factory=dict)  # of all items, for the machine's digest
     level: int = FIRST_LEVEL
-    stored_bytes: int = 0  # of all values, see `stored_size`
+    cell_bytes: int = 0  # as in Machine
+    member_bytes: int = 0
 
 
 def stored_size(key: bytes, value: bytes) -> int:
-    """What a key counts for in `stored_bytes`: about what it takes in memory."""
+    """What a key counts towards `stored_bytes_max`: about what it takes in memory."""
     return KEY_BYTES + len(key) + len(value)
 
 
@@ -132,8 +133,10 @@ def load(chunks: Iterable[bytes]) -> LoadedMachine | None:
             loaded.values[value.key] = value
             loaded.hashes[value.key] = hash_of(value)
             loaded.sorted.append(value.key)
-            loaded.stored_bytes += stored_size(value.key, value.value)
-            if value.lease != NO_LEASE:
+            if value.lease == NO_LEASE:
+                loaded.cell_bytes += stored_size(value.key, value.value)
+            else:
+                loaded.member_bytes += stored_size(value.key, value.value)
                 _keys_of(loaded.keys, value.lease)[value.key] = None
     if next(blocks, None) is not None or len(loaded.sorted) != head.values:
         raise msgspec.DecodeError("the state holds more than its header says")

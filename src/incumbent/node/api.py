@@ -95,6 +95,8 @@ class NodeStatus:
     requests: int
     agreed: Digested | None  # the newest digest that a majority of the voters with data has
     split: Index | None  # the index at which no digest can reach a majority
+    cell_bytes: int = 0  # each of these two is limited by `stored_bytes_max`
+    member_bytes: int = 0
 
 
 # The names of 0.1.0, which remain public.

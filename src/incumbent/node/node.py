@@ -560,6 +560,8 @@ class Node:
             self._flight.count,
             self._digests.agreed,
             self._digests.split,
+            self.machine.cell_bytes,
+            self.machine.member_bytes,
         )
 
     def invariants(self) -> ReplicaSummary:

@@ -41,8 +41,22 @@ GATES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "sessions in flight do not count",
         CAPACITY,
-        "                sessions = self._machine.lease_count + self._sessions",
+        "                sessions = self._machine.lease_count + len(self._grants)",
         "                sessions = self._machine.lease_count",
+        OF_CAPACITY,
+    ),
+    Mutant(
+        "cells count against the budget of members",
+        CAPACITY,
+        "(self._machine.member_bytes if self.leased",
+        "(self._machine.member_bytes + self._machine.cell_bytes if self.leased",
+        OF_CAPACITY,
+    ),
+    Mutant(
+        "pending cell writes count against the budget of members",
+        CAPACITY,
+        "most if budget.leased in kinds else 0",
+        "most",
         OF_CAPACITY,
     ),
     Mutant(

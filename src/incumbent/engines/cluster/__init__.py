@@ -8,6 +8,7 @@ allows to send the secret to other hosts without TLS. Or this process runs one o
     cluster:///data/dir?cluster=app&node=a&peers=a@127.0.0.1:7001,b@127.0.0.1:7002,c@127.0.0.1:7003
 
 Options: ``heartbeat_ms``; ``election_ms``, the least election timeout; and ``insecure=1``, which allows to listen beyond loopback without TLS.
+The limits of ``incumbent serve``, such as ``stored_bytes_max``, are options too.
 For both: ``tls_certificate``, ``tls_key`` and ``tls_ca``, three PEM files.
 """
 
@@ -24,13 +25,21 @@ if TYPE_CHECKING:
     from incumbent.runtime.tls import TlsFiles
 
 TLS_OPTIONS: Final = ("tls_certificate", "tls_key", "tls_ca")
+# Repeats node.limits.SETTABLE_LIMITS, because the guardian imports this package and must stay small.
+LIMIT_OPTIONS: Final = (
+    "sessions_max", "stored_bytes_max", "watches_max", "snapshot_entries", "snapshot_bytes", "log_tail_entries",
+    "history_changes", "history_bytes",
+)  # fmt: skip
 OPTIONS: Final = (
     "cluster", "node", "peers", "heartbeat_ms", "election_ms", "protocol", "insecure", *TLS_OPTIONS,
+    *LIMIT_OPTIONS,
 )  # fmt: skip
 REMOTE_OPTIONS: Final = ("cluster", "secret_file", "insecure", *TLS_OPTIONS)
 REMOTE_EXAMPLE: Final = "cluster://host:7001,host:7002,host:7003"
 EXAMPLE: Final = "cluster:///data/dir?cluster=app&node=a&peers=a@host:7001,b@host:7002,c@host:7003"
 NS_PER_MS: Final = 1_000_000
+COUNT_LIMIT_MAX: Final = 1_000_000_000
+BYTE_LIMIT_MAX: Final = 1 << 40
 
 
 async def connect(url: str) -> Engine:
@@ -99,6 +108,7 @@ def parse(url: str) -> VoterConfig:
     from pathlib import Path
 
     from incumbent.ids import DEFAULT_PROTOCOL
+    from incumbent.node.limits import limits_from
     from incumbent.runtime.config import VoterConfig, check_config, timing
 
     config = VoterConfig(
@@ -110,6 +120,7 @@ def parse(url: str) -> VoterConfig:
             heartbeat_ns=_milliseconds(parsed, "heartbeat_ms"),
             election_ns=_milliseconds(parsed, "election_ms"),
         ),
+        limits=limits_from({name: _limit(parsed, name) for name in LIMIT_OPTIONS if name in parsed.options}),
         protocol=parsed.options.get("protocol", DEFAULT_PROTOCOL),
         tls=_tls(parsed),
         insecure=_flag(parsed, "insecure"),
@@ -148,6 +159,14 @@ def _milliseconds(url: EngineUrl, option: str) -> int | None:
     if not (text.isascii() and text.isdigit() and 0 < int(text[:10]) <= 60_000 and len(text) <= 10):
         raise InvalidInput(option, f"{text[:20]!r} is not a duration", "give whole milliseconds, 1 to 60000")
     return int(text) * NS_PER_MS
+
+
+def _limit(url: EngineUrl, option: str) -> int:
+    text = url.options[option]
+    most = BYTE_LIMIT_MAX if "bytes" in option else COUNT_LIMIT_MAX
+    if not (text.isascii() and text.isdigit() and len(text) <= 20 and 0 < int(text) <= most):
+        raise InvalidInput(option, f"{text[:20]!r} is not a valid limit", f"use an integer from 1 to {most}")
+    return int(text)
 
 
 def _flag(url: EngineUrl, option: str) -> bool:
