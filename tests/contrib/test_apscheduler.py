@@ -31,7 +31,7 @@ class Process:
 
     def __init__(self, url: str) -> None:
         self.ticks: list[datetime] = []
-        self.scheduler = BackgroundScheduler(url, "jobs", ttl=1, fenced=True, timezone=UTC)
+        self.scheduler = BackgroundScheduler(url, "jobs", ttl=30, fenced=True, timezone=UTC)
         self.scheduler.add_listener(
             lambda event: self.ticks.extend(event.scheduled_run_times), EVENT_JOB_SUBMITTED
         )

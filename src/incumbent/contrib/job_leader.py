@@ -160,6 +160,10 @@ class JobLeader:
             finally:
                 self._step = outer and self._step  # a nested block counts as progress
 
+    def progress(self) -> None:
+        """Show that a long step is not stuck. Call it inside `acting`."""
+        self._step = (threading.get_ident(), time.monotonic())
+
     def last(self, job: str, schedule: str = "") -> float | None:
         """Return the Unix time of the job's last tick, unless it was recorded for a different `schedule`."""
         tick = self._record.last.get(job)

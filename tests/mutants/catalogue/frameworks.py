@@ -7,9 +7,13 @@ from typing import Final
 from tests.mutants.mutant import Mutant, suite
 
 JOB_LEADER: Final = "contrib/job_leader.py"
+RECORD: Final = "contrib/tick_record.py"
+DISPATCH: Final = "contrib/apscheduler/dispatch.py"
 KUBERNETES: Final = "contrib/kubernetes.py"
 OF_JOB_LEADER: Final = "tests/contrib/test_job_leader.py"
 OF_APSCHEDULER: Final = "tests/contrib/test_apscheduler.py"
+OF_BEHAVIOUR: Final = "tests/contrib/test_apscheduler_jobs.py"
+DIFFERENTIAL: Final = "tests/contrib/differential/test_apscheduler.py"
 OF_KUBERNETES: Final = "tests/contrib/test_kubernetes.py"
 
 FRAMEWORKS: Final[tuple[Mutant, ...]] = (
@@ -34,6 +38,104 @@ FRAMEWORKS: Final[tuple[Mutant, ...]] = (
         "while not self._is_idle()",
         "while False",
         (suite(f"{OF_APSCHEDULER}::test_leadership_waits_for_a_running_job"),),
+    ),
+    Mutant(
+        "an unconfirmed tick is treated as begun",
+        JOB_LEADER,
+        "self.undo(*new)",
+        "pass",
+        (suite(OF_JOB_LEADER),),
+    ),
+    Mutant(
+        "a tick begins although its write was confirmed after the lease",
+        JOB_LEADER,
+        "self._save() and self.leads",
+        "self._save()",
+        (suite(OF_JOB_LEADER),),
+    ),
+    Mutant(
+        "a scheduler that cannot work keeps leading",
+        JOB_LEADER,
+        "(problem := self._problem()) and self._is_idle()",
+        "problem := None",
+        (suite(f"{OF_JOB_LEADER}::test_stuck_scheduler_resigns"),),
+    ),
+    Mutant(
+        "a new leader ignores the record of another process",
+        RECORD,
+        'content.get("writer") != self._writer',
+        "False",
+        (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "a lost tick is not reported",
+        RECORD,
+        'set(content["open"])',
+        "set()",
+        (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "one-off jobs push a scheduled job out of the record",
+        RECORD,
+        "*self._scheduled(), ",
+        "",
+        (suite(OF_JOB_LEADER),),
+    ),
+    Mutant(
+        "a failover counts as a misfire",
+        DISPATCH,
+        "min(delay_s, self._leader.failover_s)",
+        "0.0",
+        (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "an outage of any length is no misfire",
+        DISPATCH,
+        "min(delay_s, self._leader.failover_s)",
+        "delay_s",
+        (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "the record overrides an edited schedule",
+        DISPATCH,
+        "last(job.id, describe(job.trigger))",
+        "last(job.id)",
+        (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "a job is dropped when its run was not recorded",
+        DISPATCH,
+        "if begun is None:\n",
+        "if begun is None:\n            self._advance(alias, waiting[0].job, None)\n",
+        (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "a new leader does not continue from the record",
+        DISPATCH,
+        "self._catch_up(now)",
+        "self._needs_catch_up = False",
+        (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "runs that were recorded but not submitted are dropped",
+        DISPATCH,
+        "self._leader.undo(*begun)",
+        "pass",
+        (suite(f"{OF_BEHAVIOUR}::test_failed_store_write_loses_and_repeats_nothing"),),
+    ),
+    Mutant(
+        "a starting process resets a stored job",
+        "contrib/apscheduler/__init__.py",
+        "job.next_run_time = stored.next_run_time",
+        "pass",
+        (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "all declared jobs of a function share an id",
+        "contrib/apscheduler/job_ids.py",
+        "name if number == 1 else",
+        "name if number else",
+        (suite(DIFFERENTIAL),),
     ),
     Mutant(
         "a former leader points the Service at itself",

@@ -1,0 +1,207 @@
+"""APScheduler 3 schedulers that run jobs only while this process is the leader.
+
+    from incumbent.contrib.apscheduler import BackgroundScheduler
+
+    scheduler = BackgroundScheduler("postgresql://db/app", "reports")
+    scheduler.add_job(send_report, "cron", hour=6)
+    scheduler.start()
+
+Every process declares the same jobs, and one of them runs them. A new leader continues where the previous one
+stopped. This module handles changes to jobs, which any process can make; `dispatch` runs them.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property, partial
+from typing import Any, Final
+
+from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
+from apscheduler.schedulers import background, blocking
+
+from incumbent.contrib.apscheduler.dispatch import DispatchingScheduler, Override, is_shared
+from incumbent.contrib.apscheduler.job_ids import DefaultIds, NewJob
+from incumbent.contrib.apscheduler.triggers import describe, is_in_range, is_one_off
+from incumbent.errors import InvalidInput
+from incumbent.text import get_logger
+
+__all__ = ["BackgroundScheduler", "BlockingScheduler"]
+
+logger = get_logger(__name__)
+
+WARN_AGAIN_S: Final = 60.0
+"""How often a standby warns about changes that the leader cannot see."""
+_JOB_OPTIONS: Final = (
+    "name",
+    "misfire_grace_time",
+    "coalesce",
+    "max_instances",
+    "next_run_time",
+    "jobstore",
+    "executor",
+    "replace_existing",
+)
+"""The parameters of APScheduler's `add_job` after `id`, in order. All others belong to the trigger."""
+_USE_SHARED_STORE: Final = "use a job store that all processes share, such as SQLAlchemyJobStore"
+
+
+class _LeaderScheduler(DispatchingScheduler):
+    """Gives jobs stable ids, and keeps changes to them consistent between processes."""
+
+    _in_decorator = False  # guarded by `_jobstores_lock`
+    _warned_s = -math.inf
+
+    @cached_property
+    def _ids(self) -> DefaultIds:
+        return DefaultIds()
+
+    def add_job(
+        self,
+        func: Callable[..., object] | str,
+        trigger: object = None,
+        args: Any = None,
+        kwargs: Any = None,
+        id: str | None = None,  # noqa: A002  - APScheduler's name
+        *others: object,
+        **options: Any,
+    ) -> Any:
+        """As in APScheduler, but the default id is derived from the function's name.
+
+        Raises InvalidInput for a function without an importable name and without `id`, and for a job that
+        is due immediately but that the leader would never see.
+        """
+        if id is not None:
+            return super().add_job(func, trigger, args, kwargs, id, *others, **options)
+        named = {name: options.pop(name) for name in _JOB_OPTIONS if name in options}
+        given = dict(zip(_JOB_OPTIONS, others, strict=False)) | named
+        replace = bool(given.get("replace_existing"))
+        arguments = () if args is None else tuple(args)
+        job = NewJob(func, self._create_trigger(trigger, options), arguments, dict(kwargs or {}))
+        with self._jobstores_lock:
+            if self._in_decorator or not self.running:
+                pending = (each for each, _, _ in self._pending_jobs)
+                return super().add_job(
+                    *job, self._ids.declare(job, pending, replace=replace), *others, **named
+                )
+            choose_id = partial(self._ids.add, job, self.get_job, replace=replace)
+            try:
+                return super().add_job(*job, choose_id(), *others, **named)
+            except ConflictingIdError:  # another process may just have taken the id for a different job
+                return super().add_job(*job, choose_id(), *others, **named)
+
+    def scheduled_job(self, *args: Any, **options: Any) -> Any:
+        """As in APScheduler. Each decorator on a function declares a separate job."""
+        add = super().scheduled_job(*args, **options)
+
+        def declare(func: Any) -> Any:
+            with self._jobstores_lock:
+                self._in_decorator = True
+                try:
+                    return add(func)
+                finally:
+                    self._in_decorator = False
+
+        return declare
+
+    def modify_job(self, job_id: str, jobstore: str | None = None, **changes: Any) -> Any:
+        with self._jobstores_lock:
+            _, alias = self._lookup_job(job_id, jobstore)
+            if alias is None or not is_shared(self._jobstores[alias]):
+                self._warn_on_standby(f"the change to job {job_id}")
+                if "next_run_time" in changes:
+                    self._overrides[job_id] = Override(time.time())
+        return super().modify_job(job_id, jobstore, **changes)
+
+    def remove_job(self, job_id: str, jobstore: str | None = None) -> None:
+        with self._jobstores_lock:
+            if any(store.lookup_job(job_id) for store in self._memory_stores(jobstore)):
+                self._warn_on_standby(f"the removal of job {job_id}")
+            self._overrides.pop(job_id, None)
+            self._ids.forget(job_id)
+        super().remove_job(job_id, jobstore)
+
+    def remove_all_jobs(self, jobstore: str | None = None) -> None:
+        with self._jobstores_lock:
+            for store in self._memory_stores(jobstore):
+                for job in store.get_all_jobs():
+                    self._warn_on_standby("the removal of all jobs")
+                    self._overrides.pop(job.id, None)
+            if jobstore is None:
+                self._ids.forget(None)
+        super().remove_all_jobs(jobstore)
+
+    def _memory_stores(self, jobstore: str | None) -> list[Any]:
+        stores = self._jobstores.items()
+        return [store for alias, store in stores if jobstore in (None, alias) and not is_shared(store)]
+
+    def _real_add_job(self, job: Any, jobstore_alias: str, replace_existing: bool) -> None:  # noqa: FBT001
+        store = self._lookup_jobstore(jobstore_alias)
+        if self._is_starting_up():
+            self._startup_ids.add(job.id)
+        if not is_shared(store):
+            if replace_existing or not store.lookup_job(job.id):
+                self._prepare_in_memory(job)
+        elif replace_existing and self._is_starting_up():
+            self._prepare_redeclared(job, jobstore_alias, store)
+        super()._real_add_job(job, jobstore_alias, replace_existing)
+
+    def _prepare_in_memory(self, job: Any) -> None:
+        chosen = getattr(job, "next_run_time", None)
+        if is_one_off(job.trigger):
+            is_immediate = 0 <= time.time() - (chosen or job.trigger.run_date).timestamp() < 1
+            if is_immediate and not self._is_starting_up() and not self._leader.leads:
+                raise InvalidInput(
+                    "jobstore",
+                    f"is in the memory of a process that is not the leader, so job {job.id} would not run",
+                    _USE_SHARED_STORE,
+                )
+            self._warn_on_standby(f"job {job.id}")
+        elif self._is_starting_up():
+            self._needs_catch_up = True
+            if chosen is not None:
+                self._overrides[job.id] = Override(time.time(), chosen.timestamp() + self._leader.failover_s)
+        else:
+            self._warn_on_standby(f"job {job.id}")
+            self._overrides[job.id] = Override(time.time())
+
+    def _prepare_redeclared(self, job: Any, alias: str, store: Any) -> None:
+        """Keep a stored job's next run time. Otherwise each process that starts would postpone or skip it."""
+        try:
+            stored = store.lookup_job(job.id)
+        except (LookupError, ImportError, AttributeError):  # its code has moved, so it is simply replaced
+            stored = None
+        if (
+            stored is not None
+            and stored.next_run_time is not None
+            and not hasattr(job, "next_run_time")
+            and describe(stored.trigger) == describe(job.trigger)
+            and is_in_range(job.trigger, stored.next_run_time)
+        ):
+            job.next_run_time = stored.next_run_time
+        if not self.running:  # all declarations are known
+            for job_id in reversed(self._ids.leftovers(job.id, store.lookup_job)):
+                logger.info("removing job %s from job store %r: it is no longer declared", job_id, alias)
+                with suppress(JobLookupError):  # another process is starting, too
+                    store.remove_job(job_id)
+
+    def _warn_on_standby(self, change: str) -> None:
+        if self.running and not self._leader.leads and time.monotonic() - self._warned_s > WARN_AGAIN_S:
+            self._warned_s = time.monotonic()
+            logger.warning(
+                "%s: %s has no effect until this process is the leader, because the job store is in memory; "
+                "make the change in every process, or %s",
+                self._election,
+                change,
+                _USE_SHARED_STORE,
+            )
+
+
+class BlockingScheduler(_LeaderScheduler, blocking.BlockingScheduler):
+    """See `apscheduler.schedulers.blocking.BlockingScheduler`."""
+
+
+class BackgroundScheduler(_LeaderScheduler, background.BackgroundScheduler):
+    """See `apscheduler.schedulers.background.BackgroundScheduler`."""

@@ -1,0 +1,357 @@
+"""The leader's side of the scheduler: campaigns, records the jobs that are due, and submits them.
+
+This replaces APScheduler's `_process_jobs`, which advances each job whether or not it could be submitted.
+tests/contrib/differential checks that the two behave alike.
+"""
+
+# ruff: noqa: SLF001  - APScheduler's schedulers, jobs and executors use each other's private members
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+import sys
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from apscheduler.events import EVENT_JOB_MAX_INSTANCES, EVENT_JOB_SUBMITTED, JobSubmissionEvent
+from apscheduler.executors.base import MaxInstancesReachedError
+from apscheduler.job import Job
+from apscheduler.jobstores.base import JobLookupError
+from apscheduler.jobstores.memory import MemoryJobStore
+from apscheduler.schedulers import SchedulerAlreadyRunningError
+from apscheduler.schedulers.base import STATE_PAUSED, STATE_RUNNING, BaseScheduler
+
+from incumbent.contrib.apscheduler.job_ids import describe_arguments, has_default_id
+from incumbent.contrib.apscheduler.triggers import describe, is_in_range, is_one_off, run_after
+from incumbent.contrib.job_leader import JobLeader
+from incumbent.contrib.tick_record import digest
+from incumbent.durations import Duration
+from incumbent.errors import LeadershipLost
+from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.term import Term
+from incumbent.text import get_logger
+
+logger = get_logger(__name__)
+
+POLL_S: Final = 1.0
+"""How often the leader looks for jobs that other processes have added or changed."""
+FAILURES_MAX: Final = 3
+"""The leader resigns after this many failed passes in a row."""
+STARTUP_S: Final = 10.0
+"""For this long after `start`, a program is assumed to be setting up the jobs that every process has."""
+_JOB_ATTRIBUTES: Final = tuple(name for name in Job.__slots__ if name != "__weakref__")
+
+
+class Override(NamedTuple):
+    """The program chose a job's next run time. That outranks runs recorded before `since`, until `until`."""
+
+    since: float
+    until: float = math.inf
+
+
+class _Due(NamedTuple):
+    job: Any
+    key: str  # in the record
+    schedule: str
+    times: list[datetime]  # every run time that has passed
+    new_times: list[datetime]  # those to run
+
+
+def is_shared(store: Any) -> bool:
+    return not isinstance(store, MemoryJobStore)
+
+
+class DispatchingScheduler(BaseScheduler):
+    """A scheduler that runs jobs only while this process is the leader."""
+
+    def __init__(
+        self,
+        url: str | os.PathLike[str],
+        election: str,
+        *,
+        ttl: Duration = 5.0,
+        fenced: bool = False,
+        gconfig: Mapping[str, object] | None = None,
+        **options: Any,
+    ) -> None:
+        """`ttl` is passed to `incumbent.connect`, `fenced` to `Cluster.election`, and the other options to
+        APScheduler. Raises InvalidInput, or Unsupported if the engine's driver is not installed."""
+        self._election = election
+        self._new_leader = partial(
+            JobLeader,
+            url,
+            election,
+            ttl=ttl,
+            fenced=fenced,
+            on_elected=self._on_elected,
+            is_idle=self._is_idle,
+            obstacle=self._obstacle,
+            scheduled=self._scheduled,
+        )
+        self._leader = self._new_leader()
+        self._started_s = 0.0
+        self._starts_paused = False
+        self._is_looping = False
+        self._ended_by = ""  # the exception that ended the main loop
+        self._needs_catch_up = False
+        self._failures = 0
+        self._checked_at = 0.0  # the Unix time of the last pass that submitted everything that was due
+        self._startup_ids = set[str]()
+        self._overrides = dict[str, Override]()
+        self._running_keys = dict[str, str]()  # by job id, where the key in the record differs from it
+        super().__init__(gconfig or {}, **options)
+
+    @property
+    def term(self) -> Term:
+        """The current term, with its fencing token. Raises LeadershipLost if this process does not lead."""
+        term = self._leader.term
+        if term is None:
+            raise LeadershipLost(Reason.RESIGNED)
+        term.check()
+        return term
+
+    def start(self, paused: bool = False) -> None:  # noqa: FBT001, FBT002  - APScheduler's signature
+        """Raises InvalidInput, Unsupported or NotAllowed if the engine rejects the configuration."""
+        if self.running:
+            raise SchedulerAlreadyRunningError
+        self._leader, self._ended_by = self._new_leader(), ""
+        self._started_s, self._starts_paused, self._is_looping = time.monotonic(), paused, False
+        try:
+            if reason := _why_no_jobs():
+                logger.info("%s: not campaigning: %s", self._election, reason)
+            else:
+                self._leader.start(tasks=[job.id for job in self.get_jobs()])
+            super().start(paused)
+        except BaseException:
+            if not self.running:
+                self._leader.close(wait=False)
+            raise
+
+    def shutdown(self, wait: bool = True) -> None:  # noqa: FBT001, FBT002  - APScheduler's signature
+        """Leadership passes on when the running jobs have finished, whether or not this call waits."""
+        try:
+            super().shutdown(wait)
+        except BaseException:
+            self._leader.close(wait=False)
+            raise
+        self._leader.close(wait=wait)
+
+    def add_executor(self, executor: Any, alias: str = "default", **options: object) -> None:
+        super().add_executor(executor, alias, **options)
+        added = self._executors[alias]
+        # A listener would be too late: the executor looks idle before it sends the event.
+        added._run_job_success = partial(self._on_finished, added._run_job_success)
+        added._run_job_error = partial(self._on_finished, added._run_job_error)
+
+    def _on_finished(self, report: Callable[..., None], job_id: str, *args: object, **kwargs: object) -> None:
+        self._leader.done(self._running_keys.pop(job_id, job_id))
+        report(job_id, *args, **kwargs)
+
+    def _on_elected(self) -> None:
+        self._needs_catch_up, self._failures = True, 0
+        if self.running:
+            self.wakeup()
+
+    def _is_idle(self) -> bool:
+        return not any(any(each._instances.copy().values()) for each in self._executors.copy().values())
+
+    def _is_starting_up(self) -> bool:
+        return not self.running or time.monotonic() - self._started_s < STARTUP_S
+
+    def _obstacle(self) -> str | None:
+        if self._ended_by:
+            return f"the scheduler was ended by {self._ended_by}"
+        if self.state == STATE_PAUSED or (self._starts_paused and not self._is_looping):
+            return "the scheduler is paused"
+        if not self._is_looping and time.monotonic() - self._started_s > STARTUP_S:
+            return "the scheduler has not finished starting"
+        return None
+
+    def _scheduled(self) -> set[str]:
+        """Return the jobs that depend on the record. A shared store tracks the progress of the others."""
+        stores = self._jobstores.copy().values()
+        return self._startup_ids.union(
+            *(store._jobs_index.copy() for store in stores if not is_shared(store))
+        )
+
+    def _main_loop(self) -> None:
+        self._started_s, self._is_looping = time.monotonic(), True
+        try:
+            super()._main_loop()
+        except BaseException as error:
+            self._ended_by = repr(error)
+            raise
+
+    def _process_jobs(self) -> float:
+        """Make one pass over the job stores, and return the seconds until the next one."""
+        events, errors, next_times = list[Any](), list[str](), list[float]()
+        with self._leader.acting() as leads:
+            if not leads or self.state != STATE_RUNNING:
+                return POLL_S
+            now, is_complete = datetime.now(self.timezone), True
+            with self._jobstores_lock:
+                if self._needs_catch_up:
+                    self._catch_up(now)
+                stores = self._jobstores.copy()
+            for alias, store in stores.items():
+                try:
+                    if not self._run_due(alias, store, now, events):
+                        is_complete = False
+                    elif next_time := self._next_time(store):
+                        next_times.append(next_time.timestamp())
+                except Exception as error:
+                    errors.append(f"cannot run the jobs of job store {alias!r}: {error!r}")
+                    logger.warning("%s: %s", self._election, errors[-1], exc_info=not self._failures)
+                    next_times.append(time.time() + self.jobstore_retry_interval)
+            self._failures = self._failures + 1 if errors else 0
+            if self._failures >= FAILURES_MAX:
+                self._leader.resign(errors[0])
+            if is_complete and not errors:
+                self._checked_at = now.timestamp()
+            for event in events:
+                self._leader.progress()
+                self._dispatch_event(event)
+        return max(0.0, min([POLL_S, *(at - time.time() for at in next_times)]))
+
+    def _next_time(self, store: Any) -> Any:
+        with self._jobstores_lock:
+            return store.get_next_run_time() if self.running else None
+
+    def _catch_up(self, now: datetime) -> None:
+        """Continue each recurring job in memory from its last recorded run."""
+        self._needs_catch_up = False
+        for alias, store in self._jobstores.items():
+            for job in () if is_shared(store) else store.get_all_jobs():
+                last = self._leader.last(job.id, describe(job.trigger))
+                if last is None or job.next_run_time is None or is_one_off(job.trigger):
+                    continue
+                override = self._overrides.get(job.id)
+                if override and last < override.since and now.timestamp() < override.until:
+                    continue
+                following = run_after(job.trigger, last, now)
+                if following is None or is_in_range(job.trigger, following):
+                    self._advance(alias, job, following)
+
+    def _run_due(self, alias: str, store: Any, now: datetime, events: list[Any]) -> bool:
+        """Record and submit a store's due jobs. Returns False if some of them have to wait."""
+        with self._jobstores_lock:
+            # A job added since the pass began may not have been compared with the record yet.
+            if self._needs_catch_up or not self.running:
+                return False
+            waiting = deque(due for job in store.get_due_jobs(now) if (due := self._due(store, job, now)))
+        # The lock is released meanwhile, so that a slow engine does not block `add_job`.
+        begun = self._leader.begin_all(
+            {due.key: due.new_times[-1].timestamp() for due in waiting if due.new_times},
+            {due.key: due.schedule for due in waiting},
+        )
+        if begun is None:
+            return False
+        try:
+            with self._jobstores_lock:
+                while waiting and self.running:
+                    self._leader.progress()
+                    due = waiting.popleft()
+                    job = store.lookup_job(due.job.id)
+                    if not self._leader.leads:
+                        return False
+                    if job is None or not _is_still_due(job, due):
+                        continue
+                    if job.executor not in self._executors:
+                        self._logger.error('Removing job "%s": there is no executor "%s"', job, job.executor)
+                        self._advance(alias, job, None)
+                        continue
+                    if due.key in begun:
+                        begun.remove(due.key)
+                        self._submit(alias, job, due, events)
+                    self._advance(alias, job, job.trigger.get_next_fire_time(due.times[-1], now))
+        finally:
+            self._leader.undo(*begun)  # recorded, but never submitted
+        return True
+
+    def _due(self, store: Any, job: Any, now: datetime) -> _Due | None:
+        if not (times := job._get_run_times(now)):
+            return None
+        key, schedule = job.id, describe(job.trigger)
+        last = self._leader.last(key) or 0.0
+        if is_one_off(job.trigger) and is_shared(store):
+            if has_default_id(job):
+                schedule += describe_arguments(job)
+            # The id may have been used before, by a job that was not due earlier than this one.
+            if times[-1].timestamp() <= last and self._leader.last(key, schedule) is None:
+                key = f"{job.id}@{digest(schedule)}"
+                last = self._leader.last(key) or 0.0
+        new_times = [at for at in (times[-1:] if job.coalesce else times) if at.timestamp() > last]
+        if not new_times:
+            logger.log(
+                logging.WARNING if last > now.timestamp() + self._leader.failover_s else logging.INFO,
+                "%s: skipping job %s at %s: a run at %s is already recorded",
+                self._election,
+                job.id,
+                times[-1],
+                datetime.fromtimestamp(last, self.timezone),
+            )
+        return _Due(job, key, schedule, times, new_times)
+
+    def _submit(self, alias: str, job: Any, due: _Due, events: list[Any]) -> None:
+        if due.key != job.id:
+            self._running_keys[job.id] = due.key
+        try:
+            self._executors[job.executor].submit_job(self._for_executor(job, due), due.new_times)
+        except MaxInstancesReachedError:
+            self._logger.warning(
+                'Execution of job "%s" skipped: maximum number of running instances reached (%d)',
+                job,
+                job.max_instances,
+            )
+            events.append(JobSubmissionEvent(EVENT_JOB_MAX_INSTANCES, job.id, alias, due.new_times))
+        except Exception as error:
+            self._running_keys.pop(job.id, None)
+            if str(error).startswith("cannot schedule new futures"):  # the pool or Python is shutting down
+                self._leader.undo(due.key)
+                raise
+            self._leader.done(due.key)
+            self._logger.exception('Error submitting job "%s" to executor "%s"', job, job.executor)
+        else:
+            events.append(JobSubmissionEvent(EVENT_JOB_SUBMITTED, job.id, alias, due.new_times))
+
+    def _for_executor(self, job: Any, due: _Due) -> Any:
+        """Return a copy of the job whose limits allow for the effects of leader election."""
+        copy = Job.__new__(Job)  # `copy.copy` rejects jobs that cannot be serialized
+        for name in _JOB_ATTRIBUTES:
+            setattr(copy, name, getattr(job, name, None))
+        if job.misfire_grace_time is not None:
+            delay_s = time.time() - max(due.new_times[0].timestamp(), self._checked_at)
+            copy.misfire_grace_time += max(0.0, min(delay_s, self._leader.failover_s))
+        if is_one_off(job.trigger) and has_default_id(job):
+            copy.max_instances = sys.maxsize  # a different job with this default id may still be running
+        return copy
+
+    def _advance(self, alias: str, job: Any, following: datetime | None) -> None:
+        with suppress(JobLookupError):  # another process has removed it
+            if following is None:
+                self._overrides.pop(job.id, None)
+                super().remove_job(job.id, alias)
+            else:
+                job.next_run_time = following
+                self._jobstores[alias].update_job(job)
+
+
+def _is_still_due(job: Any, due: _Due) -> bool:
+    """Whether the job was neither paused nor rescheduled while its run was being recorded."""
+    at = job.next_run_time
+    return at is due.times[0] or (at is not None and at.timestamp() == due.times[0].timestamp())
+
+
+def _why_no_jobs() -> str | None:
+    if "django" not in sys.modules:
+        return None
+    from incumbent.contrib.django.process import why_no_jobs
+
+    return why_no_jobs()

@@ -1,0 +1,140 @@
+"""Default job ids. APScheduler's are random, but all processes need the same id for the same job.
+
+A function's first job has the id `module:function`, as every job had in version 0.2.0. Further jobs get
+`#2`, `#3` and so on if the program declares them, or `@` and a digest if it adds them while it runs.
+"""
+
+from __future__ import annotations
+
+import inspect
+import pickle
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from apscheduler.util import obj_to_ref
+
+from incumbent.contrib.apscheduler.triggers import describe, is_one_off
+from incumbent.contrib.tick_record import digest
+from incumbent.errors import InvalidInput
+from incumbent.text import get_logger
+
+logger = get_logger(__name__)
+
+
+class NewJob(NamedTuple):
+    """The attributes of a job that decide its default id."""
+
+    func: Any
+    trigger: Any
+    args: tuple[object, ...]
+    kwargs: dict[str, object]
+
+
+class DefaultIds:
+    """Chooses the ids of one scheduler. Not thread-safe."""
+
+    def __init__(self) -> None:
+        self._declared = dict[str, list[NewJob]]()  # by function, in the order of their numbers
+        self._added = set[str]()  # functions that this process has added a job for while running
+
+    def declare(self, job: NewJob, pending: Iterable[Any], *, replace: bool) -> str:
+        """Return the id of a job from a decorator, or one added before the scheduler starts."""
+        name = _name_of(job.func)
+        siblings = self._declared.setdefault(name, [])
+        if replace:
+            for number, sibling in enumerate(siblings, 1):
+                if _is_equal(sibling, job) and describe(sibling.trigger) == describe(job.trigger):
+                    return _numbered(name, number)
+        siblings.append(job)
+        if replace and (earlier := [each for each in pending if each.id == name]):
+            # In 0.2.0 the last declaration replaced the others, so it is the one known by the plain name.
+            for each in earlier:
+                each.id = _numbered(name, len(siblings))
+            siblings[0], siblings[-1] = job, siblings[0]
+            return name
+        return _numbered(name, len(siblings))
+
+    def forget(self, job_id: str | None) -> None:
+        """Free the id of a function's only declared job, or all ids if `job_id` is None."""
+        if job_id is None:
+            self._declared.clear()
+        elif len(self._declared.get(job_id, ())) == 1:
+            del self._declared[job_id]
+
+    def leftovers(self, job_id: str, lookup: Callable[[str], Any]) -> list[str]:
+        """Return the stored jobs that an earlier deployment declared for this function, and this one does not."""
+        found = list[str]()
+        if count := len(self._declared.get(job_id, ())):
+            while lookup(following := _numbered(job_id, count + len(found) + 1)):
+                found.append(following)
+        return found
+
+    def add(self, job: NewJob, lookup: Callable[[str], Any], *, replace: bool) -> str:
+        """Return the id of a job that is added to a running scheduler: that of an equal job, or a free one."""
+        name = _name_of(job.func)
+        is_first = name not in self._added and name not in self._declared
+        self._added.add(name)
+        schedule = describe(job.trigger)
+        # One job for each set of arguments has an id without the trigger, so that `replace` can find it.
+        distinct = f"{name}@{digest(describe_arguments(job))}"
+        exact = f"{distinct}-{digest(schedule)}"
+        if lookup(exact):
+            return exact
+        if stored := lookup(distinct):
+            if replace or describe(stored.trigger) == schedule:
+                return distinct
+            distinct = exact
+        if (stored := lookup(name)) is None:
+            return distinct if name in self._declared else name  # the next start would overwrite it
+        if _same_arguments(stored, job) and (replace or describe(stored.trigger) == schedule):
+            return name
+        if replace and is_first and not is_one_off(job.trigger) and not is_one_off(stored.trigger):
+            # Most likely a new deployment with edited arguments, which must not duplicate the job.
+            logger.warning("job %s replaces one with other arguments; to keep both, give each an id", name)
+            return name
+        return distinct
+
+
+def has_default_id(job: Any) -> bool:
+    """Whether unrelated jobs may have had this job's id before."""
+    return bool(job.id.partition("@")[0] == job.func_ref)
+
+
+def describe_arguments(job: Any) -> str:
+    text = repr(arguments := _arguments(job))
+    if " at 0x" in text:  # an address differs between processes
+        with suppress(Exception):  # jobs in memory need not be picklable
+            return pickle.dumps(arguments, protocol=4).hex()
+    return text
+
+
+def _arguments(job: Any) -> object:
+    # A job store turns the instance of a bound method into the first argument.
+    is_bound = inspect.ismethod(job.func) and not inspect.isclass(job.func.__self__)
+    return [job.func.__self__, *job.args] if is_bound else [*job.args], sorted(job.kwargs.items())
+
+
+def _same_arguments(one: Any, other: Any) -> bool:
+    # A stored copy of an object without `__eq__` is not equal to the original.
+    return _is_equal(one, other) or describe_arguments(one) == describe_arguments(other)
+
+
+def _is_equal(one: Any, other: Any) -> bool:
+    try:
+        return _arguments(one) == _arguments(other)
+    except ValueError:  # comparing arrays has no truth value
+        return False
+
+
+def _numbered(name: str, number: int) -> str:
+    return name if number == 1 else f"{name}#{number}"
+
+
+def _name_of(func: Any) -> str:
+    try:
+        return func if isinstance(func, str) else str(obj_to_ref(func))
+    except ValueError as error:
+        raise InvalidInput(
+            "id", "is needed for a function without a name of its own", 'add id="…"'
+        ) from error
