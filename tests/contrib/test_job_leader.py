@@ -104,16 +104,18 @@ def test_leader_that_cannot_write_resigns(election_engine, monkeypatch, caplog):
     assert "resigning: runs cannot be recorded (NotAllowed: read only)" in caplog.text
 
 
-def test_undone_and_seeded_ticks_reach_the_next_leader(election_engine):
+def test_undone_and_amended_ticks_reach_the_next_leader(election_engine):
     one = elected(election_engine)
     assert one.begin_all({"a": 5.0}, {"a": "hourly"})
     assert one.begin_all({"a": 6.0, "b": 6.0})
     one.undo("a", "b")
-    one.seed({"a": 1.0, "c": 1.0})
+    for job in "ac":
+        one.amend(job, 1.0, "hourly")
     one.close()
     two = elected(election_engine)
     two.close()
     assert [two.last(job, "hourly") for job in "abc"] == [5.0, None, 1.0]
+    assert two.recorded() == {"a": 5.0, "c": 1.0}
     assert two.last("a", "daily") is None
 
 

@@ -204,11 +204,15 @@ class JobLeader:
         """Record one tick, and return whether to run it."""
         return bool(self.begin_all({job: at}))
 
-    def seed(self, times: Mapping[str, float]) -> None:
-        """Give jobs without an entry a time to count their first interval from. Saved in the background."""
+    def recorded(self) -> dict[str, float]:
+        """Return the time of every job's entry."""
         with self._record_lock:
-            for job, at in times.items():
-                self._record.seed(job, Tick(at))
+            return {job: tick.at for job, tick in self._record.last.items()}
+
+    def amend(self, job: str, at: float, schedule: str) -> None:
+        """Set a job's entry without beginning a tick. Its time never decreases. Saved in the background."""
+        with self._record_lock:
+            self._record.amend(job, Tick(max(at, self.last(job) or at), digest(schedule)))
 
     def undo(self, *jobs: str) -> None:
         """Make ticks of the latest `begin_all` due again. Only for ticks that certainly did not run."""

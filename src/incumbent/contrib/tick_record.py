@@ -84,8 +84,8 @@ class TickRecord:
         self._open.update(ticks)
         self.unsaved = True
 
-    def seed(self, job: str, tick: Tick) -> None:
-        if job not in self.last:
+    def amend(self, job: str, tick: Tick) -> None:
+        if self.last.get(job) != tick:
             self.last[job] = tick
             self.unsaved = True
 
