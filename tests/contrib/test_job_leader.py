@@ -11,7 +11,7 @@ import pytest
 from incumbent.contrib import job_leader
 from incumbent.contrib.job_leader import LOOK_S, JobLeader
 from incumbent.contrib.pytest import election_engine
-from incumbent.contrib.tick_record import CELL, JOBS_MAX, Tick, TickRecord
+from incumbent.contrib.tick_record import CELL, JOBS_MAX, LastTick, TickRecord
 from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.errors import NotAllowed, OutcomeUnknown
 from incumbent.testing.memory import MemoryEngine
@@ -154,9 +154,9 @@ def test_standby_warns_about_a_different_application(election_engine, caplog, ap
 @pytest.mark.parametrize("id_length", [10, 400])
 def test_one_off_jobs_do_not_displace_a_scheduled_job(id_length, caplog):
     record = TickRecord("jobs", lambda: ["monthly"])
-    record.begin({"monthly": Tick(1.0)})
+    record.begin({"monthly": LastTick(1.0)})
     for day in range(30):
-        record.begin({f"{day}-{number}".ljust(id_length): Tick(2.0 + day) for number in range(100)})
+        record.begin({f"{day}-{number}".ljust(id_length): LastTick(2.0 + day) for number in range(100)})
         value = record.dump(256 * 1024)
         assert len(value) <= 256 * 1024
     content = json.loads(value)
@@ -168,7 +168,7 @@ def test_one_off_jobs_do_not_displace_a_scheduled_job(id_length, caplog):
 
 def test_record_that_cannot_fit_is_reported(caplog):
     record = TickRecord("jobs", tuple)
-    record.begin({f"job-{number}": Tick(1.0) for number in range(100)})
+    record.begin({f"job-{number}": LastTick(1.0) for number in range(100)})
     assert len(record.dump(500)) <= 500
     assert "use shorter job ids" in caplog.text
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import aclosing, contextmanager
 from typing import Final
 
-from incumbent.contrib.tick_record import Tick, TickCell, TickRecord, digest
+from incumbent.contrib.tick_record import LastTick, TickCell, TickRecord, digest
 from incumbent.durations import Duration, seconds
 from incumbent.engines.inputs import check_name
 from incumbent.engines.registry import check_url
@@ -184,7 +184,7 @@ class JobLeader:
             digests = {text: digest(text) for text in set((schedules or {}).values())}
             with self._record_lock:
                 new = {
-                    job: Tick(at, digests[schedules[job]] if schedules and job in schedules else "")
+                    job: LastTick(at, digests[schedules[job]] if schedules and job in schedules else "")
                     for job, at in ticks.items()
                     if at > (self.last(job) or 0.0)
                 }
@@ -212,7 +212,7 @@ class JobLeader:
     def amend(self, job: str, at: float, schedule: str) -> None:
         """Set a job's entry without beginning a tick. Its time never decreases. Saved in the background."""
         with self._record_lock:
-            self._record.amend(job, Tick(max(at, self.last(job) or at), digest(schedule)))
+            self._record.amend(job, LastTick(max(at, self.last(job) or at), digest(schedule)))
 
     def undo(self, *jobs: str) -> None:
         """Make ticks of the latest `begin_all` due again. Only for ticks that certainly did not run."""

@@ -37,7 +37,7 @@ def digest(text: str) -> str:
     return hashlib.blake2s(text.encode(errors="backslashreplace"), digest_size=6).hexdigest()
 
 
-class Tick(NamedTuple):
+class LastTick(NamedTuple):
     at: float
     schedule: str = ""
 
@@ -46,12 +46,12 @@ class TickRecord:
     """This process's copy of the record, kept across terms. Does no I/O and is not thread-safe."""
 
     def __init__(self, election: str, scheduled: Callable[[], Collection[str]]) -> None:
-        self.last = dict[str, Tick]()
+        self.last = dict[str, LastTick]()
         self.unsaved = False
         self._election = election
         self._scheduled = scheduled
         self._open = set[str]()
-        self._previous = dict[str, Tick | None]()  # what the latest `begin` replaced
+        self._previous = dict[str, LastTick | None]()  # what the latest `begin` replaced
         self._writer = secrets.token_hex(8)
         self._reported_full = False
 
@@ -64,7 +64,7 @@ class TickRecord:
         if content.get("writer") != self._writer:
             schedules = content.get("schedules") or [""] * len(content["last"])
             self.last = {
-                job: Tick(at, schedule)
+                job: LastTick(at, schedule)
                 for (job, at), schedule in zip(content["last"].items(), schedules, strict=True)
             }
             self._open = set(content["open"])
@@ -78,13 +78,13 @@ class TickRecord:
                 self.last[job].at,
             )
 
-    def begin(self, ticks: Mapping[str, Tick]) -> None:
+    def begin(self, ticks: Mapping[str, LastTick]) -> None:
         self._previous = {job: self.last.pop(job, None) for job in ticks}
         self.last.update(ticks)
         self._open.update(ticks)
         self.unsaved = True
 
-    def amend(self, job: str, tick: Tick) -> None:
+    def amend(self, job: str, tick: LastTick) -> None:
         if self.last.get(job) != tick:
             self.last[job] = tick
             self.unsaved = True
