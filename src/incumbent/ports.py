@@ -1,4 +1,5 @@
-"""What the pure core needs from its surroundings: a clock, a disk and a network. Interfaces only.
+"""What the pure core needs from its surroundings: a clock, a disk and a network, as interfaces.
+Also the hook by which an engine reports the errors that it retries.
 
 The real implementations are in `runtime`, the simulated ones in `sim`. One suite of tests runs on both.
 """
@@ -6,6 +7,7 @@ The real implementations are in `runtime`, the simulated ones in `sim`. One suit
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:  # a program that only needs a clock must not load the protocol
@@ -60,3 +62,14 @@ class Transport(Protocol):
     ) -> None: ...
 
     def send(self, envelopes: Sequence[Envelope]) -> None: ...
+
+
+retry_listener: ContextVar[Callable[[Exception], None] | None] = ContextVar("incumbent_retries", default=None)
+"""Set by the caller of an engine, for `report_retry`."""
+
+
+def report_retry(error: Exception) -> None:
+    """Tell the caller about an error that is being retried, since the caller may time out first."""
+    listener = retry_listener.get()
+    if listener is not None:
+        listener(error)
