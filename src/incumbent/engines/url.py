@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl, unquote
 
 from incumbent.errors import InvalidInput
 
-SECRET_OPTIONS: Final = frozenset({"password", "secret", "token", "key_password"})
+SECRET_OPTIONS: Final = frozenset({"password", "secret", "token", "key_password", "sslpassword"})
 REDACTED: Final = "***"
 ALIASES: Final[Mapping[str, tuple[str, Mapping[str, str]]]] = {
     "postgres": ("postgresql", {}),

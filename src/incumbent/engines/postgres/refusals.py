@@ -17,6 +17,9 @@ from incumbent.errors import (
     Overloaded,
 )
 
+_BAD_OPTION: Final = re.compile(
+    r'invalid connection option|invalid "?\w+"? value|definition of service "[^"]*" not found'
+)
 _NO_DATABASE: Final = re.compile(r'database "[^"]*" does not exist|no such database')
 _NO_ENTRY: Final = re.compile(
     r'password authentication failed|no password supplied|role "[^"]*" (does not exist|is not permitted to log in)'
@@ -58,6 +61,8 @@ def refused(error: psycopg.Error) -> IncumbentError:
     words = first_line(error)
     if _NO_DATABASE.search(words):
         return _no_database(words)
+    if _BAD_OPTION.search(words):
+        return InvalidInput("url", words, "correct the connection option")
     if _NO_ENTRY.search(words):
         return NotAllowed(f"{words}; correct the URL, the role or pg_hba.conf")
     return EngineUnavailable(words)
