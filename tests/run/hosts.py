@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -132,8 +133,9 @@ def watchdog_of(supervisor: int) -> int:
     """The pid of the watchdog process of that supervisor."""
 
     for pid in children(supervisor):
-        if b"incumbent.run.watchdog" in Path(f"/proc/{pid}/cmdline").read_bytes():
-            return pid
+        with suppress(OSError):  # an adopted child was reaped meanwhile
+            if b"incumbent.run.watchdog" in Path(f"/proc/{pid}/cmdline").read_bytes():
+                return pid
     raise AssertionError("no watchdog runs")
 
 
@@ -162,6 +164,13 @@ def candidates(hosts: Hosts) -> int:
             await engine.close()
 
     return asyncio.run(ask())
+
+
+def as_a_service() -> None:
+    """A `preexec_fn`: no terminal and no ignored signals, however the tests were started."""
+    os.setsid()
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT):
+        signal.signal(number, signal.SIG_DFL)
 
 
 def environment(**changed: str) -> dict[str, str]:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.run.hosts import Hosts, candidates, hosts_in, is_alive, until, until_written
+from tests.run.hosts import Hosts, as_a_service, candidates, hosts_in, is_alive, until, until_written
 
 pytestmark = pytest.mark.slow
 
@@ -154,8 +154,11 @@ def test_all_that_the_command_started_ends_with_it(hosts: Hosts) -> None:
 
 def test_one_of_several_jobs_runs_without_waiting(hosts: Hosts) -> None:
     """As cron starts it on every host at the same minute."""
-    job = f'echo "$INCUMBENT_TOKEN" >> "{hosts.path("ran")}"; sleep 2'
-    jobs = [hosts.start("sh", "-c", job, options=("--wait", "0")) for _ in range(3)]
+    job = f'echo "$INCUMBENT_TOKEN" >> "{hosts.path("ran")}"; cat'
+    jobs = [hosts.start("sh", "-c", job, options=("--wait", "0"), stdin=subprocess.PIPE) for _ in range(3)]
+    until(lambda: sum(job.poll() is not None for job in jobs) == 2, "two hosts gave up")
+    for job in jobs:
+        job.communicate(timeout=30)
     assert sorted(job.wait(30) for job in jobs) == [0, 75, 75]
     assert len(hosts.path("ran").read_text().splitlines()) == 1
 
@@ -168,12 +171,12 @@ def test_waiting_has_a_limit(hosts: Hosts) -> None:
     assert "not elected within 0.5 s" in err
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_while_waiting_leaves_no_candidate(hosts: Hosts, number: int) -> None:
     """P73: also when it arrives before the process stands."""
     leader = hosts.start("sh", "-c", f'echo on > "{hosts.path("on")}"; sleep 300')
     until_written(hosts.path("on"))
-    waiting = hosts.start("touch", str(hosts.path("started")))
+    waiting = hosts.start("touch", str(hosts.path("started")), preexec_fn=as_a_service)
     until(lambda: candidates(hosts) == 2, "it waits")
     waiting.send_signal(number)
     assert waiting.wait(30) == 128 + number

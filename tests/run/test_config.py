@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from incumbent.cli import build_parser
+from incumbent.cli.run import load_config
 from incumbent.errors import InvalidInput
+from incumbent.run import run_all
 from incumbent.run.entries import read_entries
 from tests.run.hosts import is_alive, until, until_written
 
@@ -79,6 +84,9 @@ def test_a_reload_changes_only_what_changed(tmp_path: Path) -> None:
         saved(tmp_path, "url = ")
         process.send_signal(signal.SIGHUP)
         until(lambda: "nothing was changed: --config" in log.read_text(), "the mistake is told")
+        saved(tmp_path, text(a="300").replace('"sh"', '"./shh"'))
+        process.send_signal(signal.SIGHUP)
+        until(lambda: "nothing was changed: elections.a: command" in log.read_text(), "the typo is reported")
         saved(tmp_path, text(a="300", b="301", d="300"))
         process.send_signal(signal.SIGHUP)
         until_written(tmp_path / "d")
@@ -90,3 +98,79 @@ def test_a_reload_changes_only_what_changed(tmp_path: Path) -> None:
         process.terminate()
         assert process.wait(60) == 0
     assert not any(is_alive(pid) for name in "abcd" for pid in pids(name))
+
+
+def loaded(tmp_path, table, *options, running=None):
+    file = saved(tmp_path, f'url = "local://{tmp_path}/e"\n[elections.x]\ncommand = ["true"]\n{table}')
+    return load_config(build_parser().parse_args(["run", *options, "--config", file]), running or {})
+
+
+@pytest.mark.parametrize(
+    ("table", "message"),
+    [
+        ("url = 'ectd://localhost'", "x: url: .*not a known engine"),
+        ("url = 'local:///a?typo=1'", "x: .*typo"),
+        ("url = 5", "x.url: is not a string"),
+        ("http = 'eighty'", "x: --http"),
+        ("ttl = 0.0001", "x: ttl"),
+        ("candidate = ''", "x: --candidate"),
+        ("candidate = true", "x.candidate"),
+        ('candidate = "a\\u0000"', "x: contains a NUL"),
+        (f"priority = {2**62}", "x: priority"),
+        ("token_file = '/no/such/directory/token'", "x: --token-file"),
+        ("health = [1]", "x.health"),
+        ("once_per = '1h'\nrestart = true", "x: --once-per: cannot be combined"),
+        ("[elections.y]\ncommand = ['no-such-program']", "y: command: .*not found"),
+        ("token_file = 't'\n[elections.y]\ncommand = ['true']\ntoken_file = './t'", "y.token_file: is also"),
+    ],
+)
+def test_mistakes_are_found_before_anything_starts(tmp_path, table, message):
+    with pytest.raises(InvalidInput, match=f"^elections.{message}"):
+        loaded(tmp_path, table)
+
+
+def test_port_in_use_is_rejected_unless_a_running_election_holds_it(tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        table = f"http = {server.getsockname()[1]}"
+        with pytest.raises(InvalidInput, match="--http: cannot be bound"):
+            loaded(tmp_path, table)
+        running = read_entries(str(tmp_path / "run.toml"))
+        assert loaded(tmp_path, table, running=running) == running
+        with pytest.raises(InvalidInput, match="--http: is also used by x"):
+            loaded(tmp_path, f"{table}\n[elections.y]\ncommand = ['true']\n{table}", running=running)
+
+
+def test_command_line_options_are_defaults_and_health_may_be_a_list(tmp_path):
+    table = "ttl = 9\nfenced = false\nhealth = ['test', '-e', 'a b']"
+    (entry,) = loaded(tmp_path, table, "--ttl=7", "--stop-grace=0", "--fenced", "--quiet").values()
+    assert set(entry.words[:-3]) == {"--ttl=9", "--stop-grace=0", "--quiet", "--health=test -e 'a b'"}
+
+
+async def test_failure_to_spawn_is_logged_and_retried(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(sys, "executable", str(tmp_path / "gone"))
+    monkeypatch.setattr("incumbent.run.restarts.PAUSE_S_MIN", 0.001)
+    running = run_all._Running(loaded(tmp_path, "")["x"])
+    while caplog.text.count("x: the supervisor cannot be started") < 2:
+        assert not running.task.done()
+        await asyncio.sleep(0.01)
+    running.stop()
+    assert await running.task == 125
+
+
+@pytest.mark.slow
+def test_restart_false_runs_once_and_signals_are_forwarded(tmp_path):
+    script = "trap 'exit 3' USR1; env >> seen; while :; do sleep 0.1; done"
+    file = saved(
+        tmp_path,
+        f'url = "local://{tmp_path}/e"\n[elections.x]\ncommand = ["sh", "-c", "{script}"]\nrestart = false',
+    )
+    process = subprocess.Popen([sys.executable, "-m", "incumbent", "run", "--config", file], cwd=tmp_path)
+    try:
+        until_written(tmp_path / "seen")
+        process.send_signal(signal.SIGUSR1)
+        assert process.wait(30) == 3
+    finally:
+        process.kill()
+        process.wait()
+    seen = (tmp_path / "seen").read_text()
+    assert (seen.count("INCUMBENT_TOKEN="), seen.count(f"local://{tmp_path}")) == (1, 0)

@@ -2,30 +2,38 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import pty
 import select
+import subprocess
 import sys
+import termios
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.run.hosts import Hosts, hosts_in, until
+from tests.run.hosts import Hosts, as_a_service, candidates, hosts_in, until
 
 pytestmark = pytest.mark.slow
+
+
+def take_terminal() -> None:
+    as_a_service()
+    fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 
 
 class Screen:
     """What a person has: keys to type, and what is shown."""
 
-    def __init__(self, hosts: Hosts, *command: str) -> None:
+    def __init__(self, hosts: Hosts, *command: str, options: tuple[str, ...] = ()) -> None:
         self.keys, terminal = pty.openpty()
         self.shown = ""
         self.process = hosts.start(
-            *command, stdin=terminal, stdout=terminal, stderr=terminal, start_new_session=True,
-            preexec_fn=lambda: __import__("fcntl").ioctl(0, __import__("termios").TIOCSCTTY, 0),
+            *command, stdin=terminal, stdout=terminal, stderr=terminal,
+            preexec_fn=take_terminal, options=options,
         )  # fmt: skip
         os.close(terminal)
 
@@ -89,3 +97,39 @@ def test_a_program_that_draws_on_the_terminal_can(hosts: Hosts) -> None:
     screen.type("q")
     screen.until("key=113")
     assert screen.process.wait(30) == 0
+
+
+def test_terminal_is_restored_when_leadership_ends(hosts: Hosts) -> None:
+    screen = Screen(hosts, "sh", "-c", "stty -echo; echo password; exec sleep 300")
+    screen.until("password")
+    assert not termios.tcgetattr(screen.keys)[3] & termios.ECHO
+    subprocess.run([sys.executable, "-m", "incumbent", "resign", hosts.url, "e"], check=True)
+    assert screen.process.wait(30) == 75
+    assert termios.tcgetattr(screen.keys)[3] & termios.ECHO
+
+
+def test_settings_of_a_program_that_succeeds_are_kept(hosts: Hosts) -> None:
+    screen = Screen(hosts, "stty", "-echo")
+    assert screen.process.wait(30) == 0
+    assert not termios.tcgetattr(screen.keys)[3] & termios.ECHO
+
+
+def test_hangup_ends_both_a_standby_and_a_leader(hosts: Hosts) -> None:
+    options = ("--restart", "--quiet")
+    leader = Screen(hosts, "sh", "-c", "echo ready; exec sleep 300", options=options)
+    leader.until("ready")
+    standby = Screen(hosts, "true", options=options)
+    until(lambda: candidates(hosts) == 2, "it waits")
+    for screen in (standby, leader):
+        os.close(screen.keys)
+        assert screen.process.wait(30) == 129
+
+
+def test_ctrl_z_and_fg_work_in_the_callers_shell(hosts: Hosts) -> None:
+    hosts.before = ("bash", "-mc", '"$@"; echo "suspended=$?"; fg', "bash")
+    screen = Screen(hosts, "sh", "-c", "echo ready; read code; exit $code", options=("--ttl", "60"))
+    screen.until("ready")
+    screen.type("\x1a")
+    screen.until("suspended=148")
+    screen.type("7\n")
+    assert screen.process.wait(30) == 7

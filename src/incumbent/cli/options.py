@@ -159,8 +159,12 @@ OPTIONS: Final = (
     Option("history-changes", "changes kept for watches (default: 100000)", _count),
     Option("history-bytes", "most bytes of keys and values in these changes (default: 64 MiB)", _bytes),
     Option("sessions-max", "sessions in the cluster; newcomers are refused beyond it (20000)", _count),
-    Option("stored-bytes-max", "bytes of keys and values in the cluster; likewise (96 MiB)", _bytes),
-    Option("watches-max", "watches of this node's clients; likewise (10000)", _count),
+    Option(
+        "stored-bytes-max",
+        "bytes of cells, and separately of members; new keys are rejected at 5/6 of it (96 MiB)",
+        _bytes,
+    ),
+    Option("watches-max", "watches of this node's clients; new ones are rejected beyond it (10000)", _count),
     *TLS_OPTIONS,
     Option("insecure", "allow to listen beyond loopback without TLS, also for --http", _flag, flag=True),
 )

@@ -6,67 +6,113 @@ import argparse
 import asyncio
 import logging
 import os
+import socket
 import sys
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from incumbent.cli.options import find_url, parse_address
+from incumbent.engines.inputs import check_name, check_ttl
+from incumbent.engines.registry import check_url
 from incumbent.errors import IncumbentError, InvalidInput
+from incumbent.leadership.campaign.preference import Preference
 from incumbent.run import signals
+from incumbent.run.entries import errors_of, read_entries
 from incumbent.run.environment import PRIVATE_URL
+from incumbent.run.launcher import Launcher, own_start_ticks
 from incumbent.run.options import EXIT_OWN_ERROR, RunOptions
-from incumbent.run.refusal import STARTS_ELSEWHERE, refusal
+from incumbent.run.refusal import STARTS_ELSEWHERE, can_isolate, refusal
+from incumbent.run.run_all import Entries, Supervisors
 from incumbent.run.token_file import TokenFile
 from incumbent.text import get_logger, one_line
+
+logger = get_logger("incumbent.run")
 
 STDERR: Final = 2
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Returns COMMAND's exit code, or one of the documented ones."""
-    if arguments.config is not None:
-        return _run_all(arguments)
     _open_standard_streams()
-    inherited = _inherited()
-    signals.block()
-    if arguments.election is None:  # one word is the election, and the URL is in the environment
-        arguments.url, arguments.election = None, arguments.url
+    _log_to_stderr(quiet=arguments.quiet)
     try:
-        options = RunOptions.of(
-            find_url(arguments.url or os.environ.get(PRIVATE_URL)), arguments, _http(arguments.http)
-        )
-        refused = refusal(options.command[0])
-        if refused is not None:
-            code, why = refused
-            _say(why)
-            return code
-        _log_to_stderr(quiet=arguments.quiet)
-        program = Path(options.command[0]).name
-        if program in STARTS_ELSEWHERE:
-            get_logger("incumbent.run").warning("what %s starts may outlive this host's leadership", program)
-        with closing(TokenFile(options.token_file)) as token_file:
-            return asyncio.run(_supervise(options, token_file, inherited))
+        own_start_ticks()
+        signals.block()
+        return _run_one(arguments) if arguments.config is None else _run_all(arguments)
     except IncumbentError as error:
         _say(str(error))
         return EXIT_OWN_ERROR
+
+
+def _run_one(arguments: argparse.Namespace) -> int:
+    inherited = _inherited()
+    if arguments.election is None:  # one word is the election, and the URL is in the environment
+        arguments.url, arguments.election = None, arguments.url
+    options = _validated(arguments.url or os.environ.get(PRIVATE_URL), arguments)
+    refused = refusal(options.command[0])
+    if refused is not None:
+        code, why = refused
+        _say(why)
+        return code
+    program = Path(options.command[0]).name
+    if program in STARTS_ELSEWHERE:
+        logger.warning("what %s starts may outlive this host's leadership", program)
+    if arguments.health_start is not None and options.health is None:
+        logger.warning("--health-start has no effect without --health")
+    with closing(TokenFile(options.token_file)) as token_file:
+        return asyncio.run(_supervise(options, token_file, inherited))
 
 
 def _run_all(arguments: argparse.Namespace) -> int:
-    from incumbent.run.run_all import run_all
+    if arguments.url or arguments.program:
+        raise InvalidInput("--config", "has the elections and commands", "give neither beside it")
+    return asyncio.run(Supervisors(partial(load_config, arguments)).run())
 
-    _log_to_stderr(quiet=arguments.quiet)
+
+def load_config(arguments: argparse.Namespace, running: Entries) -> Entries:
+    """Read the file and make every check that needs no server, so that a mistake stops no running program."""
+    entries = read_entries(arguments.config, arguments)
+    held = {address[1] for entry in running.values() if (address := _http(entry.arguments.http))}
+    addresses: dict[tuple[str, int], str] = {}
+    for name, entry in entries.items():
+        with errors_of(name):
+            options = _validated(entry.url, entry.arguments)
+            if refused := refusal(options.command[0]):
+                raise InvalidInput("command", refused[1], "correct the file")
+            TokenFile(options.token_file).close()
+            if options.http is not None and options.http[1]:
+                if (other := addresses.setdefault(options.http, name)) != name:
+                    raise InvalidInput(
+                        "--http", f"is also used by {other}", "give each election its own port"
+                    )
+                host, port = options.http
+                _check_bind(host, 0 if port in held else port)
+    return entries
+
+
+def _validated(url: str | None, arguments: argparse.Namespace) -> RunOptions:
+    options = RunOptions.of(find_url(url), arguments, _http(arguments.http))
+    check_url(options.url)
+    check_ttl(options.ttl)
+    check_name("ELECTION", options.election)
+    if options.candidate is not None:
+        check_name("--candidate", options.candidate)
+    Preference(priority=options.priority)
+    if options.isolate and not can_isolate():
+        raise InvalidInput("--isolate", "needs the right to make namespaces", "run it as root")
+    return options
+
+
+def _check_bind(host: str, port: int) -> None:
     try:
-        if arguments.url or arguments.program:
-            raise InvalidInput("--config", "has the elections and commands", "give neither beside it")
-        return asyncio.run(run_all(arguments.config))
-    except IncumbentError as error:
-        _say(str(error))
-        return EXIT_OWN_ERROR
+        socket.create_server((host, port)).close()
+    except OSError as error:
+        raise InvalidInput("--http", f"cannot be bound: {error.strerror}", "use a free address") from error
 
 
 async def _supervise(options: RunOptions, token_file: TokenFile, inherited: list[int]) -> int:
-    from incumbent.run.launcher import Launcher
     from incumbent.run.supervisor import Supervisor
 
     return await Supervisor(options, Launcher(options, token_file, inherited)).run()
@@ -101,7 +147,7 @@ def _inherited() -> list[int]:
 def _log_to_stderr(*, quiet: bool) -> None:
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING, format="incumbent: %(message)s")
     get_logger("incumbent").setLevel(logging.ERROR if quiet else logging.WARNING)
-    get_logger("incumbent.run").setLevel(logging.ERROR if quiet else logging.INFO)
+    logger.setLevel(logging.ERROR if quiet else logging.INFO)
 
 
 def _say(text: str) -> None:

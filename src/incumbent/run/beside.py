@@ -63,8 +63,14 @@ class HealthCommand:
         watched = self._watched()
         if watched is None or not watched.runs:
             return True
+        if self._tree is not None:
+            await self._tree.wait_dead()
+            if self._tree.watchdog_gone:
+                logger.warning("the watchdog of the health command is gone; starting another")
+                self.close()
+        if self._tree is None:
+            await self.prepare()
         assert self._tree is not None
-        await self._tree.wait_dead()
         began_ns = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
         self._tree.hold(began_ns + round(self._limit_s * 1e9))
         self._tree.start(0)
@@ -82,3 +88,4 @@ class HealthCommand:
     def close(self) -> None:
         if self._tree is not None:
             self._tree.close()
+            self._tree = None

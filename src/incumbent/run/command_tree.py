@@ -15,9 +15,10 @@ from typing import Final
 from incumbent.errors import Unsupported
 from incumbent.guardian.tree_proofs import TreeProofs, TreeState, say
 from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport
-from incumbent.run.tree import end_orphans
+from incumbent.run.tree import children, end_orphans, is_suspended
 from incumbent.runtime.cgroup import Cgroup
 from incumbent.runtime.helper_call import call_of
+from incumbent.runtime.syscalls import memfd_create
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")
@@ -55,6 +56,8 @@ class CommandTree:
         self.started = False  # whether START was sent
         self._started_s = 0.0
         self.in_cgroup = False
+        self.watchdog_gone = False  # if so, the caller must prepare another tree for the next start
+        self._pid: int | None = None
         self._isolates = True
         self._taking_over: asyncio.Task[None] | None = None
         self._loop.add_reader(channel, self._hear)
@@ -75,7 +78,7 @@ class CommandTree:
         """
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setblocking(False)
-        plan_fd = os.memfd_create("incumbent-plan")
+        plan_fd = memfd_create("incumbent-plan")
         try:
             os.write(plan_fd, plan.to_bytes())
             os.lseek(plan_fd, 0, os.SEEK_SET)
@@ -104,6 +107,9 @@ class CommandTree:
         if not tree._isolates:
             tree.close()
             raise Unsupported("--isolate needs the right to make namespaces: run it as root")
+        if tree.watchdog_gone:
+            tree.close()
+            raise Unsupported("the watchdog process exited during its start, so this host cannot lead")
         return tree
 
     @property
@@ -133,6 +139,10 @@ class CommandTree:
         self._refused = None
         self._started_s = self._loop.time()
         self.started = True
+        if self.watchdog_gone:
+            logger.error("%s was not started, because its watchdog process is gone", self._plan.name)
+            self._end()
+            return
         self._proofs.living.add(self._plan.id)
         self._order(TreeOrder.START, token)
 
@@ -143,6 +153,12 @@ class CommandTree:
     def signal(self, number: int) -> None:
         self._order(TreeOrder.SIGNAL, number)
 
+    def is_suspended(self) -> bool:
+        if self._pid is None:
+            return False
+        pids = children(self._pid)[:1] if self._plan.isolated else [self._pid]
+        return any(map(is_suspended, pids))
+
     def stop(self, grace_s: float) -> None:
         """SIGTERM now, and SIGKILL after the grace."""
         self._order(TreeOrder.STOP, round(grace_s * NS_PER_S))
@@ -152,6 +168,8 @@ class CommandTree:
         self._loop.remove_reader(self._channel)
         self._order(TreeOrder.CLOSE, 0)
         self._channel.close()
+        if self.watchdog_gone and self.in_cgroup and not self.runs:
+            Cgroup(Path(self._plan.cgroup)).remove()
         self._watchdog.returncode = 0  # it ends by itself, and `reap_orphans` takes its exit code
 
     def _order(self, order: TreeOrder, value: int) -> None:
@@ -182,6 +200,7 @@ class CommandTree:
             case TreeReport.STARTED if self._plan.repeated:
                 pass
             case TreeReport.STARTED:
+                self._pid = value
                 kind = "a cgroup" if self.in_cgroup else "a subreaper"
                 logger.info("process %d runs %s; %s holds its process tree", value, self._plan.name, kind)
             case TreeReport.REFUSED:
@@ -208,13 +227,10 @@ class CommandTree:
     def _on_watchdog_gone(self) -> None:
         self._loop.remove_reader(self._channel)
         self._ready.set()
-        if self.dead.done():
+        self.watchdog_gone = True
+        if not self.runs:
             return
-        if not self.started:
-            self._refused = 0
-            self._end()
-            return
-        logger.error("watchdog process %d was killed: COMMAND is killed, too", self._watchdog.pid)
+        logger.error("watchdog process %d was killed: %s is killed, too", self._watchdog.pid, self._plan.name)
         self._taking_over = self._loop.create_task(self._take_over(), name="incumbent ends orphans")
 
     async def _take_over(self) -> None:

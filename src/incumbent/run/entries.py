@@ -11,7 +11,11 @@ stop_grace = 30
 from __future__ import annotations
 
 import argparse
+import shlex
 import tomllib
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn
 
 from incumbent.errors import InvalidInput
@@ -29,6 +33,8 @@ class ElectionEntry(NamedTuple):
     name: str
     url: str | None  # None: as the environment says
     words: tuple[str, ...]  # after `incumbent run`
+    arguments: argparse.Namespace  # the same, parsed
+    respawn: bool  # whether to start the supervisor again when it exits
 
 
 class _Parser(argparse.ArgumentParser):
@@ -36,8 +42,11 @@ class _Parser(argparse.ArgumentParser):
         raise InvalidInput("--config", message, "correct the file")
 
 
-def read_entries(file: str) -> dict[str, ElectionEntry]:
-    """By the election's name. Raises InvalidInput, which names the election and the key."""
+def read_entries(file: str, defaults: argparse.Namespace | None = None) -> dict[str, ElectionEntry]:
+    """Return the entries by election. Options in `defaults` apply where a table does not set them.
+
+    Raises InvalidInput, which names the election and the key.
+    """
     try:
         content = tomllib.loads(read_text("--config", file, bytes_max=BYTES_MAX))
     except ValueError as error:
@@ -56,10 +65,27 @@ def read_entries(file: str) -> dict[str, ElectionEntry]:
         raise InvalidInput(
             "--config", f"{file} has {len(elections)} elections", f"write at most {ELECTIONS_MAX}"
         )
-    return {name: _entry(name, table, url) for name, table in elections.items()}
+    entries = {name: _entry(name, table, url, defaults) for name, table in elections.items()}
+    token_files: dict[Path, str] = {}
+    for name, entry in entries.items():
+        path = entry.arguments.token_file
+        if path and (other := token_files.setdefault(Path(path).resolve(), name)) != name:
+            raise InvalidInput(
+                f"elections.{name}.token_file", f"is also used by {other}", "give each election its own"
+            )
+    return entries
 
 
-def _entry(name: str, table: Any, url: str | None) -> ElectionEntry:
+@contextmanager
+def errors_of(election: str) -> Iterator[None]:
+    """Add the election's name to an error about its options."""
+    try:
+        yield
+    except InvalidInput as error:
+        raise InvalidInput(f"elections.{election}: {error.field}", error.problem, error.fix) from error
+
+
+def _entry(name: str, table: Any, url: str | None, defaults: argparse.Namespace | None) -> ElectionEntry:
     field = f"elections.{name}"
     if name.startswith("-"):
         raise InvalidInput(field, "looks like an option", "use a name that begins with another character")
@@ -72,7 +98,8 @@ def _entry(name: str, table: Any, url: str | None) -> ElectionEntry:
     add_arguments(parser)
     flags = {action.dest: action for action in parser._actions}  # noqa: SLF001  - the one list of all options
     options: list[str] = []
-    for key, value in table.items():
+    inherited = {key: value for key in flags if key != "config" and (value := getattr(defaults, key, None))}
+    for key, value in (inherited | table).items():
         if key in ("command", "url"):
             continue
         if key not in flags or key == "config":
@@ -84,7 +111,25 @@ def _entry(name: str, table: Any, url: str | None) -> ElectionEntry:
                 raise InvalidInput(f"{field}.{key}", f"is {value!r}", "write true or false")
             options += [flag] if value else []
         else:
-            options.append(f"{flag}={value}")
-    given = parser.parse_args(options, argparse.Namespace(program=command, election=name))
-    RunOptions.of("", given)  # raises what is wrong with the values
-    return ElectionEntry(name, table.get("url", url), (*options, name, "--", *command))
+            options.append(f"{flag}={_text(field, key, value)}")
+    url, words = table.get("url", url), (*options, name, "--", *command)
+    if not isinstance(url, str | None):
+        raise InvalidInput(f"{field}.url", "is not a string", 'write url = "etcd://10.0.0.1"')
+    if any("\0" in word for word in (*words, url or "")):
+        raise InvalidInput(field, "contains a NUL character", "remove it")
+    with errors_of(name):
+        given = parser.parse_args(options, argparse.Namespace(program=command, election=name))
+        RunOptions.of("", given)  # raises what is wrong with the values
+    respawn = table.get("restart", given.once_per is None)
+    return ElectionEntry(name, url, words, given, respawn)
+
+
+def _text(field: str, key: str, value: Any) -> str:
+    if key in ("health", "standby"):
+        if isinstance(value, list) and value and all(isinstance(word, str) for word in value):
+            return shlex.join(value)
+        if not isinstance(value, str):
+            raise InvalidInput(f"{field}.{key}", f"is {value!r}", "write a string or a list of strings")
+    if isinstance(value, bool) or not isinstance(value, str | int | float):
+        raise InvalidInput(f"{field}.{key}", f"is {value!r}", "write a string or a number")
+    return str(value)

@@ -19,9 +19,6 @@ from incumbent.run.tree import has_children
 CLONE_NEWNS: Final = 0x00020000  # linux/sched.h
 CLONE_NEWPID: Final = 0x20000000
 MS_PRIVATE_ALL: Final = 1 << 18 | 1 << 14  # linux/mount.h: MS_PRIVATE | MS_REC
-PASSED_ON: Final = frozenset(
-    {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2}
-)
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 
@@ -38,7 +35,7 @@ def become_command(unused: Iterable[int], grace_ns: int) -> None:
     _check(_LIBC.unshare(CLONE_NEWNS))
     _check(_LIBC.mount(None, b"/", None, MS_PRIVATE_ALL, None))
     _check(_LIBC.mount(b"proc", b"/proc", b"proc", 0, None))
-    heard = PASSED_ON | {signal.SIGCHLD}
+    heard = signal.valid_signals()
     signal.pthread_sigmask(signal.SIG_BLOCK, heard)
     command = os.fork()
     if command == 0:
@@ -59,7 +56,7 @@ def become_command(unused: Iterable[int], grace_ns: int) -> None:
         if code is not None and (not has_children() or time.monotonic() >= until_s):
             os._exit(code)
         info = signal.sigtimedwait(heard, 0.1 if code is not None else 3600.0)
-        if info is not None and info.si_signo in PASSED_ON and info.si_code <= 0 and code is None:
+        if info is not None and info.si_signo != signal.SIGCHLD and info.si_code <= 0 and code is None:
             os.kill(command, info.si_signo)  # one of the terminal has reached COMMAND already
 
 

@@ -17,15 +17,28 @@ from incumbent.run.options import RunOptions
 from incumbent.run.orders import TreePlan
 from incumbent.run.token_file import TOKEN_FILE, TokenFile
 from incumbent.runtime.cgroup import own_cgroup
-from incumbent.runtime.process import process_start_ticks
+from incumbent.runtime.process import open_pidfd, process_start_ticks
+
+
+def own_start_ticks() -> int:
+    """Return this process's start time. Raises Unsupported if a watchdog could not detect its death."""
+    needs = "`incumbent run` needs Linux 5.3 or newer, with /proc and permission to call pidfd_open"
+    ticks = process_start_ticks(os.getpid())
+    if ticks is None:
+        raise Unsupported(needs)
+    try:
+        pidfd = open_pidfd(os.getpid(), ticks)
+    except Unsupported as error:
+        raise Unsupported(f"{needs}: {error.__cause__ or error}") from error
+    if pidfd is not None:
+        os.close(pidfd)
+    return ticks
 
 
 class Launcher:
     def __init__(self, options: RunOptions, token_file: TokenFile, inherited: Sequence[int]) -> None:
         """Raises Unsupported."""
-        ticks = process_start_ticks(os.getpid())
-        if ticks is None or not hasattr(os, "pidfd_open"):
-            raise Unsupported("`incumbent run` needs Linux 5.3 or newer, with /proc")
+        ticks = own_start_ticks()
         above = own_cgroup()
         self.proofs = TreeProofs(
             "" if above is None else str(above / f"incumbent-{os.getpid()}-{os.urandom(4).hex()}-")

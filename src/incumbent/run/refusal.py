@@ -11,8 +11,15 @@ from typing import Final
 from incumbent.run.options import EXIT_CANNOT_EXECUTE, EXIT_NOT_FOUND, EXIT_OWN_ERROR
 from incumbent.runtime.cgroup import can_use_cgroups
 
+CAP_SYS_ADMIN: Final = 21  # linux/capability.h
 STARTS_ELSEWHERE: Final = frozenset({"docker", "systemd-run", "tmux"})
 """These have a service start the work, below another parent. Nothing here can prove that it has ended."""
+
+
+def can_isolate() -> bool:
+    """Whether this process has the capability that `--isolate` needs."""
+    effective = Path("/proc/self/status").read_bytes().partition(b"CapEff:")[2].split()[0]
+    return bool(int(effective, 16) >> CAP_SYS_ADMIN & 1)
 
 
 def refusal(command: str) -> tuple[int, str] | None:

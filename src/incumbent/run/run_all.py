@@ -9,10 +9,15 @@ import asyncio
 import os
 import signal
 import sys
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import TypeAlias
 
-from incumbent.errors import InvalidInput
-from incumbent.run.entries import ElectionEntry, read_entries
+from incumbent.errors import IncumbentError
+from incumbent.run import signals
+from incumbent.run.entries import ElectionEntry
 from incumbent.run.environment import PRIVATE_URL, callers_environment
+from incumbent.run.options import EXIT_OWN_ERROR
 from incumbent.run.restarts import PAUSE_S_MAX, Restarts
 from incumbent.run.service_manager import ServiceManager
 from incumbent.run.tree import die_with_parent
@@ -20,87 +25,126 @@ from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")
 
-
-async def run_all(file: str) -> int:
-    """Until SIGTERM or SIGINT. Raises InvalidInput if the file is wrong at the start."""
-    entries, manager = read_entries(file), ServiceManager(os.environ)
-    stop, reload = asyncio.Event(), asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
-    loop.add_signal_handler(signal.SIGHUP, reload.set)
-    alive = asyncio.create_task(manager.keep_alive())
-    running = {name: _Running(entry) for name, entry in entries.items()}
-    manager.say("READY=1", f"STATUS={len(running)} elections")
-    stopping = asyncio.create_task(stop.wait())
-    while not stopping.done():
-        reloading = asyncio.create_task(reload.wait())
-        await asyncio.wait({stopping, reloading}, return_when=asyncio.FIRST_COMPLETED)
-        reloading.cancel()
-        if reload.is_set():
-            reload.clear()
-            _change(running, file)
-    manager.say("STOPPING=1")
-    await asyncio.gather(*(one.end() for one in running.values()))
-    alive.cancel()
-    return 0
+Entries: TypeAlias = Mapping[str, ElectionEntry]
 
 
-def _change(running: dict[str, _Running], file: str) -> None:
-    try:
-        entries = read_entries(file)
-    except InvalidInput as error:
-        logger.error("nothing was changed: %s", error)
-        return
-    changed = [name for name, one in running.items() if entries.get(name) != one.entry]
-    added = set(entries) - set(running)
-    for name, entry in entries.items():
-        if name not in running:
-            running[name] = _Running(entry)
-        elif name in changed:
-            running[name] = _Running(entry, after=running[name])
-    for name in set(changed) - set(entries):
-        running[name] = _Running(None, after=running[name])
-    logger.info("%d elections were changed, %d added; %d run", len(changed), len(added), len(entries))
+class Supervisors:
+    """`load` reads and validates the file. It is passed the entries that are currently running."""
+
+    def __init__(self, load: Callable[[Entries], Entries]) -> None:
+        self._load = load
+        self._wanted = load({})
+        self._running: dict[str, _Running] = {}
+        self._changed = asyncio.Event()
+        self._stopping = False
+        self._manager = ServiceManager(os.environ)
+
+    async def run(self) -> int:
+        """Run until stopped, or until all commands have finished. Returns the highest of their exit codes."""
+        signals.watch(self._on_signal)
+        alive = asyncio.create_task(self._manager.keep_alive())
+        self._reconcile()
+        self._manager.say("READY=1", f"STATUS={len(self._wanted)} elections")
+        while not all(one.task.done() for one in self._running.values()):
+            await self._changed.wait()
+            self._changed.clear()
+            self._reconcile()
+        alive.cancel()
+        return max((one.task.result() for one in self._running.values()), default=0)
+
+    def _reconcile(self) -> None:
+        """A changed election starts only when its previous supervisor has exited."""
+        for name, one in list(self._running.items()):
+            if self._wanted.get(name) != one.entry:
+                one.stop()
+            if one.stopping.is_set() and one.task.done():
+                del self._running[name]
+        for name, entry in self._wanted.items():
+            if name not in self._running:
+                self._running[name] = _Running(entry)
+                self._running[name].task.add_done_callback(lambda _: self._changed.set())
+
+    def _on_signal(self, number: int, *, from_terminal: bool) -> None:
+        if number == signal.SIGHUP:
+            if not self._stopping:
+                self._reload()
+        elif number in signals.ENDING:
+            self._manager.say("STOPPING=1")
+            self._stopping, self._wanted = True, {}
+            self._changed.set()
+        elif from_terminal:
+            if number in signals.SUSPENDING:
+                signals.suspend(number)
+        elif number != signal.SIGCHLD:
+            for one in self._running.values():
+                one.send(number)
+
+    def _reload(self) -> None:
+        try:
+            entries = self._load({name: one.entry for name, one in self._running.items()})
+        except (IncumbentError, OSError) as error:
+            logger.error("nothing was changed: %s", error)
+            return
+        changed = sum(entries.get(name) != entry for name, entry in self._wanted.items())
+        added = len(entries.keys() - self._wanted.keys())
+        logger.info("%d elections were changed, %d added; %d run", changed, added, len(entries))
+        self._wanted = entries
+        self._changed.set()
 
 
 class _Running:
-    """Keeps one supervisor process running. `after`: what has to end first. Without an entry nothing follows."""
+    """Keeps one supervisor process running. The result of `task` is its last exit code."""
 
-    def __init__(self, entry: ElectionEntry | None, after: _Running | None = None) -> None:
+    def __init__(self, entry: ElectionEntry) -> None:
         self.entry = entry
-        self._task = asyncio.create_task(self._run(entry, after))
+        self.stopping = asyncio.Event()
+        self._process: asyncio.subprocess.Process | None = None
+        self.task = asyncio.create_task(self._run())
 
-    async def end(self) -> None:
-        """Ask it to stop, and wait until its whole process tree is dead."""
-        self._task.cancel()
-        await asyncio.wait({self._task})
+    def stop(self) -> None:
+        if not self.stopping.is_set():
+            self.stopping.set()
+            self.send(signal.SIGTERM)
 
-    async def _run(self, entry: ElectionEntry | None, after: _Running | None) -> None:
-        if after is not None:
-            await asyncio.shield(after.end())
-        restarts, loop = Restarts(), asyncio.get_running_loop()
-        while entry is not None:
+    def send(self, number: int) -> None:
+        if self._process is not None:
+            with suppress(ProcessLookupError):
+                self._process.send_signal(number)
+
+    async def _run(self) -> int:
+        restarts, loop, name, code = Restarts(), asyncio.get_running_loop(), self.entry.name, 0
+        while not self.stopping.is_set():
             began_s = loop.time()
-            code = await _supervised(entry)
+            code = await self._supervise()
+            if self.stopping.is_set() or not self.entry.respawn:
+                logger.info("%s: ended with exit code %d", name, code)
+                break
             pause_s = restarts.pause_s(loop.time() - began_s) or PAUSE_S_MAX
-            logger.warning("%s: ended with exit code %d, and starts again in %g s", entry.name, code, pause_s)
-            await asyncio.sleep(pause_s)
+            logger.warning("%s: ended with exit code %d, and starts again in %g s", name, code, pause_s)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self.stopping.wait(), pause_s)
+        return code
+
+    async def _supervise(self) -> int:
+        environment, parent = callers_environment(), os.getpid()
+        if self.entry.url is not None:
+            environment[PRIVATE_URL] = self.entry.url
+        try:
+            # It inherits the signal mask, so a signal that arrives during its start waits for it.
+            self._process = await asyncio.create_subprocess_exec(
+                sys.executable, "-P", "-m", "incumbent", "run", *self.entry.words,
+                stdin=asyncio.subprocess.DEVNULL, env=environment,
+                preexec_fn=lambda: _stop_with(parent),
+            )  # fmt: skip
+        except Exception as error:
+            logger.error("%s: the supervisor cannot be started: %r", self.entry.name, error)
+            return EXIT_OWN_ERROR
+        if self.stopping.is_set():
+            self.send(signal.SIGTERM)
+        code = await self._process.wait()
+        return 128 - code if code < 0 else code
 
 
-async def _supervised(entry: ElectionEntry) -> int:
-    """One life of a supervisor. When cancelled, it is asked to stop, and awaited."""
-    environment = callers_environment()
-    if entry.url is not None:
-        environment[PRIVATE_URL] = entry.url
-    parent = os.getpid()
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-P", "-m", "incumbent", "run", *entry.words,
-        stdin=asyncio.subprocess.DEVNULL, env=environment, preexec_fn=lambda: die_with_parent(parent, signal.SIGTERM),
-    )  # fmt: skip
-    try:
-        return await process.wait()
-    except asyncio.CancelledError:
-        process.terminate()
-        await process.wait()
-        raise
+def _stop_with(parent: int) -> None:
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)  # even if the caller ignores it
+    die_with_parent(parent, signal.SIGTERM)

@@ -8,6 +8,7 @@ programs end at once at the second. The kernel says of each signal whether a pro
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import threading
 from contextlib import suppress
@@ -15,8 +16,25 @@ from functools import partial
 from typing import Final, Protocol
 
 ENDING: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT})
-"""These end a supervisor that waits to be elected. While COMMAND runs only SIGTERM does; what the others mean is COMMAND's affair."""
-WATCHED: Final = ENDING | {signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD}
+"""These can end a supervisor while COMMAND is not running."""
+GRACEFUL: Final = frozenset({signal.SIGQUIT, signal.SIGWINCH})
+"""The stop signals of nginx and Apache. Other programs keep running after them."""
+SUSPENDING: Final = frozenset({signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU})
+FROM_TERMINALS: Final = SUSPENDING | {
+    signal.SIGINT,
+    signal.SIGQUIT,
+    signal.SIGHUP,
+    signal.SIGCONT,
+    signal.SIGWINCH,
+}
+NOT_FORWARDED: Final = frozenset({
+    signal.SIGKILL, signal.SIGSTOP, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL,
+    signal.SIGSEGV, signal.SIGSYS, signal.SIGTRAP, signal.SIGPIPE, signal.SIGXCPU, signal.SIGXFSZ,
+})  # fmt: skip
+"""These cannot be caught, or report a fault of the process that receives them."""
+WATCHED: Final = frozenset(signal.valid_signals()) - NOT_FORWARDED
+
+_continued = threading.Event()  # whether SIGCONT arrived after the last suspending signal
 
 
 def block() -> None:
@@ -27,6 +45,14 @@ def block() -> None:
 def is_ignored(number: int) -> bool:
     """Whether whoever started this process wants it to ignore the signal, as `nohup` does."""
     return signal.getsignal(number) is signal.SIG_IGN
+
+
+def suspend(number: int) -> None:
+    """Take the default action for a suspending signal, so that the shell sees its job stop."""
+    if not _continued.is_set() and signal.SIGCONT not in signal.sigpending():
+        signal.raise_signal(number)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
+        signal.pthread_sigmask(signal.SIG_BLOCK, {number})
 
 
 class OnSignal(Protocol):
@@ -40,7 +66,20 @@ def watch(on_signal: OnSignal) -> None:
     def wait() -> None:
         while True:
             info = signal.sigwaitinfo(WATCHED)
+            if info.si_signo == signal.SIGCONT:
+                _continued.set()
+            elif info.si_signo in SUSPENDING:
+                _continued.clear()
             with suppress(RuntimeError):  # the loop is closed: this process ends
-                loop.call_soon_threadsafe(partial(on_signal, info.si_signo, from_terminal=info.si_code > 0))
+                loop.call_soon_threadsafe(
+                    partial(on_signal, info.si_signo, from_terminal=_is_from_terminal(info))
+                )
 
     threading.Thread(target=wait, name="incumbent-signals", daemon=True).start()
+
+
+def _is_from_terminal(info: signal.struct_siginfo) -> bool:
+    """Whether the terminal sent the signal to the whole process group."""
+    if info.si_signo in (signal.SIGHUP, signal.SIGCONT) and os.getsid(0) == os.getpid():
+        return False  # a hangup reaches only the session leader, as under `ssh -t`
+    return info.si_code > 0 and info.si_signo in FROM_TERMINALS

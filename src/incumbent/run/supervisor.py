@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import signal
+import time
 from contextlib import AsyncExitStack
 from functools import partial
 from http import HTTPStatus
@@ -23,12 +24,13 @@ from incumbent.leadership.term import Term
 from incumbent.recipes.schedule import wall_s
 from incumbent.run import signals
 from incumbent.run.beside import HealthCommand, stand_by
-from incumbent.run.command_tree import CommandTree, TreeEnd
+from incumbent.run.command_tree import LOOK_EVERY_S, CommandTree, TreeEnd
 from incumbent.run.launcher import Launcher
 from incumbent.run.once_per import OncePer
 from incumbent.run.options import EXIT_CANNOT_EXECUTE, EXIT_NOT_FOUND, EXIT_NOT_LEADING, RunOptions
 from incumbent.run.restarts import Restarts
 from incumbent.run.service_manager import ServiceManager
+from incumbent.run.terminal import SavedTerminal, has_terminal
 from incumbent.run.tree import become_subreaper, reap_orphans
 from incumbent.server.board import Board
 from incumbent.server.http import TEXT, PageAnswer, StatusServer
@@ -39,6 +41,7 @@ logger = get_logger("incumbent.run")
 
 ANSWER_S_MAX: Final = 10.0
 """With --wait 0: how long an engine may take to say whether another candidate leads."""
+SUSPENDS_WITHIN_S: Final = 5.0
 STAND_AGAIN_S: Final = 1.0
 HEALTH_LIMIT: Final = 0.9
 """The health command is killed before `leadership` stops waiting for it, so that the log has its exit code."""
@@ -83,6 +86,8 @@ class Supervisor:
         self._finished = False  # COMMAND has ended, and its exit code is to be returned
         self._ready = False  # it stands or leads, and was not told to stop
         self._restarts = options.restart
+        self._no_restart_until = 0.0  # COMMAND's exit until then is its response to a stop signal
+        self._had_terminal = has_terminal()
         self._started = wall_s()
         self._once_per: OncePer | None = None
 
@@ -117,16 +122,47 @@ class Supervisor:
             reap_orphans()
             return
         tree = self._tree
-        if number in signals.ENDING and (number == signal.SIGTERM or from_terminal):
-            self._restarts = False  # a person wants the end of it, whichever process gets the signal
+        # Without a terminal, SIGHUP asks a service to reload, and is often sent to all hosts.
+        ends = number in signals.ENDING and not signals.is_ignored(number)
+        if number == signal.SIGHUP and not self._had_terminal:
+            ends = False
         if tree is None or not tree.runs:
-            if number in signals.ENDING and not signals.is_ignored(number):
+            if ends:
                 self._give_up(128 + number)
+            elif number == signal.SIGTSTP or (number in signals.SUSPENDING and from_terminal):
+                signals.suspend(number)
         elif number == signal.SIGTERM:
+            self._restarts = False
             self._say_stopping()
             tree.stop(self._options.stop_grace)
-        elif not from_terminal:
-            tree.signal(number)
+        else:
+            hung_up = number == signal.SIGHUP and not has_terminal()
+            if ends and (from_terminal or hung_up or number == signal.SIGINT):
+                self._restarts = False
+            self._forward(tree, number, from_terminal=from_terminal)
+
+    def _forward(self, tree: CommandTree, number: int, *, from_terminal: bool) -> None:
+        if from_terminal:  # COMMAND has received it already
+            if number in signals.SUSPENDING:
+                signals.suspend(number)
+            return
+        tree.signal(number)
+        if number in signals.GRACEFUL:
+            self._no_restart_until = time.monotonic() + self._options.stop_grace
+        elif number in signals.SUSPENDING:
+            self._follow_suspension(tree, number, time.monotonic() + SUSPENDS_WITHIN_S)
+
+    def _follow_suspension(self, tree: CommandTree, number: int, until: float) -> None:
+        """Suspend this process too if the signal suspends COMMAND, so that the lease is no longer renewed.
+
+        That cannot be known in advance: servers give these signals other meanings.
+        """
+        if not tree.runs:
+            return
+        if tree.is_suspended():
+            signals.suspend(number)
+        elif time.monotonic() < until:
+            asyncio.get_running_loop().call_later(LOOK_EVERY_S, self._follow_suspension, tree, number, until)
 
     def _on_waited(self, limit_s: float) -> None:
         if not self._began and self._gave_up is None:
@@ -198,6 +234,7 @@ class Supervisor:
                 if not self._restarts:
                     raise
                 logger.warning("%s; trying again", error)
+                self._manager.say("READY=1", "STATUS=waiting for the engine")
                 await asyncio.sleep(STAND_AGAIN_S)
 
     async def _prepared_health(self, stack: AsyncExitStack) -> HealthCommand | None:
@@ -244,7 +281,7 @@ class Supervisor:
             restarts, name = Restarts(), f"COMMAND of {self._options.election}"
             while True:
                 end, lived_s = await self._run_once(term)
-                if not self._restarts or end.refused:
+                if not self._restarts or end.refused or time.monotonic() < self._no_restart_until:
                     self._finished = True
                     return self._code(end)
                 if end.refused == 0:
@@ -266,13 +303,27 @@ class Supervisor:
             self._began = True  # before the record: --wait must not abandon a run that is recorded
             if self._once_per is not None and not await self._once_per.claim(term):
                 return TreeEnd(EXIT_NOT_LEADING), 0.0
-            tree.start(term.token)
-            return await self._until_dead(tree, term), tree.lives_s
+            return await self._run_in_terminal(tree, term), tree.lives_s
         finally:
             self._close_tree()
 
+    async def _run_in_terminal(self, tree: CommandTree, term: Term) -> TreeEnd:
+        terminal, interrupted = SavedTerminal(), True
+        tree.start(term.token)
+        try:
+            end = await self._until_dead(tree, term)
+            # A program that finishes normally, such as `stty`, may mean its changes to last.
+            interrupted = end.code != 0 or not self._ready
+            return end
+        finally:
+            if interrupted:
+                terminal.restore()
+
     async def _prepare(self) -> CommandTree:
         """The next start's watchdog. Call it while there is time, so that COMMAND starts without delay."""
+        if self._tree is not None and self._tree.watchdog_gone:
+            logger.warning("the watchdog process exited while this host waited; starting another")
+            self._close_tree()
         if self._tree is None:
             self._tree = await self._launcher.command()
             self._time_to_live.bind(self._tree)

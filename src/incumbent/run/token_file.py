@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import os
+import stat
 import tempfile
 from contextlib import suppress
 from pathlib import Path
@@ -18,6 +21,7 @@ class TokenFile:
 
     def __init__(self, given: str | None) -> None:
         """None: a file in a directory of its own, which `close` removes, or the watchdog of a dead supervisor. Raises InvalidInput."""
+        self._lock: int | None = None
         try:
             self.own = None if given else Path(tempfile.mkdtemp(prefix="incumbent-"))
         except OSError as error:  # as in a container whose disk is read-only
@@ -26,36 +30,72 @@ class TokenFile:
                 f"is needed: {error.strerror}",
                 "name a file that can be written, or set TMPDIR",
             ) from error
-        self.path = Path(given).absolute() if given else self._own_file()
-
-    def _own_file(self) -> Path:
-        assert self.own is not None
-        self.own.chmod(0o755)  # COMMAND may change its user, and a token is no secret
-        return self.own / "token"
+        self.path = Path(given or "").absolute() if self.own is None else self.own / "token"
+        try:  # fail now, not weeks later when this host has to take over
+            self._keep_directory()
+            if self.path.is_dir():
+                raise self._unwritable(os.strerror(errno.EISDIR))
+            tempfile.TemporaryFile(dir=self.path.parent).close()
+        except OSError as error:
+            self.close()
+            raise self._unwritable(error.strerror) from error
 
     def write(self, token: int) -> None:
-        """Replace the file. Raises InvalidInput if that fails: then the old content is still there, and COMMAND must not start."""
+        """Replace the file atomically. Raises InvalidInput if that fails; COMMAND must not start then."""
         beside = self.path.with_name(f".{self.path.name}.{os.getpid()}")
         try:
+            self._keep_directory()
             beside.write_text(f"{token}\n")
             beside.replace(self.path)
         except OSError as error:
             with suppress(OSError):
                 beside.unlink()
-            raise InvalidInput(
-                "--token-file",
-                f"{self.path} cannot be written: {error.strerror}",
-                "name a file on a disk with room",
-            ) from error
+            raise self._unwritable(error.strerror) from error
 
     def close(self) -> None:
+        self._unlock()
         if self.own is not None:
             remove(self.own)
+
+    def _keep_directory(self) -> None:
+        """Recreate the directory if a cleaner removed it, and lock it, which makes systemd-tmpfiles skip it."""
+        if self.own is None:
+            return
+        self.own.mkdir(0o700, parents=True, exist_ok=True)
+        self._unlock()
+        self._lock = _open_own(self.own)
+        os.fchmod(self._lock, 0o755)  # COMMAND may change its user, and a token is no secret
+        with suppress(OSError):
+            fcntl.flock(self._lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+
+    def _unlock(self) -> None:
+        if self._lock is not None:
+            os.close(self._lock)
+            self._lock = None
+
+    def _unwritable(self, reason: str | None) -> InvalidInput:
+        return InvalidInput(
+            "--token-file",
+            f"{self.path} cannot be written: {reason}",
+            "use a file in a writable directory with free space",
+        )
 
 
 def remove(directory: Path) -> None:
     """Remove a directory that a TokenFile made."""
     with suppress(OSError):
+        os.close(_open_own(directory))
         for file in directory.iterdir():
             file.unlink()
         directory.rmdir()
+
+
+def _open_own(directory: Path) -> int:
+    """Once a cleaner has removed the directory, any user can put something else in its place."""
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    status = os.fstat(fd)
+    # Some network file systems change the owner, so it counts only in a shared directory such as /tmp.
+    if status.st_uid != os.geteuid() and directory.parent.stat().st_mode & stat.S_ISVTX:
+        os.close(fd)
+        raise PermissionError(errno.EPERM, "its directory belongs to another user")
+    return fd

@@ -76,6 +76,13 @@ def descendants(pid: int) -> Iterator[int]:
         yield from descendants(child)
 
 
+def is_suspended(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].startswith(b" T")
+    except OSError:
+        return False
+
+
 def send(pid: int, number: int) -> bool:
     """Send a signal to a process below this one. Returns False if it belongs to another user."""
     try:

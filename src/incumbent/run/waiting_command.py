@@ -57,6 +57,9 @@ class WaitingCommand:
                 signal.set_wakeup_fd(-1)
                 for number in restored:
                     signal.signal(number, signal.SIG_IGN if number in ignored else signal.SIG_DFL)
+                # Signals sent to the process group during the wait were not meant for this start.
+                while signal.sigtimedwait(signal.sigpending(), 0):
+                    pass
                 signal.pthread_sigmask(signal.SIG_SETMASK, [])
                 self._execute(token)
             except OSError as error:
@@ -77,6 +80,10 @@ class WaitingCommand:
         error = os.read(self._result, 16)  # nothing: COMMAND was executed, which closed the pipe
         os.close(self._result)
         return int(error or 0)
+
+    def has_died(self) -> bool:
+        """Whether it was killed while it waited."""
+        return os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
 
     def close(self) -> None:
         """End it if it still waits."""
@@ -100,6 +107,10 @@ class WaitingCommand:
         command, environment = self._plan.command, self._plan.environment
         if int(token):  # a command beside COMMAND has none
             environment = {**environment, "INCUMBENT_TOKEN": token}
+            if environment.get("LISTEN_PID") == str(self._plan.supervisor):
+                # Socket activation: a program uses the sockets only if these variables identify it.
+                environment["LISTEN_PID"] = str(os.getpid())
+                environment.pop("LISTEN_PIDFDID", None)
         try:
             os.execvpe(command[0], command, environment)  # noqa: S606  - COMMAND is what the user wants
         except OSError as error:

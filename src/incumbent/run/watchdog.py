@@ -121,7 +121,7 @@ class TreeWatchdog:
     def _is_over(self, now_ns: int) -> bool:
         """Do what was due at `now_ns`. Returns whether there is nothing left to do."""
         if not self._lives:
-            return self._orphaned
+            return self._orphaned or self._waiting.has_died()  # the supervisor then starts a new watchdog
         has_ended = self._reap()
         if self._is_dead():
             self._lives = False
