@@ -12,6 +12,7 @@ STALLED = """
 import os, socket, sys
 from incumbent.run import watchdog
 from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport
+from incumbent.runtime.syscalls import pidfd_open
 
 NS = 1_000_000_000
 now_ns = 0
@@ -33,7 +34,7 @@ supervisor.send(MESSAGE.pack(TreeOrder.HOLD, NS))
 supervisor.send(MESSAGE.pack(TreeOrder.START, 1))
 plan = TreePlan(id=1, supervisor=os.getpid(), supervisor_ticks=0, name="", command=["sleep", "1"],
                 environment=dict(os.environ), cgroup="", grace_ns=0, stop_grace_ns=0)
-Stalled(plan, channel, os.pipe()[1], os.pidfd_open(os.getpid())).run()
+Stalled(plan, channel, os.pipe()[1], pidfd_open(os.getpid())).run()
 while (report := MESSAGE.unpack(supervisor.recv(MESSAGE.size)))[0] != TreeReport.DEAD:
     pass
 print(report[1])

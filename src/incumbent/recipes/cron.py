@@ -31,7 +31,7 @@ def cron_ticks(expression: str, timezone: str | tzinfo | None) -> Ticks:
     except ImportError as error:
         raise Unsupported("`cron` requires the cronsim library: pip install cronsim") from error
     zone = _zone(timezone)
-    fields = ALIASES.get(expression.strip(), expression) if isinstance(expression, str) else ""
+    fields = ALIASES.get(str(expression).strip(), str(expression))
     if len(fields.split()) != FIELDS:
         raise InvalidInput("cron", f"{expression!r} does not have five fields", FIX)
 
