@@ -19,6 +19,7 @@ from typing import Final
 
 from incumbent.durations import Duration
 from incumbent.engines.inputs import check_name
+from incumbent.engines.registry import check_url
 from incumbent.errors import InvalidInput, NotAllowed, Unsupported
 from incumbent.leadership.connect import connect
 from incumbent.leadership.term import Term
@@ -52,11 +53,13 @@ def leader_lifespan(
 
     To nest it in another lifespan, use ``async with leader_lifespan(…)(app):``.
 
-    Raises InvalidInput for an invalid argument. The lifespan raises InvalidInput, NotAllowed or Unsupported
-    at start-up if the engine rejects the first connection permanently.
+    Raises InvalidInput for an invalid argument, and Unsupported for a missing driver. The lifespan raises
+    those or NotAllowed at start-up if the engine rejects the first connection permanently.
     """
     _check_work(work)
     check_name("election", election)
+    if isinstance(url, str):
+        check_url(url)  # unlike `connect`, this also raises for a missing driver
     connect(url, ttl=ttl)  # validates the arguments without connecting
 
     async def lead(term: Term) -> None:

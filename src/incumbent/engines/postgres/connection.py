@@ -7,6 +7,7 @@ to another backend. Frequent queries use libpq directly, because psycopg's curso
 from __future__ import annotations
 
 import asyncio
+import functools
 import math
 import os
 import socket
@@ -17,10 +18,12 @@ from typing import Any, Final, TypeAlias, cast
 import psycopg
 from psycopg import AsyncClientCursor, AsyncConnection
 from psycopg.errors import error_from_result
-from psycopg.pq import Escaping, ExecStatus
+from psycopg.pq import Escaping, ExecStatus, TransactionStatus
 
 from incumbent.engines.postgres.refusals import refused, translated
 from incumbent.engines.postgres.settings import HostParameters, PostgresSettings
+from incumbent.errors import InvalidInput
+from incumbent.text import get_logger
 
 Rows = list[tuple[Any, ...]]
 Value: TypeAlias = "int | str | bytes | Sequence[int | str | bytes | None] | None"
@@ -29,6 +32,10 @@ Row: TypeAlias = tuple[bytes | None, ...]
 CLOSE_TIMEOUT_S: Final = 1.0
 _WHO: Final = (
     b"SELECT pg_backend_pid(), pg_is_in_recovery(), current_setting('default_transaction_read_only')"
+)
+_ROLE: Final = (
+    b"SELECT count(*), bool_and(has_schema_privilege(r.oid, n.oid, 'USAGE')) "
+    b"FROM pg_roles r LEFT JOIN pg_namespace n ON nspname = %s WHERE rolname = %s"
 )
 
 
@@ -43,25 +50,28 @@ class PostgresConnection:
         self.follows = False  # the server is a standby
         self.read_only = False  # transactions are read-only by default
         self.idle_since_s = 0.0  # on the event loop's clock; set by the pool
+        self._set_role = b""
         connection.add_notice_handler(self._on_notice)
 
     @classmethod
     async def open(cls, settings: PostgresSettings, place: HostParameters) -> PostgresConnection:
         """The caller sets a timeout. Raises EngineUnavailable; NotAllowed and InvalidInput for a permanent refusal."""
+        defaults = {"connect_timeout": math.ceil(settings.timeout_s)}
         try:
             connection = await AsyncConnection.connect(
                 "",
                 autocommit=True,
                 prepare_threshold=None,
-                connect_timeout=math.ceil(settings.timeout_s),
                 client_encoding="utf8",
-                **cast(dict[str, Any], {**settings.parameters, **place}),
+                **cast(dict[str, Any], {**defaults, **settings.parameters, **place}),
             )
         except psycopg.Error as error:
             raise refused(error) from error
         link = cls(connection)
         try:
             backend, follows, read_only = await link.exchange(_WHO, b"SELECT 1")
+            if settings.role is not None:
+                await link._assume(settings.role, settings.schema)
         except psycopg.Error as error:
             await link.close()
             raise translated(error) from error
@@ -72,8 +82,23 @@ class PostgresConnection:
         link.read_only = read_only == b"on"
         return link
 
+    async def _assume(self, role: str, schema: str) -> None:
+        """Run later transactions as `role`. It is set in each one, because a pool does not keep it."""
+        exists, has_access = await self.exchange(
+            _ROLE % (self.literal(schema), self.literal(role)), b"SELECT 1"
+        )
+        if exists == b"0":
+            raise InvalidInput("url", f"assume_role={role!r} does not exist", "specify an existing role")
+        if has_access == b"f":  # 0.2.0 ignored Django's `assume_role`, so the login role may own the schema
+            _warn_role_unused(role, schema)
+        else:
+            self._set_role = b"SET LOCAL ROLE %s; " % self.literal(role)
+            await self.exchange(b"SELECT 1", b"SELECT 1")  # fails unless the login role is a member
+
     async def run(self, statements: str, *values: object) -> list[Rows]:
         """The rows of each statement that returns rows. Raises psycopg.Error."""
+        if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:
+            statements = self._set_role.decode().replace("%", "%%" if values else "%") + statements
         await self._cursor.execute(statements, values or None)
         found: list[Rows] = []
         while True:
@@ -96,7 +121,7 @@ class PostgresConnection:
         connection = self._connection.pgconn
         row: Row | None = None
         last: bytes | None = None
-        connection.send_query(statements)
+        connection.send_query(self._set_role + statements)
         while connection.flush():
             await self._ready(sending=True)
             connection.consume_input()
@@ -198,6 +223,16 @@ class PostgresConnection:
         # The function in PostgreSQL's source identifies the warning: its text is in the server's language.
         if notice.source_function == "SyncRepWaitForLSN":
             self.unreplicated = True
+
+
+@functools.cache
+def _warn_role_unused(role: str, schema: str) -> None:
+    get_logger(__name__).warning(
+        "assume_role: %s cannot use the schema %s, so the login role is used; make it the owner of the "
+        "schema and of everything in it",
+        role,
+        schema,
+    )
 
 
 def _text(value: str | bytes) -> bytes:

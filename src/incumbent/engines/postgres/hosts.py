@@ -6,6 +6,7 @@ Each server gets its share of the timeout, so that a silent one leaves time for 
 from __future__ import annotations
 
 import asyncio
+import random
 from collections import deque
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -71,6 +72,8 @@ class PostgresHosts:
         raise EngineUnavailable(f"{self.settings.shown}: {'; '.join(failures)}")
 
     def _in_order(self, places: Sequence[HostParameters]) -> list[HostParameters]:
+        if self.settings.parameters.get("load_balance_hosts") == "random":
+            places = random.sample(places, len(places))
         worked = self._worked or {}
         return sorted(places, key=lambda place: not place.items() <= worked.items())
 

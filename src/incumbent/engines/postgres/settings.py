@@ -13,12 +13,21 @@ HostParameters: TypeAlias = dict[str, str]
 """The parameters of libpq that name a server: `host`, `port`, and `hostaddr` once the name is resolved. Empty: libpq's defaults."""
 Wakeups = Literal["auto", "listen", "poll"]
 Standby = Literal["none", "asynchronous", "synchronous"]
+_INTEGERS: Final = (
+    *("connect_timeout", "tcp_user_timeout"),
+    *("keepalives", "keepalives_idle", "keepalives_interval", "keepalives_count"),
+)
 LIBPQ_OPTIONS: Final = (
-    *("host", "sslmode", "sslrootcert", "sslcert", "sslkey", "channel_binding", "passfile"),
-    *("application_name", "target_session_attrs"),
+    *("host", "hostaddr", "port", "service", "options", "target_session_attrs", "load_balance_hosts"),
+    *("sslmode", "sslrootcert", "sslcert", "sslkey", "sslpassword", "sslcertmode", "sslcrl", "sslcrldir"),
+    *("sslsni", "sslnegotiation", "sslcompression", "ssl_min_protocol_version", "ssl_max_protocol_version"),
+    *("channel_binding", "passfile", "require_auth", "requirepeer"),
+    *("gssencmode", "krbsrvname", "gsslib", "gssdelegation"),
+    *("application_name", "fallback_application_name", "min_protocol_version", "max_protocol_version"),
+    *_INTEGERS,
 )
 """Passed to libpq unchanged."""
-OPTIONS: Final = ("schema", "timeout", "wakeups", "poll", "standby", *LIBPQ_OPTIONS)
+OPTIONS: Final = ("schema", "timeout", "wakeups", "poll", "standby", "assume_role", *LIBPQ_OPTIONS)
 _DEFAULTS: Final = {
     "application_name": "incumbent",
     # A proxy may drop a quiet connection silently.
@@ -42,6 +51,7 @@ class PostgresSettings:
     wakeups: Wakeups
     poll_s: float
     standby: Standby
+    role: str | None = None  # assumed in every transaction
 
     @property
     def quoted(self) -> str:
@@ -57,11 +67,12 @@ class PostgresSettings:
         if not _SCHEMA.fullmatch(schema) or schema.startswith("pg_"):
             raise InvalidInput("url", f"schema={schema!r} is not a valid name", "use a-z, 0-9 and _")
         parameters = {name: parsed.options[name] for name in LIBPQ_OPTIONS if name in parsed.options}
-        if parsed.hosts and "host" in parameters:
-            raise InvalidInput(
-                "url", "names hosts twice", "use host= only for the directory of a Unix socket"
-            )
-        places = tuple({"host": host.name, "port": str(host.port or 5432)} for host in parsed.hosts)
+        for name in _INTEGERS:
+            if not re.fullmatch(r"-?[0-9]+(\.0)?", parameters.get(name, "0")):
+                raise InvalidInput("url", f"{name}={parameters[name]!r} is not valid", "use a whole number")
+        if "fallback_application_name" in parameters:
+            parameters.setdefault("application_name", parameters["fallback_application_name"])
+        places = _places(parsed)
         named = {"user": parsed.user, "password": parsed.password, "dbname": parsed.path.strip("/") or None}
         parameters.update({name: value for name, value in named.items() if value is not None})
         for name, value in _DEFAULTS.items():
@@ -76,7 +87,19 @@ class PostgresSettings:
             cast(Wakeups, _one_of(parsed, "wakeups", get_args(Wakeups))),
             parsed.seconds("poll", 0.25),
             cast(Standby, _one_of(parsed, "standby", get_args(Standby))),
+            parsed.options.get("assume_role") or None,
         )
+
+
+def _places(url: EngineUrl) -> tuple[HostParameters, ...]:
+    """The hosts before the URL's path. The option `port` applies to those that have none."""
+    if url.hosts and url.options.keys() & {"host", "hostaddr"}:
+        raise InvalidInput("url", "names hosts twice", "with host= or hostaddr=, put no host before the path")
+    port = url.options.get("port") or "5432"
+    for each in [port] if url.hosts else filter(None, port.split(",")):
+        if not (re.fullmatch(r"[0-9]{1,5}", each) and 0 < int(each) < 1 << 16):
+            raise InvalidInput("url", f"port={port!r} is not valid", "use a number from 1 to 65535")
+    return tuple({"host": host.name, "port": str(host.port or port)} for host in url.hosts)
 
 
 def _one_of(url: EngineUrl, option: str, allowed: tuple[str, ...]) -> str:

@@ -1,47 +1,73 @@
-"""``manage.py lead ELECTION COMMAND …``: run a command of manage.py on one host at a time."""
+"""``manage.py lead ELECTION COMMAND …``: run a management command on one host at a time."""
 
 from __future__ import annotations
 
 import argparse
 import os
 import sys
-from typing import Any, NoReturn
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, NoReturn
 
 from django.core.management import get_commands
 from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.utils.autoreload import get_child_arguments
 
 from incumbent.contrib.django import engine_url
 from incumbent.errors import InvalidInput
+from incumbent.run.environment import PRIVATE_URL
+from incumbent.run.options import add_arguments
+
+DJANGO_FLAGS: Final = ("--settings", "--pythonpath", "--traceback", "--no-color", "--force-color")
+"""Options that every management command has. They apply to COMMAND as well."""
 
 
 class Command(BaseCommand):
-    """Becomes ``incumbent run``, so the command's whole process tree ends before another host begins."""
+    """Replaces itself with ``incumbent run``, which supervises the command's whole process tree."""
 
-    help = "Run a command of manage.py on one host at a time. Start it on every host; the others wait."
+    help = "Run a management command on one host at a time. Start it on every host; the others wait."
     requires_system_checks: tuple[str, ...] = ()
 
     def add_arguments(self, parser: CommandParser) -> None:
-        parser.add_argument("--database", default="default", help="of DATABASES (default)")
-        parser.add_argument(
-            "--wait", metavar="S", help="give up when not elected within this time (wait for ever)"
-        )
-        parser.add_argument("--ttl", metavar="S", help="a silent host is replaced after this time (5)")
-        parser.add_argument("--fenced", action="store_true", help="every resource checks the token")
+        parser.add_argument("--database", default="default", help="the alias of the database to use")
+        for action in _run_options():
+            parser._add_action(action)  # noqa: SLF001  - `parents=` cannot leave out --config
         parser.add_argument("election", metavar="ELECTION", help="the election's name")
-        parser.add_argument("words", metavar="COMMAND", nargs=argparse.REMAINDER, help="as after manage.py")
+        parser.add_argument(
+            "words", metavar="COMMAND", nargs=argparse.REMAINDER, help="the command and its arguments"
+        )
 
     def handle(self, *_: object, election: str, words: list[str], **options: Any) -> NoReturn:
         if not words or words[0] not in get_commands():
-            raise CommandError(f"{' '.join(words[:1]) or 'nothing'!r} is no command of manage.py")
+            problem = f"{words[0]!r} is not a management command" if words else "COMMAND is missing"
+            raise CommandError(f"{problem}; usage: lead [OPTION ...] ELECTION COMMAND ...")
         try:
-            # In the environment, because every user of the host sees the arguments of its processes.
-            os.environ["INCUMBENT_URL"] = engine_url(options["database"])
+            url = engine_url(options["database"])
         except InvalidInput as error:
             raise CommandError(str(error)) from error
-        given = [word for name in ("wait", "ttl") if options[name] for word in (f"--{name}", options[name])]
-        given += ["--fenced"] if options["fenced"] else []
-        python = sys.executable
+        # How this process was started, without its arguments: `python manage.py` or `python -m django`.
+        started = get_child_arguments()
+        manage = started[: len(started) - len(sys.argv[1:])]
+        shared = _as_arguments(DJANGO_FLAGS, options)
+        if options["verbosity"] != 1:
+            shared.append(f"--verbosity={options['verbosity']}")
+        flags = _as_arguments((action.option_strings[0] for action in _run_options()), options)
+        run = [sys.executable, "-m", "incumbent", "run", *flags, election]
         sys.stdout.flush()
-        os.execv(  # noqa: S606  - no shell is wanted
-            python, [python, "-m", "incumbent", "run", *given, election, "--", python, sys.argv[0], *words]
+        os.execve(  # noqa: S606  - no shell is wanted
+            run[0], [*run, "--", *manage, words[0], *shared, *words[1:]], os.environ | {PRIVATE_URL: url}
         )
+
+
+def _run_options() -> list[argparse.Action]:
+    parser = argparse.ArgumentParser(add_help=False)
+    add_arguments(parser)
+    return [action for action in parser._actions if action.dest != "config"]  # noqa: SLF001
+
+
+def _as_arguments(flags: Iterable[str], options: Mapping[str, Any]) -> list[str]:
+    values = {flag: options[flag.removeprefix("--").replace("-", "_")] for flag in flags}
+    return [
+        flag if value is True else f"{flag}={value}"
+        for flag, value in values.items()
+        if value is not None and value is not False
+    ]
