@@ -1,94 +1,330 @@
-"""A scheduler for `celery beat` that sends only where this process leads, around the scheduler in use.
+"""Leader election for `celery beat`: run a beat on every host, and only the leader sends tasks.
 
     app.conf.beat_scheduler = "incumbent.contrib.celery:Scheduler"
     app.conf.incumbent_url = "postgresql://db/app"
 
-Start a beat on each host. One of them sends; a new leader knows from a record when each task was last sent. A task is recorded before it
-is sent, so it is sent at most once for each time at which it is due. If a beat dies between the two, the next one logs that.
+The wrapped scheduler still decides what is due. Each run is recorded in the engine before that scheduler
+advances the task, so a run is sent at most once, and a run that cannot be recorded stays due.
 """
 
 from __future__ import annotations
 
+import math
 import os
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Any, Final
 
 from celery import beat
-from celery.utils.imports import symbol_by_name
+from celery.exceptions import OperationalError
+from celery.utils.imports import load_extension_class_names, symbol_by_name
+from celery.utils.time import maybe_make_aware
 
-from incumbent.contrib.job_leader import JobLeader
+from incumbent.contrib.job_leader import RETRY_S, STEP_S_MAX, JobLeader
+from incumbent.durations import seconds
 from incumbent.errors import InvalidInput
+from incumbent.leadership.support.engine_status import TOLD_AGAIN_S
+from incumbent.leadership.term import Term
+from incumbent.text import get_logger
 
 __all__ = ["Scheduler"]
 
+logger = get_logger(__name__)
+
 AROUND: Final = "celery.beat:PersistentScheduler"
 LOOK_S_MAX: Final = 0.2
-"""A beat checks this often whether it leads."""
+"""How often a beat checks whether it leads."""
+BROKER_TRUSTED_S: Final = 5.0
+"""For this long after a successful contact, tasks are sent without checking the broker first."""
+REMOVED: Final = "removed"
+"""Marks the record's entry for a task that is not in the leader's schedule."""
+BACKDATED_S_MIN: Final = 29 * 365 * 86400
+"""django-celery-beat backdates a task by 30 years if it has a `start_time` and no last run."""
 
 
 class Scheduler:
-    """Makes the scheduler that the setting `incumbent_scheduler` names (by default Celery's own) send only as the leader.
+    """Wraps the scheduler named by `incumbent_scheduler` (default: Celery's), so that only the leader sends.
 
-    More settings: `incumbent_url` (or the environment's INCUMBENT_URL), `incumbent_election` ("celery-beat"), `incumbent_ttl` (5 s).
+    The other settings are `incumbent_url` (default: $INCUMBENT_URL, then a Django project's database),
+    `incumbent_election` ("celery-beat") and `incumbent_ttl` (5 seconds). Raises InvalidInput, Unsupported or
+    NotAllowed for a configuration error.
     """
 
     def __new__(cls, app: Any, **options: Any) -> Any:
-        around = symbol_by_name(app.conf.get("incumbent_scheduler", AROUND))
-        return type(around.__name__, (_LeaderBeat, around), {})(app=app, **options)
+        wrapped = _wrapped_class(app)
+        on_database = any(base.__module__ == "django_celery_beat.schedulers" for base in wrapped.__mro__)
+        mixin = _DatabaseBeat if on_database else _LeaderBeat
+        return type(wrapped.__name__, (mixin, wrapped), {})(app=app, **options)
 
 
 class _LeaderBeat(beat.Scheduler):
-    """What is added to the scheduler in use."""
-
-    _leader: JobLeader | None = None
+    """The mixin. Celery's `tick` calls `populate_heap`, `is_due`, `reserve` and `apply_entry` in turn."""
 
     def __init__(self, app: Any, *, lazy: bool = False, **options: Any) -> None:
-        if not lazy:  # a lazy one is made only to be described
-            self._leader = _leader_of(app)  # first, so that wrong settings touch no schedule
+        self._term: Term | None = None  # the term for which the heap was built
+        self._names = frozenset[str]()
+        self._reserved: dict[str, bool] | None = None  # during a tick: whether to send each reserved task
+        self._asleep = (0.0, 0.0)  # the Unix times between which the wrapped scheduler has nothing to do
+        self._ticked_s = time.monotonic()
+        self._own_delay_s = 0.0  # how much we have delayed the tasks that are now due
+        self._zone = f"timezone {app.conf.timezone}"
+        # Before the wrapped scheduler opens its schedule, so that invalid settings change nothing.
+        self._broker = _BrokerCheck(app)
+        self._leader = JobLeader(
+            _engine_url(app),
+            app.conf.get("incumbent_election", "celery-beat"),
+            ttl=seconds("incumbent_ttl", app.conf.get("incumbent_ttl", 5.0)),
+            obstacle=self._obstacle,
+            scheduled=lambda: self._names,
+            setting="incumbent_election",
+        )
         super().__init__(app=app, lazy=lazy, **options)
-        if self._leader is not None:
-            self._leader.start()
+        if not lazy:  # Celery creates a lazy instance only to print its banner
+            self._broker.check()
+            tasks = {str(entry.get("task")) for entry in app.conf.beat_schedule.values()}
+            self._leader.start(app.main or "", tasks - {"celery.backend_cleanup"})
 
     def tick(self, *args: Any, **options: Any) -> float:
-        assert self._leader is not None
+        self._ticked_s = time.monotonic()
+        if self._broker.problem:
+            self._broker.check()
         with self._leader.acting() as leads:
-            return min(super().tick(*args, **options), LOOK_S_MAX) if leads else LOOK_S_MAX
+            if not leads:
+                return LOOK_S_MAX
+            if self._term is not self._leader.term:
+                self._term = self._leader.term
+                self._take_over()
+            since, until = self._asleep
+            if since <= (now := time.time()) < until:
+                return min(until - now, LOOK_S_MAX)
+            self._reserved = {}
+            try:
+                with _extended_deadline(self.app, self._own_delay_s):
+                    sleep_s: float = super().tick(*args, **options) or 0.0
+            except _StaysDue:
+                self._term = None  # Celery has popped the task, so the heap must be rebuilt
+                return LOOK_S_MAX
+            finally:
+                self._reserved = None
+            if sleep_s > 0:
+                self._asleep, self._own_delay_s = (now, now + sleep_s), 0.0
+            return min(sleep_s, LOOK_S_MAX)
+
+    def populate_heap(self, *args: Any, **options: Any) -> None:
+        entries = list(self.schedule.values())
+        self._names = frozenset(entry.name for entry in entries)
+        self._record_schedule(entries)
+        for entry in entries:
+            self._restore(entry)
+        super().populate_heap(*args, **options)
 
     def is_due(self, entry: Any) -> Any:
-        """The record knows when any beat sent it last; the entry knows only what this one did."""
-        assert self._leader is not None
-        last = self._leader.last(entry.name)
-        if last is not None:
-            entry.last_run_at = datetime.fromtimestamp(last, UTC)
+        self._restore(entry)  # the schedule may have been reloaded while the heap was built
         return super().is_due(entry)
 
+    def reserve(self, entry: Any) -> Any:
+        if self._reserved is not None:
+            self._reserved[entry.name] = self._record_run(entry)
+        return super().reserve(entry)
+
     def apply_entry(self, entry: Any, producer: Any = None) -> None:
-        """Send one due task; `tick` has set its last run to now."""
-        assert self._leader is not None
-        # A task for one point in time is due until it is marked as sent, which may have failed.
-        at = getattr(entry.schedule, "clocked_time", None) or datetime.now(UTC)
-        if self._leader.begin(entry.name, at.timestamp()):
-            self.sync()  # before it is sent, so that a task for one time is not sent again
-            if self._leader.leads:  # the disk may have taken longer than the lease lasts
+        send = (self._reserved or {}).pop(entry.name, None)
+        if send is None:  # a custom scheduler that does not call `reserve` first
+            send = self._leader.begin(entry.name, time.time())
+        if send:
+            # Other beats may share the wrapped scheduler's store, but never a schedule file.
+            if not isinstance(self, beat.PersistentScheduler):
+                self.sync()
+            if self._leader.leads:  # saving may have outlasted the lease
                 super().apply_entry(entry, producer=producer)
                 self._leader.done(entry.name)
+
+    def apply_async(self, entry: Any, *args: Any, **options: Any) -> Any:
+        try:
+            result = super().apply_async(entry, *args, **options)
+        except beat.SchedulingError as error:
+            # The message may have arrived, so it is not sent again. Celery logs the error.
+            if isinstance(error.__context__, OperationalError | ConnectionError | TimeoutError):
+                self._broker.distrust()
+                self._leader.resign(f"sending {entry.name} to the broker failed")
+            raise
+        self._broker.trust()
+        self._leader.done(entry.name)  # a custom scheduler may bypass `apply_entry`
+        return result
 
     def close(self) -> None:
         try:
             super().close()
         finally:
-            if self._leader is not None:
-                self._leader.close()
+            self._leader.close()
+
+    def _obstacle(self) -> str | None:
+        if time.monotonic() - self._ticked_s > STEP_S_MAX:
+            return f"beat's main loop has not run for {STEP_S_MAX:g} s"
+        return self._broker.problem
+
+    def _take_over(self) -> None:
+        """Discard what was computed earlier, because another beat may have sent tasks since."""
+        self._heap = None
+        self._asleep, self._own_delay_s = (0.0, 0.0), self._leader.failover_s
+
+    def _record_schedule(self, entries: list[Any]) -> None:
+        """Record when tasks are added, or every deployment would restart the wait for their first run.
+
+        As in Celery, a task also starts afresh after it was removed or the time zone was changed. Entries of
+        removed tasks are kept, because a beat that still has the task may lead again.
+        """
+        for name, at in self._leader.recorded().items():
+            if name not in self._names:
+                self._leader.amend(name, at, REMOVED)
+        for entry in entries:
+            last = self._leader.last(entry.name, self._zone)
+            if last is None or entry.total_run_count:
+                last = _timestamp(entry.last_run_at)
+            self._leader.amend(entry.name, last, self._zone)
+
+    def _restore(self, entry: Any) -> None:
+        """Give the entry the time at which any beat last sent it."""
+        if (last := self._leader.last(entry.name)) is not None:
+            # Before 5.7, Celery evaluates a crontab in the time zone of this value.
+            entry.last_run_at = datetime.fromtimestamp(last, entry.default_now().tzinfo or UTC)
+
+    def _run_time(self, entry: Any) -> float:
+        """Return the time to record for a due task. The record only accepts a time after the last one."""
+        last = self._leader.last(entry.name) or 0.0
+        return max(_timestamp(entry.default_now()), math.nextafter(last, math.inf))
+
+    def _record_run(self, entry: Any) -> bool:
+        """Record a due task, and return whether to send it. Raises _StaysDue."""
+        started_s = time.monotonic()
+        if not self._broker.check():
+            raise _StaysDue
+        _ = self.producer  # connecting can block or fail, which must not lose a recorded run
+        begun = self._leader.begin_all({entry.name: self._run_time(entry)}, {entry.name: self._zone})
+        if begun is None:
+            raise _StaysDue
+        self._own_delay_s += time.monotonic() - started_s
+        return bool(begun)
 
 
-def _leader_of(app: Any) -> JobLeader:
-    """Raises InvalidInput."""
-    url = app.conf.get("incumbent_url") or os.environ.get("INCUMBENT_URL")
-    if not url:
-        raise InvalidInput(
-            "incumbent_url",
-            "is not set",
-            "set it in Celery's configuration, or INCUMBENT_URL in the environment",
-        )
-    election = app.conf.get("incumbent_election", "celery-beat")
-    return JobLeader(url, election, ttl=app.conf.get("incumbent_ttl", 5.0))
+class _DatabaseBeat(_LeaderBeat):
+    """The mixin for django-celery-beat. Its rows are shared, so the record only adds runs that they lack."""
+
+    def _take_over(self) -> None:
+        super()._take_over()
+        self.schedule_changed()  # also finds out if the connection broke while this beat was on standby
+        self._initial_read = True  # forces a reload: saving a run does not count as a change
+
+    def _record_schedule(self, entries: list[Any]) -> None:
+        """The database knows when each task was added."""
+
+    def _restore(self, entry: Any) -> None:
+        last, row = self._leader.last(entry.name), entry.model
+        if last is None:
+            return
+        # Saving a run updates `date_changed`, as does disabling the task before it is enabled again.
+        unsaved = last > row.date_changed.timestamp()
+        if row.one_off and unsaved and last >= _clocked_time(entry):
+            row.total_run_count = row.total_run_count or 1  # makes the scheduler disable it
+        behind_s = last - _timestamp(entry.last_run_at)
+        if behind_s > 0 and (unsaved or behind_s < BACKDATED_S_MIN):
+            super()._restore(entry)
+
+    def _run_time(self, entry: Any) -> float:
+        # A clocked task that is not one-off is due forever. A fixed time makes the record reject repeats.
+        return (not entry.model.one_off and _clocked_time(entry)) or super()._run_time(entry)
+
+
+class _StaysDue(Exception):
+    """Aborts Celery's `tick` before it advances a task that cannot be sent now."""
+
+
+class _BrokerCheck:
+    """Tracks whether this process can reach the broker."""
+
+    def __init__(self, app: Any) -> None:
+        self.problem: str | None = None
+        self._app = app
+        self._check_at_s = self._log_at_s = 0.0
+
+    def trust(self) -> None:
+        self.problem, self._check_at_s, self._log_at_s = None, time.monotonic() + BROKER_TRUSTED_S, 0.0
+
+    def distrust(self) -> None:
+        self._check_at_s = 0.0
+
+    def check(self) -> bool:
+        """Return whether the broker is reachable, connecting unless the last result is recent."""
+        if time.monotonic() >= self._check_at_s:
+            # A new connection, because an idle one only notices a failure when a message is sent on it.
+            connection = self._app.connection_for_write()
+            _ = connection.transport  # an unknown transport is a configuration error, and stops the beat
+            try:
+                with connection:
+                    # One attempt for each of the broker's failover URLs.
+                    connection.ensure_connection(
+                        max_retries=len(connection.alt), interval_start=0, interval_step=0
+                    )
+            except Exception as error:  # each transport has its own errors
+                self.problem = f"the broker is unreachable ({error})"
+                self._check_at_s = time.monotonic() + RETRY_S
+                if time.monotonic() >= self._log_at_s:
+                    self._log_at_s = time.monotonic() + TOLD_AGAIN_S
+                    logger.error("this beat cannot send, retrying every %g s: %s", RETRY_S, self.problem)
+            else:
+                self.trust()
+        return self.problem is None
+
+
+@contextmanager
+def _extended_deadline(app: Any, extra_s: float) -> Iterator[None]:
+    """Keep a failover, or the time spent recording, from counting against `beat_cron_starting_deadline`."""
+    deadline_s = app.conf.beat_cron_starting_deadline
+    if deadline_s is None:
+        yield
+        return
+    key = app.conf._to_keys("beat_cron_starting_deadline")[0]  # noqa: SLF001  - with the namespace, if any
+    app.conf[key] = deadline_s + extra_s
+    try:
+        yield
+    finally:
+        app.conf[key] = deadline_s
+
+
+def _timestamp(moment: datetime) -> float:
+    return float(maybe_make_aware(moment).timestamp())
+
+
+def _clocked_time(entry: Any) -> float:
+    """Return the Unix time of a clocked task, or 0 for any other."""
+    at = getattr(entry.schedule, "clocked_time", None)
+    return _timestamp(at) if at else 0.0
+
+
+def _wrapped_class(app: Any) -> type:
+    name = app.conf.get("incumbent_scheduler") or AROUND
+    fix = f"use {AROUND!r}, 'django' with django-celery-beat installed, or another 'module:Class'"
+    is_alias = isinstance(name, str) and ":" not in name
+    aliases = dict(load_extension_class_names("celery.beat_schedulers")) if is_alias else {}
+    try:
+        found = symbol_by_name(name, aliases=aliases)
+    except (ImportError, AttributeError, ValueError) as error:
+        raise InvalidInput("incumbent_scheduler", f"cannot import {name!r}: {error}", fix) from error
+    if not (isinstance(found, type) and issubclass(found, beat.Scheduler)):
+        raise InvalidInput("incumbent_scheduler", f"{name!r} is not a subclass of celery.beat.Scheduler", fix)
+    return found
+
+
+def _engine_url(app: Any) -> str | os.PathLike[str]:
+    url: str | os.PathLike[str] | None = app.conf.get("incumbent_url") or os.environ.get("INCUMBENT_URL")
+    if url:
+        return url
+    if os.environ.get("DJANGO_SETTINGS_MODULE"):
+        from incumbent.contrib.django import engine_url
+
+        return engine_url()
+    raise InvalidInput(
+        "incumbent_url", "is not set", "set it in Celery's configuration, or INCUMBENT_URL in the environment"
+    )

@@ -28,7 +28,7 @@ sent = []
 def beat():
     app = Celery(broker="memory://")
     app.conf.update(
-        incumbent_scheduler="django_celery_beat.schedulers:DatabaseScheduler",
+        incumbent_scheduler="django",
         incumbent_url=os.environ["INCUMBENT_URL"],
         result_expires=None,
     )
@@ -48,8 +48,8 @@ every_second = IntervalSchedule.objects.create(every=1, period=IntervalSchedule.
 PeriodicTask.objects.create(name="once", task="once", clocked=soon, one_off=True)
 PeriodicTask.objects.create(name="often", task="often", interval=every_second)
 one = beat()
+one.sync = lambda: None
 tick_until(one, 2)
-PeriodicTask.objects.filter(name="once").update(enabled=True, total_run_count=0)
 one._leader.close()
 two = beat()
 tick_until(two, 3)
