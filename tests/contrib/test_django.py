@@ -46,7 +46,7 @@ class Command(BaseCommand):
 
 
 def project(directory: Path, database: str) -> Server:
-    settings = programs(README)[0]
+    settings = next(programs(README))
     (directory / "settings.py").write_text(
         f"{settings.text}\nINSTALLED_APPS += ['orders']\nDATABASES = {{'default': {database}}}\nSECRET_KEY = 'x'\n"
     )
@@ -244,8 +244,8 @@ def test_schema_created_without_assume_role_stays_usable(database, caplog) -> No
 def test_assumed_role_does_not_leak_through_a_pool(database) -> None:
     database.ask("GRANT CREATE ON DATABASE postgres TO web")
     with pgbouncer(database, pool_size=1) as pool:
-        elect(f"{pool.url()}?assume_role=web")
-        with psycopg.connect(pool.url()) as other:
+        elect(f"{pool.url}?assume_role=web")
+        with psycopg.connect(pool.url) as other:
             query = "SELECT current_user, tableowner FROM pg_tables WHERE schemaname = 'incumbent'"
             assert set(other.execute(query)) == {(USER, "web")}
 

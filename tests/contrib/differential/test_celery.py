@@ -1,0 +1,212 @@
+"""One plain beat and two of ours get the same schedule for several days, and must send the same tasks.
+
+The plain beat never fails, keeps its schedule file across deployments, and is paused during outages. Ours fail
+over, lose their files and crash. The only accepted difference is the run lost in a crash, which must be logged.
+"""
+
+import random
+import time
+from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
+
+import pytest
+from celery.schedules import crontab, schedule
+from celery.utils.imports import symbol_by_name
+
+from incumbent.contrib.pytest import election_engine
+from tests.contrib.beats import DATABASE, FileScheduler, Killed, beats, broker_down, drain
+from tests.contrib.differential import ZONES, seeds, start_time
+from tests.contrib.django_project import empty_beat_models
+
+__all__ = ["beats", "election_engine"]
+
+NAMES = "abcde"
+EVENTS = {"none": 40, "edit": 4, "deploy": 1, "failover": 3, "restart": 1, "crash": 1, "engine": 1, "broker": 1}
+
+
+class Step(NamedTuple):
+    at: float
+    event: str
+    seed: int
+
+
+def generate_steps(rng, at, count):
+    for _ in range(count):
+        at += rng.choice([60, 600, 1800, 3600, 3600, 7200, rng.randrange(60, 6 * 3600)])
+        yield Step(at, rng.choices(list(EVENTS), EVENTS.values())[0], rng.getrandbits(32))
+
+
+def cron_fields(rng):
+    return {
+        "minute": rng.choice(["0", "30", "*/20"]),
+        "hour": rng.choice(["*", "*/6", "1,2,3", "2", "6", str(rng.randrange(24))]),
+        "day_of_week": rng.choice(["*", "*", "0,6", "1-5"]),
+    }
+
+
+def interval_s(rng):
+    return rng.choice([45, 900, 3600, 7 * 3600, 86400])
+
+
+class InSettings:
+    """Tasks in `beat_schedule`. An edit needs a deployment."""
+
+    scheduler, steps, edit_event = FileScheduler, 70, "deploy"
+
+    def __init__(self, app):
+        self.tasks = app.conf.beat_schedule
+
+    def edit(self, rng, name):
+        kind = rng.choice(["cron", "cron", "interval", "interval", "delete", "delete"])
+        if kind == "delete":
+            self.tasks.pop(name, None)
+        elif kind == "cron":
+            self.tasks[name] = {"task": name, "schedule": crontab(**cron_fields(rng))}
+        else:
+            self.tasks[name] = {"task": name, "schedule": schedule(interval_s(rng), rng.random() < 0.2)}
+
+    def refresh(self):
+        """Nothing changes while a beat runs."""
+
+
+class InDatabase:
+    """Rows of django-celery-beat, edited while the beats run."""
+
+    scheduler, steps, edit_event = DATABASE, 40, "none"
+
+    def __init__(self, app):
+        self.models = empty_beat_models()
+        app.conf.beat_sync_every = 1  # by default a plain beat saves by the real clock
+
+    def edit(self, rng, name):
+        models, now = self.models, datetime.now(UTC)
+        row = models.PeriodicTask.objects.filter(name=name).first() or models.PeriodicTask(name=name, task=name)
+        kind = rng.choice(["cron", "interval", "clocked", *(["delete", "disable", "enable"] if row.pk else [])])
+        if kind == "delete":
+            row.delete()
+            return
+        if row.one_off:  # as the scheduler leaves it once it has disabled the task
+            row.total_run_count, row.last_run_at = 0, None
+        row.enabled = kind != "disable"
+        if kind not in ("disable", "enable"):
+            row.crontab = row.interval = row.clocked = None
+            row.one_off = kind == "clocked" or rng.random() < 0.2
+            row.start_time = now + timedelta(hours=rng.randrange(12)) if rng.random() < 0.2 else None
+            row.expires = now + timedelta(hours=rng.randrange(12, 48)) if rng.random() < 0.1 else None
+        if kind == "cron":
+            row.crontab = models.CrontabSchedule.objects.create(**cron_fields(rng), timezone=rng.choice(ZONES))
+        elif kind == "interval":
+            row.interval = models.IntervalSchedule.objects.create(every=interval_s(rng), period="seconds")
+        elif kind == "clocked":
+            at = now + timedelta(minutes=rng.randrange(-120, 24 * 60))
+            row.clocked = models.ClockedSchedule.objects.create(clocked_time=at)
+        row.save()
+
+    def refresh(self):
+        """Version 2.8.0 loads only the tasks that are due soon, and never reloads without a change."""
+        if not hasattr(symbol_by_name(DATABASE), "_last_full_sync"):
+            self.models.PeriodicTasks.update_changed()
+
+
+class Plain:
+    def __init__(self, app):
+        self.app, self.file, self.beat = app, {}, None
+
+    def step(self, event, rng):
+        if event == "deploy":
+            if self.beat:
+                self.beat.close()
+            self.beat = symbol_by_name(self.app.conf.incumbent_scheduler)(self.app, schedule_filename=self.file)
+        if event not in ("engine", "broker"):
+            drain(self.beat)
+
+
+class Ours:
+    def __init__(self, app, beats, caplog):
+        self.app, self.beats, self.caplog, self.lost = app, beats, caplog, []
+
+    def step(self, event, rng):
+        beats = self.beats
+        match event:
+            case "engine":
+                beats.run_without_engine()
+                return
+            case "broker":
+                with broker_down(self.app):
+                    for beat in beats.running:
+                        drain(beat)
+                return
+            case "deploy":
+                for beat in list(beats.running) or [None, None]:
+                    self.replace(beat, rng)
+            case "restart":
+                self.replace(rng.choice(beats.running), rng)
+            case "failover":
+                for beat in beats.running:
+                    beat._broker.check()  # as its next tick would, after a broker outage
+                beats.hand_over()
+            case "crash":
+                self.crash()
+        beats.run()
+
+    def replace(self, beat, rng):
+        if beat:
+            self.beats.stop(beat)
+        self.beats.start(self.app, getattr(beat, "schedule_filename", None) if rng.random() < 0.5 else None)
+
+    def crash(self):
+        """Kill the leader between recording the next due task and sending it."""
+
+        def die(task, *_, **__):
+            self.lost.append((time.time(), task))
+            raise Killed
+
+        try:
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(self.app, "send_task", die)
+                self.beats.run()
+        except Killed:
+            self.caplog.clear()
+            dead = self.beats.leader()
+            self.beats.running.remove(dead)
+            dead._leader.close()  # the scheduler saves nothing
+            self.beats.start(self.app)
+            self.beats.run()
+            assert f"the tick of {self.lost[-1][1]} at" in self.caplog.text
+
+
+def play(seed, beats, make_side):
+    rng = random.Random(seed)
+    source_class = InDatabase if seed % 4 == 3 else InSettings
+    start = start_time(rng)
+    beats.sent = []
+    beats.clock.move_to(start.timestamp() - 1)
+    app = beats.app(timezone=start.tzinfo.key, incumbent_scheduler=source_class.scheduler)
+    app.conf.beat_schedule = {"often": {"task": "often", "schedule": rng.choice([30, 3 * 3600])}}
+    source, side = source_class(app), make_side(app)
+    for name in NAMES:
+        source.edit(rng, name)
+    for step in [Step(start.timestamp(), "deploy", 0), *generate_steps(rng, start.timestamp(), source.steps)]:
+        choices = random.Random(step.seed)
+        beats.clock.move_to(step.at - 1)
+        if step.event == "edit":
+            for name in choices.sample(NAMES, 2):
+                source.edit(choices, name)
+        source.refresh()
+        beats.clock.move_to(step.at)
+        side.step(source.edit_event if step.event == "edit" else step.event, choices)
+    return side, beats.sent
+
+
+def readable(runs):
+    return [f"{datetime.fromtimestamp(at, UTC):%F %T} {task}" for at, task in sorted(runs)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(24))
+def test_same_tasks_are_sent_as_by_a_plain_beat(seed, beats, caplog):
+    plain, expected = play(seed, beats, Plain)
+    plain.beat.close()
+    ours, sent = play(seed, beats, lambda app: Ours(app, beats, caplog))
+    assert expected
+    assert readable(sent + ours.lost) == readable(expected)

@@ -1,0 +1,214 @@
+"""Failovers, outages and configuration errors of Celery beat, in simulated time."""
+
+import time
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+from celery import Celery
+from celery.exceptions import OperationalError
+from celery.schedules import crontab
+from django.db import connection
+from django.test import override_settings
+from django.test.utils import CaptureQueriesContext
+
+from incumbent.contrib import celery as adapter
+from incumbent.contrib.pytest import election_engine
+from incumbent.errors import InvalidInput
+from tests.contrib.beats import DATABASE, beats, broker_down, drain
+from tests.contrib.differential import until
+from tests.contrib.django_project import empty_beat_models
+
+__all__ = ["beats", "election_engine"]
+pytestmark = pytest.mark.slow
+HOUR = 3600
+
+
+def tasks(**schedules):
+    return {name: {"task": name, "schedule": schedule} for name, schedule in schedules.items()}
+
+
+def deploy(beats, file=None, **settings):
+    for beat in list(beats.running):
+        beats.stop(beat)
+    beats.start(beats.app(**settings), file)
+    return beats.run()
+
+
+def test_deployments_without_a_schedule_file_do_not_postpone_a_task(beats):
+    sent = []
+    for _ in range(6):
+        sent.append(deploy(beats, beat_schedule=tasks(daily=24 * HOUR)) + beats.run(8 * HOUR))
+    assert sent == [[], [], ["daily"]] * 2
+
+
+def test_crontab_keeps_its_time_zone(beats):
+    deploy(beats, timezone="Europe/Berlin", beat_schedule=tasks(report=crontab(hour=6, minute=0)))
+    assert [hour for hour in range(1, 49) if beats.run(HOUR)] == [5, 29]
+
+
+def test_plain_beats_schedule_file_is_adopted(beats):
+    app, file = beats.app(beat_schedule=tasks(daily=24 * HOUR)), {}
+    app.conf.incumbent_scheduler(app, schedule_filename=file).close()
+    beats.clock.shift(20 * HOUR)
+    beats.start(app, file)
+    assert [beats.run(), beats.run(4 * HOUR)] == [[], ["daily"]]
+
+
+def test_leader_with_an_older_schedule_causes_no_repeat(beats):
+    new = beats.app(beat_schedule=tasks(added=HOUR))
+    first, _, last = [beats.start(app) for app in (new, beats.app(), new)]
+    last._leader.resign("the old version leads first", HOUR)
+    assert beats.run(HOUR) == ["added"]
+    beats.stop(first)
+    assert beats.run(60) == []
+    last._leader.resign("", 0)
+    beats.hand_over()
+    assert [beats.run(60), beats.run(HOUR - 120)] == [[], ["added"]]
+
+
+def test_thousand_tasks_due_together_are_all_sent(beats, monkeypatch):
+    monkeypatch.setattr(adapter, "BROKER_TRUSTED_S", 60)
+    names = sorted(f"t{number}" for number in range(1000))
+    deploy(beats, beat_schedule=tasks(**dict.fromkeys(names, HOUR)))
+    assert beats.run(HOUR) == names
+
+
+@pytest.mark.parametrize(("late_s", "expected"), [(8, ["report"]), (600, [])])
+def test_failover_does_not_count_against_the_starting_deadline(beats, late_s, expected):
+    app = Celery(broker="memory://")
+    settings = SimpleNamespace(
+        CELERY_BEAT_CRON_STARTING_DEADLINE=2,
+        CELERY_BEAT_SCHEDULE=tasks(report=crontab(hour=1, minute=0)),
+        CELERY_INCUMBENT_SCHEDULER="celery.beat:Scheduler",
+        CELERY_INCUMBENT_URL=beats.engine.url,
+    )
+    app.config_from_object(settings, namespace="CELERY")
+    app.send_task = lambda task, *_, **__: beats.sent.append((time.time(), task))
+    beats.start(app), beats.start(app), beats.run()
+    beats.hand_over()
+    assert beats.run(HOUR + late_s) == expected
+    assert app.conf.beat_cron_starting_deadline == 2
+
+
+@pytest.fixture
+def leader(beats):
+    """The leader of two beats with an hourly task."""
+    for _ in range(2):
+        beats.start(beats.app(beat_schedule=tasks(report=HOUR)))
+    beats.run()
+    return beats.leader()
+
+
+def test_leader_without_broker_hands_the_task_over_and_recovers(beats, leader, caplog):
+    with broker_down(leader.app):
+        assert beats.run(HOUR) == ["report"]
+    assert "the broker is unreachable" in caplog.text
+    beats.stop(beats.leader())
+    assert beats.run(HOUR) == ["report"]
+
+
+@pytest.mark.parametrize(("error", "resigns"), [(OperationalError, True), (TypeError, False)])
+def test_failed_send_is_logged_and_not_repeated(beats, leader, caplog, error, resigns):
+    def fail(*_, **__):
+        raise error("on purpose")
+
+    leader.app.send_task = fail
+    assert beats.run(HOUR) == []
+    assert "on purpose" in caplog.text
+    assert (beats.leader() is not leader) == resigns
+
+
+def test_leader_whose_main_loop_hangs_resigns(beats, leader, caplog):
+    leader._ticked_s -= 61
+    until(lambda: beats.leader() is not leader)
+    assert "main loop has not run" in caplog.text
+
+
+def test_second_application_is_warned_about_the_shared_election(beats, leader, caplog):
+    assert "incumbent_election" not in caplog.text
+    beats.start(beats.app("billing", beat_schedule=tasks(bills=HOUR)))
+    until(lambda: "incumbent_election" in caplog.text)
+
+
+@pytest.mark.parametrize(
+    ("setting", "value", "field"),
+    [
+        ("incumbent_url", "postgress://db/app", "url"),
+        ("incumbent_ttl", "soon", "incumbent_ttl"),
+        ("incumbent_election", "", "incumbent_election"),
+        ("incumbent_scheduler", "celery.beat:Missing", "incumbent_scheduler"),
+        ("incumbent_scheduler", "incumbent.contrib.celery:Scheduler", "incumbent_scheduler"),
+    ],
+)
+def test_invalid_setting_fails_at_startup(beats, setting, value, field):
+    app = beats.app()
+    app.conf[setting] = value
+    with pytest.raises(InvalidInput, match=f"^{field}: "):
+        beats.start(app)
+
+
+@pytest.fixture
+def rows(beats):
+    """Two beats on django-celery-beat, with an interval task and a one-off task, both due in a minute."""
+    models = empty_beat_models()
+    rows = models.PeriodicTask.objects
+    soon = models.ClockedSchedule.objects.create(clocked_time=datetime.now(UTC) + timedelta(seconds=60))
+    minute = models.IntervalSchedule.objects.create(every=60, period="seconds")
+    rows.create(name="once", task="once", clocked=soon, one_off=True)
+    rows.create(name="often", task="often", interval=minute)
+    app = beats.app(incumbent_scheduler=DATABASE)
+    beats.start(app), beats.start(app), beats.run()
+    return rows
+
+
+def test_one_off_task_stays_due_during_an_outage(beats, rows):
+    beats.clock.shift(60)
+    rows.get(name="often").delete()
+    beats.run_without_engine()
+    assert beats.sent == []
+    assert beats.run(10) == ["once"]
+
+
+def test_one_off_task_runs_again_when_enabled_again(beats, rows):
+    assert beats.run(60) == ["often", "once"]
+    beats.hand_over()
+    assert beats.run(10) == []
+    assert rows.filter(name="once", enabled=False).update(enabled=True) == 1  # as the admin action does
+    beats.hand_over()
+    assert beats.run(10) == ["once"]
+
+
+def test_runs_missing_from_the_database_are_not_repeated(beats, rows):
+    beats.leader().sync = lambda: None
+    assert beats.run(60) == ["often", "once"]
+    beats.hand_over()
+    assert [beats.run(10), beats.run(50)] == [[], ["often"]]
+    assert not rows.get(name="once").enabled
+
+
+def test_new_leader_continues_the_run_count(beats, rows):
+    for _ in range(3):
+        beats.run(60)
+        beats.hand_over()
+    assert rows.get(name="often").total_run_count == 3
+
+
+def test_idle_beats_query_the_database_every_five_seconds(beats, rows):
+    with CaptureQueriesContext(connection) as queries:
+        for _ in range(50):
+            beats.clock.shift(0.21)
+            for beat in beats.running:
+                drain(beat)
+    assert sum(query["sql"].startswith("SELECT") for query in queries) == 2
+
+
+def test_django_project_needs_no_url_in_celery(beats, monkeypatch):
+    empty_beat_models()
+    app = beats.app(beat_schedule=tasks(report=HOUR))
+    app.conf.incumbent_url = None
+    monkeypatch.delenv("INCUMBENT_URL", raising=False)
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
+    with override_settings(INCUMBENT_URL=beats.engine.url):
+        beats.start(app)
+    assert beats.run(HOUR) == ["report"]
