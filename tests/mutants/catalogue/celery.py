@@ -1,0 +1,64 @@
+"""Faults in the Celery beat adapter."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutants.mutant import Mutant, suite
+
+ADAPTER: Final = "contrib/celery.py"
+DIFFERENTIAL: Final = (suite("tests/contrib/differential/test_celery.py"),)
+SCHEDULES: Final = (suite("tests/contrib/test_celery_schedules.py"),)
+
+CELERY: Final[tuple[Mutant, ...]] = (
+    Mutant(
+        "a beat builds its heap without the record",
+        ADAPTER,
+        "            self._restore(entry)\n        super().populate_heap",
+        "            pass\n        super().populate_heap",
+        DIFFERENTIAL,
+    ),
+    Mutant(
+        "a deployment restarts the wait for a task's first run",
+        ADAPTER,
+        "self._leader.amend(entry.name, last, self._zone)",
+        "pass",
+        DIFFERENTIAL,
+    ),
+    Mutant(
+        "a task that is added again counts from before its removal",
+        ADAPTER,
+        "if name not in self._names:",
+        "if False:",
+        DIFFERENTIAL,
+    ),
+    Mutant("a beat advances a task that it could not record", ADAPTER, "if begun is None:", "if False:", SCHEDULES),
+    Mutant(
+        "a beat records a task while its broker is down",
+        ADAPTER,
+        "if not self._broker.check():",
+        "if False:",
+        DIFFERENTIAL,
+    ),
+    Mutant(
+        "a one-off task that is enabled again is never sent",
+        ADAPTER,
+        "if row.one_off and unsaved and",
+        "if row.one_off and",
+        DIFFERENTIAL,
+    ),
+    Mutant(
+        "a one-off task is sent again if its run was not saved",
+        ADAPTER,
+        "row.total_run_count or 1",
+        "row.total_run_count",
+        SCHEDULES,
+    ),
+    Mutant(
+        "a new leader uses the rows that it loaded as a standby",
+        ADAPTER,
+        "self._initial_read = True",
+        "pass",
+        SCHEDULES,
+    ),
+)
