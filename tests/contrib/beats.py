@@ -19,7 +19,7 @@ from incumbent.leadership.support.environment import Backoff
 from tests.contrib.differential import until
 
 TTL_S = 30
-TICKS_MAX = 5000
+TICKS_MAX = 50
 DATABASE = "django_celery_beat.schedulers:DatabaseScheduler"
 
 
@@ -27,15 +27,25 @@ class Killed(BaseException):
     """Simulates the death of the process."""
 
 
+class NeverSleeps(AssertionError):
+    """A scheduler keeps finding due tasks although the clock stands still."""
+
+
+class MemoryShelf(shelve.Shelf):
+    def __del__(self):
+        """The file of a killed beat is not saved."""
+
+
 class FileScheduler(PersistentScheduler):
     """Celery's default scheduler, with a dict of pickles as its schedule file."""
 
-    persistence = SimpleNamespace(open=shelve.Shelf)
+    persistence = SimpleNamespace(open=MemoryShelf)
 
 
 def drain(scheduler):
     """Tick until the scheduler wants to sleep."""
-    assert any(scheduler.tick() > 0 for _ in range(TICKS_MAX))
+    if not any(scheduler.tick() > 0 for _ in range(TICKS_MAX + len(scheduler.app.conf.beat_schedule))):
+        raise NeverSleeps
 
 
 class Beats:

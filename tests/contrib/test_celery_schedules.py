@@ -36,15 +36,20 @@ def deploy(beats, file=None, **settings):
 
 
 def test_deployments_without_a_schedule_file_do_not_postpone_a_task(beats):
-    sent = []
-    for _ in range(6):
-        sent.append(deploy(beats, beat_schedule=tasks(daily=24 * HOUR)) + beats.run(8 * HOUR))
+    sent = [deploy(beats, beat_schedule=tasks(daily=24 * HOUR)) + beats.run(8 * HOUR) for _ in range(6)]
     assert sent == [[], [], ["daily"]] * 2
 
 
 def test_crontab_keeps_its_time_zone(beats):
     deploy(beats, timezone="Europe/Berlin", beat_schedule=tasks(report=crontab(hour=6, minute=0)))
     assert [hour for hour in range(1, 49) if beats.run(HOUR)] == [5, 29]
+
+
+def test_late_run_in_the_repeated_hour_is_sent_once(beats):
+    beats.clock.move_to(datetime.fromisoformat("2027-11-07T00:50-04:00").timestamp())
+    deploy(beats, timezone="America/New_York", beat_schedule=tasks(report=crontab(hour=1, minute=30)))
+    assert beats.run(80 * 60) + beats.run(20 * 60) + beats.run(23 * HOUR) == ["report"]
+    assert beats.run(HOUR) == ["report"]
 
 
 def test_plain_beats_schedule_file_is_adopted(beats):
@@ -192,6 +197,15 @@ def test_new_leader_continues_the_run_count(beats, rows):
         beats.run(60)
         beats.hand_over()
     assert rows.get(name="often").total_run_count == 3
+
+
+def test_starting_standby_does_not_postpone_a_first_run(beats):
+    empty_beat_models()
+    app = beats.app(incumbent_scheduler=DATABASE, beat_schedule=tasks(daily=24 * HOUR))
+    beats.start(app)
+    assert beats.run(20 * HOUR) == []
+    beats.start(app)
+    assert beats.run(4 * HOUR) == ["daily"]
 
 
 def test_idle_beats_query_the_database_every_five_seconds(beats, rows):

@@ -208,7 +208,9 @@ def schema_owner() -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", ["options", "socket", "service", "hostaddr", "pgport", "role"])
-def test_engine_connects_where_and_as_whom_django_does(url_for, database, case, monkeypatch, tmp_path) -> None:
+def test_engine_connects_where_and_as_whom_django_does(
+    url_for, database, case, monkeypatch, tmp_path
+) -> None:
     host, port = database.addresses[PRIMARY]
     owner = "own%er" if case == "role" else "web"
     database.ask(f'CREATE DATABASE "{case}" OWNER "{owner}"')

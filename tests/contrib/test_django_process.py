@@ -33,6 +33,37 @@ settings.configure(INSTALLED_APPS=["__main__.Shop"], ROOT_URLCONF="__main__")
 os.environ["RUN_MAIN"] = sys.argv[2]
 execute_from_command_line(["manage.py", *sys.argv[3:]])
 """
+SCHEDULER = """
+import sys, threading
+from django.apps import AppConfig
+from django.conf import settings
+from django.core.management import execute_from_command_line
+from incumbent.contrib.apscheduler import BackgroundScheduler
+
+ran = {"ready": threading.Event(), "typed": threading.Event()}
+
+def job(place):
+    ran[place].set()
+
+def start(place):
+    scheduler = BackgroundScheduler(sys.argv[1], "jobs")
+    scheduler.add_job(job, "interval", [place], seconds=0.1)
+    scheduler.start()
+
+class Shop(AppConfig):
+    name, path = "__main__", "."
+    def ready(self):
+        start("ready")
+
+settings.configure(INSTALLED_APPS=["__main__.Shop"])
+execute_from_command_line(["manage.py", "shell", "-c", "import __main__; __main__.start('typed')"])
+assert ran["typed"].wait(30) and not ran["ready"].is_set()
+"""
+
+
+@pytest.mark.slow
+def test_shell_runs_only_a_scheduler_that_was_started_explicitly(tmp_path) -> None:
+    subprocess.run([sys.executable, "-c", SCHEDULER, f"local://{tmp_path}/engine"], cwd=tmp_path, check=True)
 
 
 @pytest.mark.slow

@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from celery import beat
 from celery.exceptions import OperationalError
+from celery.schedules import crontab
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 from celery.utils.time import maybe_make_aware
 
@@ -118,10 +119,12 @@ class _LeaderBeat(beat.Scheduler):
         self._record_schedule(entries)
         for entry in entries:
             self._restore(entry)
+            _skip_repeated_hour(entry)
         super().populate_heap(*args, **options)
 
     def is_due(self, entry: Any) -> Any:
         self._restore(entry)  # the schedule may have been reloaded while the heap was built
+        _skip_repeated_hour(entry)
         return super().is_due(entry)
 
     def reserve(self, entry: Any) -> Any:
@@ -212,6 +215,20 @@ class _LeaderBeat(beat.Scheduler):
 class _DatabaseBeat(_LeaderBeat):
     """The mixin for django-celery-beat. Its rows are shared, so the record only adds runs that they lack."""
 
+    def update_from_dict(self, mapping: Any) -> None:
+        """Save the tasks of `beat_schedule` at start-up, without postponing those that have never run.
+
+        Their first run counts from `date_changed`, which every standby that starts would otherwise reset.
+        """
+        never_run = self.Model.objects.filter(name__in=list(mapping), last_run_at=None)
+        before = {row["name"]: row for row in never_run.values()}
+        super().update_from_dict(mapping)
+        for row in never_run.values():
+            if (old := before.get(row["name"])) and row | {"date_changed": old["date_changed"]} == old:
+                never_run.filter(name=row["name"]).update(date_changed=old["date_changed"])
+        if before:
+            self.Changes.update_changed()
+
     def _take_over(self) -> None:
         super()._take_over()
         self.schedule_changed()  # also finds out if the connection broke while this beat was on standby
@@ -291,6 +308,19 @@ def _extended_deadline(app: Any, extra_s: float) -> Iterator[None]:
         yield
     finally:
         app.conf[key] = deadline_s
+
+
+def _skip_repeated_hour(entry: Any) -> None:
+    """Prevent a crontab from being sent in a tight loop after the clocks go back.
+
+    If its last run was in the repeated hour, Celery 5.7 finds the next one in the first pass of that hour.
+    """
+    schedule = entry.schedule
+    if isinstance(schedule, crontab):
+        last = maybe_make_aware(entry.last_run_at).astimezone(schedule.tz)
+        if last.fold and time.time() + schedule.remaining_estimate(last).total_seconds() <= last.timestamp():
+            entry.last_run_at = last.replace(minute=59, second=59, fold=0)
+            logger.debug("%s is not sent again during the repeated hour", entry.name)
 
 
 def _timestamp(moment: datetime) -> float:

@@ -1,27 +1,41 @@
 """One plain beat and two of ours get the same schedule for several days, and must send the same tasks.
 
-The plain beat never fails, keeps its schedule file across deployments, and is paused during outages. Ours fail
-over, lose their files and crash. The only accepted difference is the run lost in a crash, which must be logged.
+The plain beat never fails, keeps its schedule file across deployments, and is paused during outages. Ours
+fail over, lose their files and crash. The guide documents the accepted differences:
+
+- The run between recording and sending is lost in a crash, and must be logged.
+- Restarting a plain django-celery-beat postpones tasks that have never run, so that one is not restarted.
+- Celery 5.7 can send in an endless loop during a repeated hour. Such a schedule is replayed without that hour.
 """
 
 import random
 import time
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
+from zoneinfo import ZoneInfo
 
 import pytest
 from celery.schedules import crontab, schedule
 from celery.utils.imports import symbol_by_name
 
 from incumbent.contrib.pytest import election_engine
-from tests.contrib.beats import DATABASE, FileScheduler, Killed, beats, broker_down, drain
+from tests.contrib.beats import DATABASE, FileScheduler, Killed, NeverSleeps, beats, broker_down, drain
 from tests.contrib.differential import ZONES, seeds, start_time
 from tests.contrib.django_project import empty_beat_models
 
 __all__ = ["beats", "election_engine"]
 
 NAMES = "abcde"
-EVENTS = {"none": 40, "edit": 4, "deploy": 1, "failover": 3, "restart": 1, "crash": 1, "engine": 1, "broker": 1}
+EVENTS = {
+    "none": 40,
+    "edit": 4,
+    "deploy": 1,
+    "failover": 3,
+    "restart": 1,
+    "crash": 1,
+    "engine": 1,
+    "broker": 1,
+}
 
 
 class Step(NamedTuple):
@@ -80,8 +94,12 @@ class InDatabase:
 
     def edit(self, rng, name):
         models, now = self.models, datetime.now(UTC)
-        row = models.PeriodicTask.objects.filter(name=name).first() or models.PeriodicTask(name=name, task=name)
-        kind = rng.choice(["cron", "interval", "clocked", *(["delete", "disable", "enable"] if row.pk else [])])
+        row = models.PeriodicTask.objects.filter(name=name).first() or models.PeriodicTask(
+            name=name, task=name
+        )
+        kind = rng.choice(
+            ["cron", "interval", "clocked", *(["delete", "disable", "enable"] if row.pk else [])]
+        )
         if kind == "delete":
             row.delete()
             return
@@ -94,7 +112,9 @@ class InDatabase:
             row.start_time = now + timedelta(hours=rng.randrange(12)) if rng.random() < 0.2 else None
             row.expires = now + timedelta(hours=rng.randrange(12, 48)) if rng.random() < 0.1 else None
         if kind == "cron":
-            row.crontab = models.CrontabSchedule.objects.create(**cron_fields(rng), timezone=rng.choice(ZONES))
+            row.crontab = models.CrontabSchedule.objects.create(
+                **cron_fields(rng), timezone=rng.choice(ZONES)
+            )
         elif kind == "interval":
             row.interval = models.IntervalSchedule.objects.create(every=interval_s(rng), period="seconds")
         elif kind == "clocked":
@@ -113,10 +133,12 @@ class Plain:
         self.app, self.file, self.beat = app, {}, None
 
     def step(self, event, rng):
-        if event == "deploy":
+        if event == "deploy" and not (self.beat and self.app.conf.incumbent_scheduler == DATABASE):
             if self.beat:
                 self.beat.close()
-            self.beat = symbol_by_name(self.app.conf.incumbent_scheduler)(self.app, schedule_filename=self.file)
+            self.beat = symbol_by_name(self.app.conf.incumbent_scheduler)(
+                self.app, schedule_filename=self.file
+            )
         if event not in ("engine", "broker"):
             drain(self.beat)
 
@@ -175,7 +197,11 @@ class Ours:
             assert f"the tick of {self.lost[-1][1]} at" in self.caplog.text
 
 
-def play(seed, beats, make_side):
+def is_repeated(at):
+    return any(datetime.fromtimestamp(at, ZoneInfo(zone)).fold for zone in ZONES)
+
+
+def play(seed, beats, make_side, skip):
     rng = random.Random(seed)
     source_class = InDatabase if seed % 4 == 3 else InSettings
     start = start_time(rng)
@@ -187,6 +213,8 @@ def play(seed, beats, make_side):
     for name in NAMES:
         source.edit(rng, name)
     for step in [Step(start.timestamp(), "deploy", 0), *generate_steps(rng, start.timestamp(), source.steps)]:
+        if skip and step.seed and is_repeated(step.at):
+            continue
         choices = random.Random(step.seed)
         beats.clock.move_to(step.at - 1)
         if step.event == "edit":
@@ -205,8 +233,14 @@ def readable(runs):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(24))
 def test_same_tasks_are_sent_as_by_a_plain_beat(seed, beats, caplog):
-    plain, expected = play(seed, beats, Plain)
+    skip = False
+    try:
+        plain, expected = play(seed, beats, Plain, skip)
+    except NeverSleeps:
+        assert is_repeated(time.time())
+        skip = True
+        plain, expected = play(seed, beats, Plain, skip)
     plain.beat.close()
-    ours, sent = play(seed, beats, lambda app: Ours(app, beats, caplog))
+    ours, sent = play(seed, beats, lambda app: Ours(app, beats, caplog), skip)
     assert expected
     assert readable(sent + ours.lost) == readable(expected)

@@ -14,8 +14,8 @@ CELERY: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a beat builds its heap without the record",
         ADAPTER,
-        "            self._restore(entry)\n        super().populate_heap",
-        "            pass\n        super().populate_heap",
+        "            self._restore(entry)\n            _skip",
+        "            pass\n            _skip",
         DIFFERENTIAL,
     ),
     Mutant(
@@ -32,7 +32,13 @@ CELERY: Final[tuple[Mutant, ...]] = (
         "if False:",
         DIFFERENTIAL,
     ),
-    Mutant("a beat advances a task that it could not record", ADAPTER, "if begun is None:", "if False:", SCHEDULES),
+    Mutant(
+        "a beat advances a task that it could not record",
+        ADAPTER,
+        "if begun is None:",
+        "if False:",
+        SCHEDULES,
+    ),
     Mutant(
         "a beat records a task while its broker is down",
         ADAPTER,
@@ -52,6 +58,13 @@ CELERY: Final[tuple[Mutant, ...]] = (
         ADAPTER,
         "row.total_run_count or 1",
         "row.total_run_count",
+        SCHEDULES,
+    ),
+    Mutant(
+        "a crontab is sent in a loop in the repeated hour",
+        ADAPTER,
+        "if last.fold and",
+        "if False and",
         SCHEDULES,
     ),
     Mutant(

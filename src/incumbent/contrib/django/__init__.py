@@ -109,7 +109,9 @@ def _pop_hosts(options: dict[str, str]) -> str:
         ports *= len(hosts)
     if len(ports) != len(hosts):
         raise InvalidInput(
-            "DATABASES", f"has {len(ports)} ports for {len(hosts)} hosts", "use one PORT, or one for each HOST"
+            "DATABASES",
+            f"has {len(ports)} ports for {len(hosts)} hosts",
+            "use one PORT, or one for each HOST",
         )
     return ",".join(
         (f"[{host}]" if ":" in host else host) + (port and f":{port}")
