@@ -118,6 +118,7 @@ def test_a_pattern_knows_the_star_and_the_question_mark_only() -> None:
     [
         "lock/billing",
         "schedule/billing",
+        "standby/billing",
         "membership/billing",
         "semaphore/billing/queue",
         "semaphore/billing/0",

@@ -50,7 +50,7 @@ SECRET_FILE_BYTES_MAX: Final = 64 * 1024
 SECRETS_MAX: Final = 8
 """How many secrets of one hello are checked."""
 RULES_MAX: Final = 1024
-RECIPES: Final = frozenset({"lock", "schedule", "semaphore", "membership"})
+RECIPES: Final = frozenset({"lock", "schedule", "semaphore", "membership", "standby"})
 """Recipes use elections that begin with these words: the lock `billing` is the election `lock/billing`."""
 EVERYTHING: Final = None
 """Used in place of an election's name when keys do not belong to one election."""
@@ -191,7 +191,7 @@ def warn_of_open_secret(hosts: Iterable[str], fix: str) -> None:
     if beyond:
         logger.warning(
             "the secret in secret_file goes to %s without TLS, so everyone on the way can read it: give tls_certificate, tls_key and "
-            "tls_ca, or say that it is meant with %s; the next release refuses to send it without one of these",
+            "tls_ca, or say that it is meant with %s",
             ", ".join(beyond),
             fix,
         )

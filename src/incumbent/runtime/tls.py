@@ -43,6 +43,10 @@ class TlsFiles:
     key: Path
     ca: Path
 
+    def __post_init__(self) -> None:
+        for field in fields(self):  # accept strings too
+            object.__setattr__(self, field.name, Path(getattr(self, field.name)))
+
     @classmethod
     def of(cls, certificate: str | None, key: str | None, ca: str | None) -> TlsFiles | None:
         """Needs all three, or none. Raises InvalidInput, naming the missing one."""
@@ -72,6 +76,19 @@ class Tls:
     def client(self) -> ssl.SSLContext:
         self._look()
         return self._client
+
+    def own_names(self) -> frozenset[str] | None:
+        """The DNS names in this process's certificate; None if its own CA file does not verify it."""
+        to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+        dialling = self._client.wrap_bio(to_client, to_server)
+        for side in (dialling, self._server.wrap_bio(to_server, to_client, server_side=True), dialling):
+            try:
+                side.do_handshake()
+            except ssl.SSLWantReadError:
+                continue
+            except ssl.SSLCertVerificationError:
+                return None
+        return _dns_names(dialling.getpeercert() or {})
 
     def reload(self) -> bool:
         """Read the files again. Returns False if they cannot be used: the log says why, and the old certificates stay."""
@@ -103,7 +120,10 @@ def names_of(transport: asyncio.BaseTransport) -> frozenset[str] | None:
     """The DNS names in the other side's certificate, in lower case; None without TLS."""
     if transport.get_extra_info("ssl_object") is None:
         return None
-    certificate = transport.get_extra_info("peercert") or {}
+    return _dns_names(transport.get_extra_info("peercert") or {})
+
+
+def _dns_names(certificate: dict[str, Any]) -> frozenset[str]:
     return frozenset(value.lower() for kind, value in certificate.get("subjectAltName", ()) if kind == "DNS")
 
 

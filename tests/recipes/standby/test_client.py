@@ -102,12 +102,12 @@ async def test_replicas_and_clients_with_certificates_of_one_authority(tmp_path)
     async with running(tmp_path, "ab", minimum=2, tls=tls) as replicas, replicas.client() as client:
         assert await client.send(b"1") == (b"1",)
         async with StandbyClient("total", replicas.addresses.values()) as stranger:
-            with pytest.raises(TimeoutError):
-                await asyncio.wait_for(stranger.send(b"1"), 0.5)
+            with pytest.raises(InvalidInput, match="tls"):
+                await asyncio.wait_for(stranger.send(b"1"), 20)
         other = Authority(tmp_path / "other").issue("total")
         async with StandbyClient("total", replicas.addresses.values(), tls=other) as stranger:
-            with pytest.raises(TimeoutError):
-                await asyncio.wait_for(stranger.send(b"1"), 0.5)
+            with pytest.raises(InvalidInput, match="tls"):
+                await asyncio.wait_for(stranger.send(b"1"), 20)
         async with aclosing(client.outputs()) as outputs:
             assert (await anext(outputs)).data == b"1"
         assert await client.send(b"1") == (b"2",)

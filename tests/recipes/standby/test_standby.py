@@ -145,7 +145,7 @@ async def test_force_begins_a_new_history_that_everybody_hears_of(tmp_path, capl
             await replicas.in_sync("a", "b")
         assert "of another history" in caplog.text
         await replicas.until(lambda: replicas.machines[first].total == 2)
-        assert list(tmp_path.glob(f"{first}.aside-*"))
+        assert list(tmp_path.glob(f"{first}/aside-1/log/*"))
 
 
 async def test_a_replica_goes_on_from_its_snapshot(tmp_path):

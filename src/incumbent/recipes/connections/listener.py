@@ -20,6 +20,8 @@ SILENT_MAX: Final = 64
 """Connections that have not introduced themselves. One more closes the oldest of the host that has the most."""
 HANDSHAKE_S: Final = 5.0
 RETRY_S: Final = 0.2
+LOG_EVERY_S: Final = 10.0
+"""The shortest time between two log messages about failed handshakes."""
 
 
 class StreamListener:
@@ -31,6 +33,7 @@ class StreamListener:
         self._socket.setblocking(False)
         self._tls = tls
         self._make = make
+        self._quiet_until_s = 0.0
         self._silent = ConnectionSlots(SILENT_MAX)
         self._streams: set[MessageStream[Any]] = set()
         self._introducing: dict[asyncio.Task[None], socket.socket] = {}
@@ -91,8 +94,10 @@ class StreamListener:
         sock = self._introducing.pop(task)
         if task.cancelled() or task.exception() is not None:  # a cancelled task may not even have begun
             sock.close()
-            if not task.cancelled():
-                logger.info("a connection was not taken: %s", task.exception())
+            now_s = asyncio.get_running_loop().time()
+            if not task.cancelled() and now_s >= self._quiet_until_s:
+                self._quiet_until_s = now_s + LOG_EVERY_S
+                logger.info("a connection was rejected: %s", task.exception())
 
     def ended(self, stream: MessageStream[Any]) -> None:
         self._streams.discard(stream)

@@ -11,6 +11,7 @@ import msgspec
 from incumbent.errors import ProtocolViolation
 from incumbent.runtime.connection import LIMITS, configure_socket
 from incumbent.runtime.frames import LENGTH_BYTES, FrameReader
+from incumbent.runtime.tls import names_of
 from incumbent.text import get_logger
 
 F = TypeVar("F")
@@ -22,6 +23,8 @@ BUFFER_BYTES_MAX: Final = 4 * MESSAGE_FRAME_BYTES_MAX
 LINGER_S: Final = 0.5
 BUFFER_BYTES_HIGH: Final = 1 << 20
 """Above it `is_slow`: senders of what can wait should wait."""
+TLS_HANDSHAKE: Final = b"\x16\x03"
+"""How a TLS connection starts. As the length of a frame it would exceed the limit."""
 
 
 class FrameCodec(Generic[F]):
@@ -56,6 +59,9 @@ class MessageStream(asyncio.Protocol, Generic[F]):
         on_drained: Callable[[Any], None] = lambda _: None,
     ) -> None:
         self.closed = asyncio.Event()
+        self.has_received = False
+        self.peer_names: frozenset[str] = frozenset()  # the DNS names in the other side's certificate
+        self.is_trusted: Callable[[], bool] = lambda: True  # checked before the first frame is read
         self._codec = codec
         self._writable = asyncio.Event()
         self._writable.set()
@@ -119,8 +125,16 @@ class MessageStream(asyncio.Protocol, Generic[F]):
         self._transport = cast(asyncio.Transport, transport)
         configure_socket(transport, LIMITS)
         self._transport.set_write_buffer_limits(high=BUFFER_BYTES_HIGH)
+        self.peer_names = names_of(transport) or frozenset()
+        if not self.is_trusted():
+            self.close()
 
     def data_received(self, data: bytes) -> None:
+        if not self.has_received and data.startswith(TLS_HANDSHAKE):
+            # Any plain text fails the handshake in a way that the client can tell from an outage.
+            self.send_encoded(b"TLS is not configured on this node\n")
+            self.close()
+        self.has_received = True
         self._reader.feed(data)
         self._each(map(self._codec.decode, iter(self._reader.take, None)))
 

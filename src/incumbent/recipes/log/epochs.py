@@ -50,6 +50,12 @@ class EpochLog:
             return 0
         return self._epochs[self._run_at(offset)][0]
 
+    def runs(self, end: int) -> tuple[tuple[int, int], ...]:
+        """Each epoch of the records below `end`, and where it ends. The first entry is for the snapshot."""
+        begun = [run for run in self._epochs if run[1] < end]
+        epochs = [self.start_epoch, *(epoch for epoch, _ in begun)]
+        return tuple(zip(epochs, [*(first for _, first in begun), end], strict=True))
+
     def promise(self, epoch: int) -> None:
         """Lead or follow in `epoch`, and never again in a lower one. Raises StaleToken.
 

@@ -9,6 +9,7 @@ import asyncio
 import os
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Executor
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,10 +19,10 @@ from incumbent.consensus.api import DurableRecord, LogEntry, Membership, Snapsho
 from incumbent.errors import StorageFailed
 from incumbent.ids import ClusterName, Index, Term
 from incumbent.ports import Storage
+from incumbent.recipes.log.aside import open_or_put_aside
 from incumbent.recipes.log.epochs import EpochLog
 from incumbent.recipes.log.insync import ProcessId
 from incumbent.runtime.identity import open_identity
-from incumbent.runtime.storage.files import fsync_directory
 from incumbent.runtime.storage.log import RaftLog
 from incumbent.runtime.threads import DaemonExecutor, in_thread
 
@@ -72,10 +73,14 @@ class Journal:
 
     @classmethod
     async def open(cls, directory: Path, name: str, node: str) -> Journal:
-        """Makes the directory where it is missing. Raises InvalidInput, IdentityMismatch, StorageCorrupt, StorageFailed."""
+        """Creates a missing directory, and sets a damaged journal aside.
+
+        Raises InvalidInput, IdentityMismatch, StorageFailed.
+        """
         opened: list[Journal] = []
+        attempt = partial(_opened, directory, name, node)
         try:
-            await to_its_end(in_thread(lambda: opened.append(_opened(directory, name, node))))
+            await to_its_end(in_thread(lambda: opened.append(open_or_put_aside(directory, attempt))))
         except asyncio.CancelledError:
             for journal in opened:  # else nobody could open the directory again
                 journal.close()
@@ -179,15 +184,6 @@ async def to_its_end(work: Coroutine[None, None, None]) -> None:
         await asyncio.shield(task)
     finally:
         await asyncio.wait((task,))
-
-
-def put_aside(directory: Path) -> None:
-    """Give a closed journal's directory another name, so that a new one begins here. Nothing is deleted. Blocking."""
-    number = 1
-    while (aside := directory.with_name(f"{directory.name}.aside-{number}")).exists():
-        number += 1
-    directory.rename(aside)
-    fsync_directory(aside.parent)
 
 
 def _decode(head: bytes) -> JournalHead:

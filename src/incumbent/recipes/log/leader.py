@@ -57,6 +57,7 @@ class LogLeader:
             None  # the last message: followers that are equally far get the same object
         )
         self._made_at = 0  # where the log ended then
+        self._changes = 0
         self.append([opening])
 
     @property
@@ -67,6 +68,13 @@ class LogLeader:
 
     def append(self, payloads: Sequence[bytes]) -> None:
         self.log.append(self.epoch, payloads)
+
+    def announce(self, changes: int, marker: bytes) -> None:
+        """Call before `knows` when a replica may no longer lead. Nothing more is committed until the set has
+        stored the record `marker`, and with it the evidence that older copies of the cell are out of date."""
+        self._changes = changes
+        self._elected_at = self.log.end
+        self.append([marker])
 
     def disk_has(self, end: int) -> bool:
         """The leader's own disk has the records below `end`. True: the commit point moved."""
@@ -140,7 +148,7 @@ class LogLeader:
         ):
             run = self.log.read(at, RECORDS_SENT_MAX)
             payloads = tuple(first_that_fit(run.payloads))
-            made = LogRecords(self.epoch, run.epoch, run.base, payloads, self.committed)
+            made = LogRecords(self.epoch, run.epoch, run.base, payloads, self.committed, self._changes)
             self._made, self._made_at = made, self.log.end
         follower.next, follower.told = at + len(made.payloads), self.committed
         return made

@@ -52,6 +52,7 @@ class LogRecords(msgspec.Struct, frozen=True, array_like=True, tag="records", gc
     base: int
     payloads: tuple[bytes, ...]
     committed: int
+    changes: int = 0  # of the leader's term in the lineage; the follower stores it with these records
 
 
 FollowerMessage = LogPosition | LogAcknowledged

@@ -14,6 +14,8 @@ from typing import Final, Self
 
 from incumbent.errors import Compacted, EngineUnavailable, IncarnationChanged, InvalidInput, OutcomeUnknown
 from incumbent.recipes.connections.addresses import address_of
+from incumbent.recipes.connections.failures import ConnectFailures
+from incumbent.recipes.connections.security import TlsMismatch
 from incumbent.recipes.log.messages import first_that_fit
 from incumbent.recipes.standby.frames import (
     ORDER_BYTES_MAX,
@@ -53,7 +55,8 @@ OUTPUT_FRAMES_MAX: Final = 64
 
 
 class ActiveFinder:
-    """Connections to all replicas. `on_active` is called with the connection of each new active replica."""
+    """Connections to all replicas. `on_active` is called with the connection of each new active replica,
+    and `on_error` repeatedly while the replicas reject this client."""
 
     def __init__(
         self,
@@ -62,16 +65,17 @@ class ActiveFinder:
         host: StandbyHost,
         on_active: Callable[[FrameStream, ReplicaLeads], None],
         on_frame: Callable[[StandbyFrame], None],
+        on_error: Callable[[InvalidInput], None],
         on_drained: Callable[[FrameStream], None] = lambda _: None,
     ) -> None:
         self.stream: FrameStream | None = None  # to the active replica
         self.address: Address | None = None  # of it
         self._name, self._host = name, host
         self._on_active, self._on_frame, self._on_drained = on_active, on_frame, on_drained
-        self._refusals: dict[Address, str] = {}
+        self._on_error = on_error
+        self._failures = ConnectFailures(addresses)
         self._lost = asyncio.Event()  # set and replaced when there is no active replica any more
         self._newest = (0, 0)  # history and epoch of the newest active replica
-        self._addresses = len(set(addresses))
         self._tasks = [asyncio.ensure_future(self._keep(address)) for address in addresses]
 
     async def close(self) -> None:
@@ -88,14 +92,20 @@ class ActiveFinder:
                 await self._host.dial(stream, address)
                 stream.send(ClientJoins(VERSION, self._name))
                 await stream.closed.wait()
-                if address not in self._refusals:
+                await self._host.security.check_closed(stream, address)
+                if stream.has_received and not self._failures.is_rejected(address):
                     pause_s = RETRY_S
+            except TlsMismatch as error:
+                self._failures.rejected(address, "tls", str(error))
             except OSError as error:
+                self._failures.unreachable(address)
                 logger.debug("no replica answers at %s:%d: %s", *address, error)
             finally:
                 stream.close()
                 if self.stream is stream:
                     self._change(None)
+            if (permanent := self._failures.error()) is not None:
+                self._on_error(permanent)
             try:
                 async with asyncio.timeout(pause_s):
                     await self._lost.wait()
@@ -113,14 +123,10 @@ class ActiveFinder:
 
     def _take(self, address: Address, stream: FrameStream, frame: StandbyFrame) -> None:
         if isinstance(frame, ReplicaLeads):
-            self._refusals.pop(address, None)
+            self._failures.accepted(address)
             self._heard(address, stream, frame)
         elif isinstance(frame, JoinRefused):
-            if self._refusals.get(address) != frame.problem:
-                logger.warning("the replica at %s:%d refuses this client: %s", *address, frame.problem)
-            self._refusals[address] = frame.problem
-            if len(self._refusals) == self._addresses:
-                self._on_frame(frame)
+            self._failures.rejected(address, "name", frame.problem)
         elif stream is self.stream:
             self._on_frame(frame)
 
@@ -142,6 +148,7 @@ class ActiveFinder:
 class StandbyClient:
     """``async with StandbyClient("AAPL", ["10.0.0.7:7001", "10.0.0.8:7001"]) as book:`` with the addresses of all replicas.
 
+    `node_names`: patterns for the DNS names in the replicas' certificates; other servers are rejected.
     `host`: another network, for simulations. Raises InvalidInput.
     """
 
@@ -152,12 +159,13 @@ class StandbyClient:
         *,
         tls: TlsFiles | None = None,
         host: StandbyHost | None = None,
+        node_names: Iterable[str] = (),
     ) -> None:
         self._name = name
         self._addresses = tuple(address_of("addresses", address) for address in addresses)
         if not self._addresses:
             raise InvalidInput("addresses", "are missing", "give the address of each replica")
-        self._host = host or StandbyHost(tls)
+        self._host = host or StandbyHost(tls, node_names)
         self._room = asyncio.Semaphore(ANSWERS_KEPT_MAX)  # for orders without an answer, cancelled ones too
         self._finder: ActiveFinder | None = None  # None outside of the block
         self._history = 0
@@ -174,7 +182,13 @@ class StandbyClient:
 
     async def __aenter__(self) -> Self:
         self._finder = ActiveFinder(
-            self._name, self._addresses, self._host, self._on_active, self._on_frame, lambda _: self._flush()
+            self._name,
+            self._addresses,
+            self._host,
+            self._on_active,
+            self._on_frame,
+            self._on_error,
+            lambda _: self._flush(),
         )
         return self
 
@@ -207,6 +221,8 @@ class StandbyClient:
         Raises InvalidInput for an order that is too large, OutcomeUnknown when the answer cannot be had any more, and EngineUnavailable
         outside of the client's ``async with`` block.
         """
+        if not isinstance(order, bytes | bytearray | memoryview):
+            raise InvalidInput("order", f"is of type {type(order).__name__}", "pass bytes")
         if len(order) > ORDER_BYTES_MAX:
             raise InvalidInput("order", f"has {len(order)} bytes", f"send at most {ORDER_BYTES_MAX}")
         await self._room.acquire()
@@ -227,7 +243,7 @@ class StandbyClient:
         Raises Compacted when the outputs from `first` on are not kept any more, IncarnationChanged when a replica was forced to lead:
         outputs with these numbers may then be others.
         """
-        inbox: asyncio.Queue[Outputs | ReplicaLeads | JoinRefused] = asyncio.Queue()
+        inbox: asyncio.Queue[Outputs | ReplicaLeads | InvalidInput] = asyncio.Queue()
         expected = first
 
         def on_active(stream: FrameStream, leads: ReplicaLeads) -> None:
@@ -235,20 +251,24 @@ class StandbyClient:
             stream.send(Subscribes(expected))
 
         def on_frame(frame: StandbyFrame) -> None:
-            if isinstance(frame, Outputs | JoinRefused):
+            if isinstance(frame, Outputs):
                 inbox.put_nowait(frame)
                 if inbox.qsize() >= OUTPUT_FRAMES_MAX and finder.stream is not None:
                     finder.stream.pause(reading=False)
 
-        finder = ActiveFinder(self._name, self._addresses, self._host, on_active, on_frame)
+        def on_error(error: InvalidInput) -> None:
+            if inbox.empty():  # it is repeated, and nobody may be reading
+                inbox.put_nowait(error)
+
+        finder = ActiveFinder(self._name, self._addresses, self._host, on_active, on_frame, on_error)
         history = 0
         try:
             while True:
                 frame = await inbox.get()
                 if inbox.empty() and finder.stream is not None:
                     finder.stream.pause(reading=True)
-                if isinstance(frame, JoinRefused):
-                    raise InvalidInput("name", f"is refused by all replicas: {frame.problem}", "correct it")
+                if isinstance(frame, InvalidInput):
+                    raise frame
                 if isinstance(frame, ReplicaLeads):
                     if history not in (0, frame.history):
                         raise IncarnationChanged("a replica was forced to lead: outputs may have been lost")
@@ -279,11 +299,17 @@ class StandbyClient:
         else:
             stream.send(SessionOpens(self._session))
 
+    def _on_error(self, error: InvalidInput) -> None:
+        # Nothing is sent before the session opens. For a wrong name, callers expect OutcomeUnknown.
+        if error.field == "tls" and not self._opened:
+            for _, waiting in self._waiting.values():
+                if not waiting.done():
+                    waiting.set_exception(error)
+        self._give_up(f"the replicas reject this client: {error.problem}")
+        self._begin_session()
+
     def _on_frame(self, frame: StandbyFrame) -> None:
-        if isinstance(frame, JoinRefused):
-            self._give_up(f"all replicas refuse this client: {frame.problem}")
-            self._begin_session()
-        elif isinstance(frame, Answers) and frame.session == self._session:
+        if isinstance(frame, Answers) and frame.session == self._session:
             for answer in frame.answers:
                 self._answered(answer)
 

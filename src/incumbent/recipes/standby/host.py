@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol
 
 from incumbent.recipes.connections.listener import StreamListener
-from incumbent.recipes.log.journal import Journal, put_aside
+from incumbent.recipes.connections.security import ConnectionSecurity
+from incumbent.recipes.log.aside import put_aside
+from incumbent.recipes.log.journal import Journal
 from incumbent.recipes.standby.streams import FrameStream
 from incumbent.runtime.frames import Address
 from incumbent.runtime.threads import in_thread
-from incumbent.runtime.tls import Tls, TlsFiles, dial
+from incumbent.runtime.tls import TlsFiles
 
 
 class ReplicaListener(Protocol):
@@ -29,10 +31,12 @@ class ReplicaListener(Protocol):
 
 
 class StandbyHost:
-    """This machine. `tls`: the certificates for its connections."""
+    """This machine. The arguments are those of ConnectionSecurity."""
 
-    def __init__(self, tls: TlsFiles | None = None) -> None:
-        self._tls = None if tls is None else Tls(tls)
+    def __init__(
+        self, tls: TlsFiles | None = None, node_names: Iterable[str] = (), *, is_node: bool = False
+    ) -> None:
+        self.security = ConnectionSecurity(tls, node_names, is_node=is_node)
 
     async def open_journal(self, directory: Path, name: str, node: str) -> Journal:
         return await Journal.open(directory, name, node)
@@ -42,8 +46,8 @@ class StandbyHost:
 
     def listen(self, address: Address, make: Callable[[], FrameStream]) -> ReplicaListener:
         """`make` gives the protocol of a new connection. Raises OSError."""
-        return StreamListener(address, self._tls, make)
+        return StreamListener(address, self.security.tls, make)
 
     async def dial(self, stream: FrameStream, address: Address) -> None:
         """Connect `stream`. Raises OSError."""
-        await dial(lambda: stream, address, self._tls)
+        await self.security.dial(stream, address)

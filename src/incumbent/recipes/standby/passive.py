@@ -61,6 +61,7 @@ class PassiveReplica:
                 await self._handle(frame)
                 if self._inbox.qsize() == INBOX_FRAMES_MAX // 2:
                     self._stream.pause(reading=True)
+            await host.security.check_closed(self._stream, address)
         finally:
             self._state.on_stored = lambda _: None
             self._stream.close()

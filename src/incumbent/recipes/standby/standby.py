@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Iterable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -34,7 +35,8 @@ from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.leadership.term import Term
 from incumbent.leadership.view.leader import Leader
 from incumbent.leadership.view.watch import follow_group
-from incumbent.recipes.connections.addresses import address_of, listen_address
+from incumbent.recipes.connections.addresses import address_of, advertised_address, listen_address
+from incumbent.recipes.connections.security import TlsMismatch
 from incumbent.recipes.engine_needs import check_guarantees
 from incumbent.recipes.log.insync import InSyncSet, decode_set, encode_set
 from incumbent.recipes.log.messages import LogAcknowledged, LogPosition
@@ -104,6 +106,8 @@ class Standby:
         insecure: bool = False,
         force: bool = False,
         host: StandbyHost | None = None,
+        address: str = "",
+        node_names: Iterable[str] = (),
     ) -> None:
         self.name = name
         self.node = node
@@ -112,13 +116,14 @@ class Standby:
             field = "minimum" if minimum < 1 else "snapshot_every"
             raise InvalidInput(field, "is below 1", "give a positive number")
         check_guarantees(f"standby {name}", cluster.guarantees)
+        self._advertised = advertised_address(address, listen)
         self._directory = Path(directory)
         self._machine = machine
         self._empty: bytes | None = None  # the state before the first order
         self._minimum = minimum
         self._patience_s = seconds("patience", patience)
         self._snapshot_every = snapshot_every
-        self._host = host or StandbyHost(tls)
+        self._host = host or StandbyHost(tls, node_names, is_node=True)
         self._force = force
         self._context = context_of(cluster)
         self._election = cluster.election(f"standby/{name}", candidate=node, fenced=True)
@@ -310,12 +315,11 @@ class Standby:
     async def _take_over(self, term: Term) -> InSyncSet | None:
         """Write this replica into the cell: from then on no other one can commit an order. None: it must not lead."""
         journal = self._state.journal
-        host, port = self.address
         while True:
             if not self._may_lead():
                 return None
             before = self._known if self._known.epoch else InSyncSet(minimum=self._minimum)
-            wanted = before.led_by(self.node, journal.process, epoch=term.token, address=f"{host}:{port}")
+            wanted = before.led_by(self.node, journal.process, epoch=term.token, address=self._advertised)
             written = await self._write(term, wanted)
             if written == wanted:
                 if journal.head.history != written.history:
@@ -338,8 +342,8 @@ class Standby:
                     await self._join_history(known.history)
                     passive = PassiveReplica(self._state, self.name, self.node, known.epoch)
                     await self._until_led_anew(passive, known)
-                except FollowerRefused as error:
-                    if error.lasts:
+                except (FollowerRefused, TlsMismatch) as error:
+                    if isinstance(error, TlsMismatch) or error.lasts:
                         pause_s = REFUSED_S
                         if refused != str(error):
                             refused = str(error)
@@ -396,8 +400,10 @@ class Standby:
             return
         match frame:
             case ReplicaJoins():
-                problem = self._refusal(frame.version, frame.name) or (
-                    active.refusal(frame) if active else ""
+                problem = (
+                    self._host.security.not_a_node(stream)
+                    or self._refusal(frame.version, frame.name)
+                    or (active.refusal(frame) if active else "")
                 )
                 if (
                     problem

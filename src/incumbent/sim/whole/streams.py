@@ -149,8 +149,8 @@ class SimStream(asyncio.Transport):
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None: ...
 
-    def get_extra_info(self, name: str, default: Any = None) -> Any:  # noqa: ARG002  - asyncio's
-        return _SocketOptions()
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return _SocketOptions() if name == "socket" else default
 
 
 class _SocketOptions:
