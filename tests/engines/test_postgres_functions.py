@@ -150,8 +150,8 @@ async def test_who_may_use_the_tables_may_call_the_functions(
         dead = await engine.open_session(0.2, secrets.token_hex(16))
         await engine.join(dead, "dead", "r", b"")
         engine._expiry_task.cancel()
-        for _ in range(3):  # who may only look, looks on when it cannot end what it has seen stand still
-            assert len((await poor.roster("dead")).members) == 1
+        for shown in (1, 0, 0):  # a read-only client cannot end an expired session, and leaves it out
+            assert len((await poor.roster("dead")).members) == shown
             await asyncio.sleep(0.3)
         await engine.end_session(dead.ref)
         with pytest.raises(NotAllowed, match="UPDATE on meta"):

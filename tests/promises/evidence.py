@@ -70,6 +70,7 @@ ON_EACH: Final[Mapping[str, tuple[str, ...]]] = {
     "tests/engines/leadership_stories.py": LED_ON,
     "tests/leadership/test_verbs_on_engines.py": LED_ON,
     "tests/engines/test_resuming.py": tuple(BUILT_IN),
+    "tests/engines/test_short_lived_clients.py": ("postgresql", "kubernetes"),
     "tests/torture/partitions/test_slices.py": ("cluster", "etcd", "zookeeper"),
     "tests/torture/engines/test_slices.py": ("etcd", "zookeeper", "postgresql", "redis", "kubernetes"),
     "tests/torture/test_systems.py": ("cluster", "etcd", "zookeeper"),

@@ -30,7 +30,7 @@ from incumbent.errors import (
 from incumbent.leadership.connect import connect
 from incumbent.leadership.election import Election
 from incumbent.leadership.results import Outcome, ResultCode
-from incumbent.leadership.support.engine_status import in_words
+from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.leadership.view.control import Control
 from incumbent.leadership.view.explanation import Statement, StatementCode
@@ -220,7 +220,11 @@ async def _ask(url: str, said: argparse.Namespace) -> CommandOutput:
         engine = await _open(url, said)
         try:
             async with connect(engine=engine, ttl=said.timeout) as cluster:
-                return await VERBS[said.verb](cluster.election(said.election), said)
+                output = await VERBS[said.verb](cluster.election(said.election), said)
+                if output.code == EXIT_UNKNOWN and (last_error := cluster.last_error) is not None:
+                    output.data["last_error"] = in_words(last_error)
+                    output.lines.append(f"last error: {in_words(last_error)}")
+                return output
         finally:
             await engine.close()
     except (EngineError, OutcomeUnknown) as error:
@@ -234,12 +238,14 @@ async def _ask(url: str, said: argparse.Namespace) -> CommandOutput:
 async def _open(url: str, said: argparse.Namespace) -> Engine:
     """Open the engine within `--timeout`. Without this limit a client of a cluster looks for a voter for 10 s. Raises EngineUnavailable."""
     opened = registry.look(url) if said.verb in LOOKS else registry.connect(url)
+    attempts = RetryReport(None)
     try:
         async with asyncio.timeout(said.timeout):
-            return await opened
+            with attempts.request():
+                return await opened
     except TimeoutError as error:
         cancelled = error.__cause__
-        trouble = None if cancelled is None else cancelled.__cause__
+        trouble = attempts.error or (None if cancelled is None else cancelled.__cause__)
         reason = f": {trouble}" if isinstance(trouble, IncumbentError) else ""
         raise EngineUnavailable(f"the engine was not reached within {said.timeout:g} s{reason}") from error
 

@@ -91,6 +91,10 @@ class Entry:
     order: int  # the join revision; the token it would lead with is made from it where the engine says so
     value: bytes
     ours: bool  # False: a candidate of another library
+    expires_in: float | None = field(default=None, compare=False)
+    """Set only by engines whose clients expire sessions (`server_clock="observer"`), for a member that may
+    already be dead: the seconds until this client can drop it, unless it renews. This is a hint that waiting
+    is worthwhile, and may be based on a wall clock. None: the member appears to be alive."""
 
 
 @dataclass(frozen=True, slots=True)

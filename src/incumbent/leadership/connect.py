@@ -133,6 +133,14 @@ class Cluster:
         """The engine, for groups and cells of your own, and for its special features. The cluster object closes it."""
         return self._context.engine
 
+    @property
+    def last_error(self) -> BaseException | None:
+        """The latest error from the engine while requests are failing, otherwise None.
+
+        Read it after a wait gave None or UNKNOWN, to tell an outage from a lock that is held.
+        """
+        return self._context.engine_status.last_error
+
     def election(
         self,
         name: str,

@@ -90,6 +90,10 @@ class Election:
         """As `campaign`, but ``async with election.try_campaign(2) as term:`` gives None if this candidate is not elected within
         2 s. The block runs in both cases. A candidate that was not elected leaves the queue in the background and never leads.
 
+        On PostgreSQL and Kubernetes, if every candidate in front may be dead, the wait continues past the
+        timeout until one renews or all have expired. Use `asyncio.timeout` for a strict limit.
+        If the engine was failing when the wait ended, its error is logged and is in `Cluster.last_error`.
+
         Raises InvalidInput for a timeout that is not above 0.
         """
         return enter_within(self.campaign(value), timeout)

@@ -41,7 +41,7 @@ class Lock:
 
     def try_hold(self, timeout: Duration) -> AbstractAsyncContextManager[Term | None]:
         """As `hold`, but gives None if the lock is not free within `timeout`. The block runs in both cases. Raises InvalidInput
-        for a timeout that is not above 0."""
+        for a timeout that is not above 0. A dead holder can extend the wait: see `Election.try_campaign`."""
         return enter_within(self.hold(), timeout)
 
     async def holder(self) -> Sighting:

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from incumbent.engines.api import Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.view.dead_members import read_without_dead
 from incumbent.leadership.view.leader import UNKNOWN, Unknown
 from incumbent.leadership.view.member_value import member_value, read_member
 from incumbent.leadership.view.watch import follow_group, read_within_ttl
@@ -68,7 +69,8 @@ class Membership:
         self._context.check_open()
         stay = LastingMember(self._context, self._group, member_value(self.member, _encoded(metadata)))
         try:
-            await stay.begin()
+            with self._context.engine_status.waiting(self._group):
+                await stay.begin()
             self._stay = stay
             yield
         finally:
@@ -94,7 +96,11 @@ class Membership:
 
     async def members(self) -> tuple[Peer, ...] | Unknown:
         """Return all members in the order in which they joined, or UNKNOWN if the engine does not answer within a TTL."""
-        roster = await read_within_ttl(self._context, self._group, self._roster)
+        roster = await read_without_dead(
+            self._group,
+            lambda: read_within_ttl(self._context, self._group, self._roster),
+            lambda roster: () if roster is None else roster.members,
+        )
         return UNKNOWN if roster is None else _peers(roster)
 
     async def watch(self) -> AsyncGenerator[News | Unknown, None]:

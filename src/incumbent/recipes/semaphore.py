@@ -19,9 +19,11 @@ from incumbent.durations import Duration
 from incumbent.engines.api import Cell, CellWrite, Roster
 from incumbent.errors import InvalidInput, LeadershipLost, VersionConflict
 from incumbent.leadership.campaign.enter_within import enter_within
+from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.support.environment import Backoff
 from incumbent.leadership.term import Term
+from incumbent.leadership.view.dead_members import all_expire_in, poll_interval
 from incumbent.leadership.view.leader import Sighting
 from incumbent.leadership.view.watch import GroupWatch
 from incumbent.text import get_logger
@@ -78,13 +80,15 @@ class Semaphore:
         If the slot is lost, the block is cancelled before the lease can expire, and LeadershipLost is raised. Raises InvalidInput
         if the semaphore has another number of slots, and EngineUnavailable if the cluster object is closed meanwhile.
         """
-        await self._agree()
         async with AsyncExitStack() as held:
-            yield await self._enter(held)
+            with self._context.engine_status.waiting(self._queue.name):
+                await self._agree()
+                slot = await self._enter(held)
+            yield slot
 
     def try_hold(self, timeout: Duration) -> AbstractAsyncContextManager[Slot | None]:
         """As `hold`, but gives None if there is no free slot within `timeout`. The block runs in both cases. Raises InvalidInput
-        for a timeout that is not above 0."""
+        for a timeout that is not above 0. A dead holder can extend the wait: see `Election.try_campaign`."""
         return enter_within(self.hold(), timeout)
 
     async def holders(self) -> tuple[Sighting, ...]:
@@ -154,14 +158,20 @@ class Semaphore:
             for number in sorted(range(len(rosters)), key=lambda number: number < start):
                 if not rosters[number].members:
                     return number
+            expiries = (all_expire_in(roster.members) for roster in rosters)
+            expires_in = min((left for left in expiries if left is not None), default=None)
+            extend_waits(expires_in)
             news = asyncio.Event()
             watches = [
                 GroupWatch(context.engine, slot.name, roster.cursor, context.tasks, news)
                 for slot, roster in zip(self._slots, rosters, strict=True)
             ]
             try:
-                # With a timeout, because engines differ in what they announce.
-                await watches[0].wait(context.ttl)
+                if expires_in is None:
+                    # With a timeout, because engines differ in what they announce.
+                    await watches[0].wait(context.ttl)
+                else:
+                    await watches[0].wait(poll_interval(expires_in))
             finally:
                 for watch in watches:
                     watch.close()

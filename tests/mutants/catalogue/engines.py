@@ -313,8 +313,8 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "silence counts from before the session was seen",
         "engines/postgres/observed.py",
-        "        self._seen[session] = ObservedSession(session, beats, server, now_ns + lasts_ns)",
-        "        self._seen[session] = ObservedSession(session, beats, server, lasts_ns)",
+        "        self._seen[session] = ObservedSession(session, beats, server, now_ns + lasts_ns, renewed)",
+        "        self._seen[session] = ObservedSession(session, beats, server, lasts_ns, renewed)",
         (suite(POSTGRES_SILENCE),),
         promises=("P15", "P17", "P45"),
     ),

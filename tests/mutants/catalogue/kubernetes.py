@@ -63,8 +63,8 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "what is seen for the first time is taken for ancient",
         PLACE + "observed.py",
-        "        self._seen[name] = (record, self._clock.now_ns())",
-        "        self._seen[name] = (record, self._clock.now_ns() if known else 0)",
+        "        self._seen[name] = (record, self._clock.now_ns(), known is not None)",
+        "        self._seen[name] = (record, self._clock.now_ns() if known else 0, known is not None)",
         (ENGINE,),
         promises=("P17",),
     ),

@@ -28,6 +28,7 @@ from incumbent.errors import (
     ProtocolViolation,
     Unsupported,
 )
+from incumbent.ports import report_retry
 from incumbent.runtime.threads import connect_by_name
 
 ATTEMPT_S: Final = 1.0
@@ -96,6 +97,7 @@ class Gateway:
                 if self.closed or _now_s() >= deadline:
                     raise
                 trouble = error
+                report_retry(error)
             if tried % len(self.settings.endpoints) == 0:
                 if _now_s() + 2 * PAUSE_S >= deadline:
                     raise trouble
@@ -110,6 +112,7 @@ class Gateway:
             except OutcomeUnknown as error:
                 if _now_s() + PAUSE_S >= deadline:
                     raise EngineUnavailable(str(error)) from error
+                report_retry(error)
                 await asyncio.sleep(PAUSE_S)
 
     async def ask_at(

@@ -12,6 +12,7 @@ from weakref import WeakValueDictionary
 from incumbent.engines.kubernetes.cell_store import Undecidable
 from incumbent.engines.kubernetes.client import ApiServer, Conflict, Exists, Leases, NotThere
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded, Unsupported
+from incumbent.ports import report_retry
 
 T = TypeVar("T")
 CONFLICT_PAUSE_S_MIN: Final = 0.002
@@ -91,6 +92,7 @@ class Calls:
                 raise
             except OutcomeUnknown as error:
                 unknown = error
+                report_retry(error)
                 wait_s = UNKNOWN_PAUSE_S
             except (Conflict, Exists, NotThere):
                 wait_s = pause_s * self._rng.uniform(0.5, 1.5)

@@ -387,7 +387,11 @@ class KubernetesEngine:
         return await self._calls.ask(act)
 
     def _as_roster(self, snapshot: GroupSnapshot, election: Lease | None) -> Roster:
-        entries = [Entry(m.name, m.revision, value_of(m.lease), ours=True) for m in snapshot.members]
+        expires_in = self._observed.expires_in
+        entries = [
+            Entry(m.name, m.revision, value_of(m.lease), ours=True, expires_in=expires_in(m.session))
+            for m in snapshot.members
+        ]
         token = None
         if election is not None:
             first = snapshot.members[0] if snapshot.members else None
@@ -400,7 +404,9 @@ class KubernetesEngine:
             holder = spec(election, "holderIdentity")
             if holder and not holder_of(election) and self._observed.left_ns(election) > 0:
                 # A candidate of another library joins no queue. While it holds the Lease, it comes before all members.
-                entries.insert(0, Entry(holder, 0, holder.encode(), ours=False))
+                entries.insert(
+                    0, Entry(holder, 0, holder.encode(), ours=False, expires_in=expires_in(election))
+                )
                 token = None
         return Roster(snapshot.revision, tuple(entries), token)
 

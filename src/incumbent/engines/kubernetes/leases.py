@@ -1,4 +1,4 @@
-"""The format of the engine's Leases: names, labels, annotations and times. PURE except for times that are shown to people.
+"""The format of the engine's Leases: names, labels, annotations and times. PURE except for wall-clock times.
 
     incumbent-s-<session>              a session: alive while its renewTime keeps changing; ended when deleted
     incumbent-m-<group>-<session>      a member, of one session and one group; owned by its session
@@ -290,11 +290,20 @@ def released(election: Lease, left: str = "") -> Lease:
 
 
 def renewed(lease: Lease) -> Lease:
-    """With a new renewTime. Other clients notice the change, and do not use the time itself."""
+    """With a new renewTime. Other clients notice the change, and use the time only as a hint."""
     now = micro_time()
     if spec(lease, "renewTime") == now:
         now = micro_time(microseconds_later=1)
     return changed(lease, spec={"renewTime": now})
+
+
+def recently_renewed(lease: Lease) -> bool:
+    """Whether renewTime is within the Lease's duration of now. It compares two wall clocks: only a hint."""
+    try:
+        age = datetime.now(UTC) - datetime.fromisoformat(spec(lease, "renewTime"))
+    except (TypeError, ValueError):
+        return False
+    return abs(age.total_seconds()) * NS < duration_ns(lease)
 
 
 def whole_seconds(duration_ns: int) -> int:
@@ -308,7 +317,7 @@ def foreign_wait_s(duration_ns: int) -> int:
 
 
 def micro_time(*, microseconds_later: int = 0) -> str:
-    """The wall clock's time, for people to read. Nothing is decided by it."""
+    """The wall clock's time, for people and for `recently_renewed`. No Lease expires by it."""
     now = datetime.now(UTC)
     later = now.replace(microsecond=(now.microsecond + microseconds_later) % 1_000_000)
     return later.strftime("%Y-%m-%dT%H:%M:%S.%fZ")

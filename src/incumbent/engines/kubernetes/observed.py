@@ -8,7 +8,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from incumbent.engines.kubernetes.leases import Lease, duration_ns, is_ending, name_of, uid_of
+from incumbent.engines.kubernetes.leases import (
+    NS,
+    Lease,
+    duration_ns,
+    is_ending,
+    name_of,
+    recently_renewed,
+    uid_of,
+)
 from incumbent.ports import Clock
 
 OBSERVED_MAX: Final = 100_000
@@ -20,7 +28,7 @@ _Record = tuple[object, ...]
 class Observed:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._seen: dict[str, tuple[_Record, int]] = {}
+        self._seen: dict[str, tuple[_Record, int, bool]] = {}  # state, since when, whether it ever changed
 
     def saw(self, lease: Lease) -> None:
         """To be called with each Lease that arrives, at once."""
@@ -29,7 +37,7 @@ class Observed:
         if known is not None and known[0] == record:
             return
         self._seen.pop(name, None)  # keeps the order of the last change
-        self._seen[name] = (record, self._clock.now_ns())
+        self._seen[name] = (record, self._clock.now_ns(), known is not None)
         if len(self._seen) > OBSERVED_MAX:
             del self._seen[next(iter(self._seen))]
 
@@ -39,8 +47,14 @@ class Observed:
     def left_ns(self, lease: Lease) -> int:
         """How much of the holder's duration is left. 0 or less: it was silent for all of it."""
         self.saw(lease)
-        _, seen_ns = self._seen[name_of(lease)]
+        _, seen_ns, _ = self._seen[name_of(lease)]
         return seen_ns + duration_ns(lease) - self._clock.now_ns()
+
+    def expires_in(self, lease: Lease) -> float | None:
+        """See `Entry.expires_in`."""
+        left_ns = self.left_ns(lease)
+        _, _, changed = self._seen[name_of(lease)]
+        return None if changed or recently_renewed(lease) else max(0, left_ns) / NS
 
     def is_over(self, session: Lease) -> bool:
         return is_ending(session) or self.left_ns(session) <= 0

@@ -5,11 +5,21 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from incumbent.engines.api import Cell, CellWrite, Claimed, Guarantees, Member, Ref, Roster, Session, Waiting
+from incumbent.engines.api import (
+    Cell,
+    CellWrite,
+    Claimed,
+    Entry,
+    Guarantees,
+    Member,
+    Ref,
+    Roster,
+    Session,
+    Waiting,
+)
 from incumbent.engines.checked import checked
 from incumbent.engines.postgres import queries
 from incumbent.engines.postgres.guarantees import guarantees
@@ -95,7 +105,12 @@ class PostgresEngine:
     async def open_session(self, ttl: float, request_id: str, *, release_delay: float = 0.0) -> Session:
         session = session_id(request_id)
         ttl_ns, delay_ns = math.ceil(ttl * NS), math.ceil(release_delay * NS)
-        await self._call(queries.open_session(session, ttl_ns, delay_ns))
+        query = queries.open_session(session, ttl_ns, delay_ns)
+        try:
+            await self._call(query)
+        except NotAllowed:
+            # The server rejects the timestamp before the function can list all missing permissions.
+            await self._call(replace(query, operation="open_session"))
         return Session(Reference(SCHEME, session, self._settings.url).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
@@ -168,7 +183,18 @@ class PostgresEngine:
         return queries.is_named(member) and await self._call(queries.remove(member))
 
     async def roster(self, group: str) -> Roster:
-        return await self._call(queries.roster(group))
+        asked_ns = self._clock.now_ns()
+        roster, sessions = await self._call(queries.roster(group))
+        now_ns, members, token = self._clock.now_ns(), list[Entry](), roster.token
+        for entry, session in zip(roster.members, sessions, strict=True):
+            if self._observed.is_expired(session.id, asked_ns):
+                token = token if members else None
+            elif session.recently_renewed or self._observed.was_renewed(session.id):
+                members.append(entry)
+            else:
+                left_ns = max(0, self._observed.ends_ns(session.id, now_ns) - now_ns)
+                members.append(replace(entry, expires_in=left_ns / NS))
+        return Roster(roster.cursor, tuple(members), token)
 
     # --- cells ----------------------------------------------------------------------------------------------------
 
@@ -279,8 +305,11 @@ class PostgresEngine:
         due = self._observed.due(self._clock.now_ns())
         if not due or (own is not None and all(sighting.session != own for sighting in due)):
             return
-        with suppress(NotAllowed):  # a client without write rights sees them until another client ends them
+        try:
             await self._ask(queries.end_silent(due), self._calls)
+        except NotAllowed:  # a read-only client leaves them out of its rosters instead
+            for sighting in due:
+                self._observed.mark_expired(sighting)
         for sighting in due:  # ended, or renewed: then its counter is observed from the next look on
             self._observed.forget(sighting.session)
 

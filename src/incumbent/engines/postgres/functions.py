@@ -355,12 +355,33 @@ _FUNCTIONS: Final = {
         "v_team text;",
     ),
 }
+WITH_TIMESTAMP: Final = "+timestamp"
+"""A suffix for operations whose first value is a session."""
+_STAMPED: Final = b"""
+    WITH done AS (%(call)s), stamp AS (
+        INSERT INTO member
+        SELECT '', ('x' || left(encode(id, 'hex'), 16))::bit(64)::bigint, id,
+               convert_to(extract(epoch FROM clock_timestamp())::text, 'UTF8')
+        FROM done, CAST(%(session)s AS bytea) AS id WHERE r_said IS NULL
+        ON CONFLICT (team, revision) DO UPDATE SET value = excluded.value
+    ) SELECT * FROM done"""
+"""Records when a session was opened or renewed, as a hint for `Entry.expires_in`. A `member` row needs no
+migration or new grants, and every release deletes it with its session. It is written outside the functions
+so that their digest stays the same, and roles that do not own the schema can upgrade first."""
+_RECENTLY_RENEWED: Final = """EXISTS (
+    SELECT FROM member stamp WHERE stamp.session = s.id AND stamp.team = '' AND CASE WHEN stamp.team = '' THEN
+        abs(extract(epoch FROM clock_timestamp()) - convert_from(stamp.value, 'UTF8')::numeric) * 1e9
+    END < s.ttl_ns + s.delay_ns
+)::integer"""
+"""0 also for sessions of releases before 0.3.0, which have no timestamp. The CASE keeps the planner from
+converting the values of real members."""
 _READS: Final = {
     "peek": (("team",), "changes", "LEFT JOIN team ON name = %(team)s"),
     "roster": (
         ("team",),
-        """changes, (SELECT string_agg(
-            concat_ws(',', revision, encode(id, 'hex'), beats, ttl_ns + delay_ns, s.incarnation, encode(value, 'hex')),
+        f"""changes, (SELECT string_agg(
+            concat_ws(',', revision, encode(id, 'hex'), beats, ttl_ns + delay_ns, s.incarnation,
+                      encode(value, 'hex'), {_RECENTLY_RENEWED}),
             ' ' ORDER BY revision
         ) FROM member JOIN session s ON id = session WHERE team = %(team)s)""",
         "LEFT JOIN team ON name = %(team)s",
@@ -385,6 +406,9 @@ def function(operation: str) -> str:
 
 def statement(operation: str, values: Sequence[bytes]) -> bytes:
     """The statement that runs the operation. `values` are SQL literals."""
+    if operation.endswith(WITH_TIMESTAMP):
+        call = statement(operation.removesuffix(WITH_TIMESTAMP), values)
+        return _STAMPED % {b"call": call, b"session": values[0]}
     if operation not in _READS:
         return b"SELECT * FROM %s(%s)" % (function(operation).encode(), b", ".join(values))
     names, columns, source = _READS[operation]

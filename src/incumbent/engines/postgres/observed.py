@@ -35,6 +35,7 @@ class ObservedSession:
     beats: int
     server: ServerRun
     ends_ns: int
+    renewed: bool = False  # this client has seen the counter rise
 
 
 class ObservedSessions:
@@ -42,6 +43,7 @@ class ObservedSessions:
 
     def __init__(self) -> None:
         self._seen: dict[bytes, ObservedSession] = {}
+        self._expired: dict[bytes, ObservedSession] = {}
         self._earliest_ns = 0  # no session is due before this
 
     def see(self, session: bytes, beats: int, server: ServerRun, lasts_ns: int, now_ns: int) -> int:
@@ -51,7 +53,8 @@ class ObservedSessions:
             return before.ends_ns
         if len(self._seen) >= SIGHTINGS_MAX and before is None:
             del self._seen[next(iter(self._seen))]
-        self._seen[session] = ObservedSession(session, beats, server, now_ns + lasts_ns)
+        renewed = before is not None and before.server == server
+        self._seen[session] = ObservedSession(session, beats, server, now_ns + lasts_ns, renewed)
         self._earliest_ns = min(self._earliest_ns, now_ns + lasts_ns)
         return now_ns + lasts_ns
 
@@ -68,6 +71,23 @@ class ObservedSessions:
         """When the session ends if its counter does not change."""
         seen = self._seen.get(session)
         return default if seen is None else seen.ends_ns
+
+    def was_renewed(self, session: bytes) -> bool:
+        seen = self._seen.get(session)
+        return seen is not None and seen.renewed
+
+    def mark_expired(self, seen: ObservedSession) -> None:
+        """Remember a session whose time is up, and which this client has no permission to end."""
+        self._expired[seen.session] = seen
+        if len(self._expired) > SIGHTINGS_MAX:
+            del self._expired[next(iter(self._expired))]
+
+    def is_expired(self, session: bytes, asked_ns: int) -> bool:
+        """Whether the session was marked as expired, and a read sent at `asked_ns` confirmed that."""
+        then = self._expired.get(session)
+        if then is None or asked_ns < then.ends_ns:
+            return False
+        return (then.beats, then.server) == (self.beats(session), self.server(session))
 
     def forget(self, session: bytes) -> None:
         self._seen.pop(session, None)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from incumbent.engines.api import Cell, CellWrite, Claimed, Entry, Member, Roster
+from incumbent.engines.postgres.functions import WITH_TIMESTAMP
 from incumbent.engines.postgres.history import HistoryNeed
 from incumbent.engines.postgres.observed import ObservedSession, ServerRun
 from incumbent.engines.postgres.pool import PostgresHeader, PostgresQuery, PostgresReply, RenewalCount
@@ -38,6 +39,12 @@ class QueuedBehind:
     changes: int
 
 
+@dataclass(frozen=True, slots=True)
+class MemberSession:
+    id: bytes
+    recently_renewed: bool  # by the server's wall clock, so only a hint
+
+
 def server_of(head: PostgresHeader) -> ServerRun:
     return ServerRun(head.uuid, head.timeline, head.started)
 
@@ -58,7 +65,7 @@ def open_session(session: bytes, ttl_ns: int, delay_ns: int) -> PostgresQuery[No
         _check_incarnation(reply, incarnation)
         reply.seen.append(RenewalCount(session, beats, ttl_ns + found_delay_ns))
 
-    return PostgresQuery("open_session", (session, ttl_ns, delay_ns), read)
+    return PostgresQuery("open_session" + WITH_TIMESTAMP, (session, ttl_ns, delay_ns), read)
 
 
 def renew(
@@ -77,7 +84,7 @@ def renew(
             raise IncarnationChanged("the server lost acknowledged renewals")
         reply.seen.append(RenewalCount(session, beats, lasts_ns))
 
-    return PostgresQuery("renew", (session, *need.values), read)
+    return PostgresQuery("renew" + WITH_TIMESTAMP, (session, *need.values), read)
 
 
 def end_session(session: bytes) -> PostgresQuery[bool]:
@@ -168,19 +175,22 @@ def remove(member: Member) -> PostgresQuery[bool]:
     return PostgresQuery("remove", (member.group, member.revision), read)
 
 
-def roster(group: str) -> PostgresQuery[Roster]:
-    def read(reply: PostgresReply) -> Roster:
+def roster(group: str) -> PostgresQuery[tuple[Roster, list[MemberSession]]]:
+    """The roster, and the session of each of its members."""
+
+    def read(reply: PostgresReply) -> tuple[Roster, list[MemberSession]]:
         changes = reply.changes[group] = _number(reply.found[0])
-        members = list[Entry]()
+        members, sessions = list[Entry](), list[MemberSession]()
         may_claim = False
         for words in _words(reply.found[1]):
             revision, beat = _beat(words)
             incarnation, value = int(words[4]), bytes.fromhex(words[5])
             may_claim = may_claim if members else incarnation == reply.head.incarnation
             reply.seen.append(beat)
+            sessions.append(MemberSession(beat.session, recently_renewed=words[6] == "1"))
             members.append(Entry(_member(group, revision).id, revision, value, ours=True))
         token = _token(reply.head, members[0].order) if may_claim else None
-        return Roster(changes, tuple(members), token)
+        return Roster(changes, tuple(members), token), sessions
 
     return PostgresQuery("roster", (group,), read, writes=False)
 

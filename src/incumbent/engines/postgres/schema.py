@@ -6,7 +6,8 @@ To avoid deadlocks, locks are taken in this order: sessions by id, groups by nam
     team      a row for each group, never deleted. `joins` numbers the members, `changes` counts everything that wakes a watch. Both
               rise under the row's lock, so they are committed in their order; the numbers of a SEQUENCE are not
     member    the lowest revision leads. A member that left keeps a row until its session ends, under a name that no real group can
-              have. The row's revision is the number of changes at that time; a join that was sent before it is void
+              have. The row's revision is the number of changes at that time; a join that was sent before it is void.
+              A session's row without a group holds the server's time of its last renewal: see `functions`
     cell      a deleted cell keeps its row and its version. The cell without a group records the server run on which the tables were
               last used: see `functions`. It is not a column, because adding a column would wait for every reader, even a dump
 """

@@ -28,6 +28,7 @@ from incumbent.errors import (
     Unsupported,
     WatchLost,
 )
+from incumbent.ports import report_retry
 from incumbent.text import get_logger
 
 SESSION_S: Final = 4.0
@@ -103,6 +104,8 @@ class KazooConnection:
         answered; NotAllowed, Overloaded.
         """
         began_s = self._loop.time()
+        if not self._up.is_set():
+            report_retry(EngineUnavailable("not connected to any ZooKeeper server"))
         try:
             async with asyncio.timeout(timeout):
                 await self._up.wait()

@@ -19,6 +19,7 @@ from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.session_connection import SessionConnection
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown, Overloaded, SessionGone
+from incumbent.ports import report_retry
 from incumbent.text import get_logger
 
 BATCH_MAX: Final = 64
@@ -169,6 +170,7 @@ class SessionRequests:
                 raise
             except (EngineUnavailable, TimeoutError) as error:
                 trouble = error
+                report_retry(error)
             self._hosts.failed(address)
             await asyncio.sleep(PAUSE_S)
         raise EngineUnavailable(f"no server answered: {trouble}")

@@ -27,6 +27,7 @@ from incumbent.errors import (
     Overloaded,
     SessionGone,
 )
+from incumbent.ports import report_retry
 
 RETRY_PAUSE_S: Final = 0.02
 ATTACHED_MAX: Final = 1024
@@ -144,6 +145,7 @@ class ZooKeeperSessions:
                     )
             except (EngineUnavailable, TimeoutError, SessionGone) as error:
                 trouble = error
+                report_retry(error)
             store.hosts.failed(address)
             if store.now_s() >= deadline_s:
                 raise EngineUnavailable(f"no server answered: {trouble}")
@@ -183,6 +185,7 @@ class ZooKeeperSessions:
                 unknown = error
             except EngineUnavailable as error:
                 trouble = error
+                report_retry(error)
             store.hosts.failed(address)
             if store.now_s() >= deadline_s:
                 if unknown is not None:

@@ -122,6 +122,11 @@ class Cluster:
         """What the engine declares."""
         return self._connect().cluster.guarantees
 
+    @property
+    def last_error(self) -> BaseException | None:
+        """See `incumbent.Cluster.last_error`. Does not connect."""
+        return None if self._connection is None else self._connection.cluster.last_error
+
     def election(
         self,
         name: str,

@@ -126,7 +126,8 @@ class Campaign:
             watchdog = self._supervision.ender
             if self._supervision.on_stuck is OnStuck.KILL:
                 watchdog = await self._context.watchdog()
-            await self._queue_lock.acquire()
+            with self._context.engine_status.waiting(self.election):
+                await self._queue_lock.acquire()
             try:
                 term = await self._win(watchdog)
             except BaseException:

@@ -21,6 +21,7 @@ import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
+from itertools import takewhile
 from random import Random
 from typing import Final
 
@@ -38,6 +39,7 @@ from incumbent.errors import (
 )
 from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX, CandidatePolicy, Yielded
 from incumbent.leadership.campaign.preference import Lead, Preference, Yield
+from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.session.keepalive import SessionKeepalive, SessionObserver
 from incumbent.leadership.session.lease import NS_PER_S, Reason, State, TermLease
@@ -45,6 +47,7 @@ from incumbent.leadership.session.seen_tokens import TokenFell
 from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.support.environment import Backoff, log
 from incumbent.leadership.view.control import CONTROL_CELL
+from incumbent.leadership.view.dead_members import all_expire_in, log_wait, poll_interval
 from incumbent.leadership.view.election_state import ElectionState
 from incumbent.leadership.view.watch import GroupWatch, renewed_watch
 
@@ -123,6 +126,7 @@ class QueuedCandidate:
         self._join_request: asyncio.Task[tuple[Member, Claimed | Waiting]] | None = None
         self._send_join: Callable[[], asyncio.Task[tuple[Member, Claimed | Waiting]]]
         self._leave_unknown: Callable[[], Awaitable[None]]  # removes what a refused join may have made
+        self._expires_in: float | None = None  # set while every member in front may be dead
         self._watch: GroupWatch | None = None
         self._watched = ""  # the id of the member that is watched, or GROUP
 
@@ -133,6 +137,10 @@ class QueuedCandidate:
 
         The caller must begin the term without another await.
         """
+        with self._context.engine_status.waiting(self.election), self._refusals, self._resets:
+            return await self._attempt_until_won()
+
+    async def _attempt_until_won(self) -> WonElection:
         backoff = Backoff(self._context.environment.rng)
         room_made_ns: int | None = None
         while True:
@@ -257,8 +265,8 @@ class QueuedCandidate:
                     asked_ns, self._seen_at_claim = self._context.environment.clock.now_ns(), tokens.count
                     answer = await self._context.ask(lambda: engine.claim(member, CONTROL_CELL))
                 said, answer = answer, None
-                if self.only_as_first and isinstance(said, Waiting) and said.behind not in ("", member.id):
-                    raise BehindAnother
+                if self._gives_up(member, said) and engine.guarantees.server_clock != "observer":
+                    raise BehindAnother  # the server expires sessions, so the member in front is alive
 
                 # Example: member m led with token 9. The engine's server is restored from a backup and gives token 9 to this
                 # candidate. A resource could not tell the two apart, so this candidate does not lead.
@@ -281,6 +289,8 @@ class QueuedCandidate:
 
                 # Example: this candidate is first, and an operator has paused the election. Then it waits.
                 step, state = await self.policy.decide(member, said)
+                if not isinstance(step, Lead):
+                    self._allow_for_expiry(member, said, state)
                 if isinstance(step, Yield):
                     raise Yielded(step)
                 # Also before leading: a leader must not look like a candidate that waits.
@@ -299,6 +309,22 @@ class QueuedCandidate:
         finally:
             self._close_watch()
 
+    def _gives_up(self, member: Member, answer: Claimed | Waiting) -> bool:
+        return self.only_as_first and isinstance(answer, Waiting) and answer.behind not in ("", member.id)
+
+    def _allow_for_expiry(self, member: Member, answer: Claimed | Waiting, state: ElectionState) -> None:
+        """Outlast the caller's timeout only while every member in front may be dead. Raises BehindAnother."""
+        ahead = list(takewhile(lambda entry: entry.id != member.id, state.roster.members))
+        if isinstance(answer, Waiting) and not ahead:
+            return  # they went between the claim and the read; the next claim decides
+        before, self._expires_in = self._expires_in, all_expire_in(ahead)
+        extend_waits(self._expires_in)
+        if self._expires_in is None:
+            if self._gives_up(member, answer):
+                raise BehindAnother
+        elif before is None:
+            log_wait(self.election, self._expires_in)
+
     async def _watch_for(self, answer: Claimed | Waiting, state: ElectionState, backoff: Backoff) -> None:
         about, cursor = GROUP, state.roster.cursor
         if isinstance(answer, Waiting) and not state.is_near(answer.behind, ATTENTIVE_MAX):
@@ -316,6 +342,8 @@ class QueuedCandidate:
         limits = [self.policy.look_again_s]
         if isinstance(answer, Waiting):
             limits.append(answer.retry_after)
+            if self._expires_in is not None:
+                limits.append(poll_interval(self._expires_in))
         due_s = min((limit for limit in limits if limit is not None), default=math.inf)
         again_s = claim_again_s(self._context.environment.rng)
         return await self._watch.wait(min(due_s, again_s)) or due_s <= again_s
@@ -339,7 +367,8 @@ class QueuedCandidate:
         except (MemberGone, SessionGone):
             return False
         except TimeoutError as error:
-            raise OutcomeUnknown("the engine did not answer within a TTL") from error
+            detail = self._context.engine_status.detail
+            raise OutcomeUnknown(f"the engine did not answer within a TTL{detail}") from error
         return True
 
     # --- leaving --------------------------------------------------------------------------------------------------
@@ -354,8 +383,13 @@ class QueuedCandidate:
             return
         if self.term_lease is not None and self.term_lease.state is State.WAITING:
             self.term_lease.withdrew()
+        with RetryReport(self._context.engine_status) as attempts:
+            await self._remove_member(keepalive, attempts)
+        self._join_request = None
+        keepalive.detach(self._observer)
+
+    async def _remove_member(self, keepalive: SessionKeepalive, attempts: RetryReport) -> None:
         backoff = Backoff(self._context.environment.rng)
-        attempts = RetryReport(self._context.engine_status)
         while (request := self._join_request) is not None and keepalive.over is None:
             try:
                 member, _ = await asyncio.shield(request)
@@ -382,8 +416,6 @@ class QueuedCandidate:
                     self._join_request = self._send_join()
             else:
                 attempts.worked()
-        self._join_request = None
-        keepalive.detach(self._observer)
 
     def _close_watch(self) -> None:
         if self._watch is not None:

@@ -8,6 +8,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from typing import TypeVar
 
 from incumbent.durations import Duration, seconds
+from incumbent.leadership.campaign.wait_limit import WaitLimit
 
 T = TypeVar("T")
 
@@ -16,17 +17,18 @@ T = TypeVar("T")
 async def enter_within(
     block: AbstractAsyncContextManager[T], timeout: Duration
 ) -> AsyncGenerator[T | None, None]:
-    """Enter `block` and give its value, or None if it was not entered within `timeout`.
+    """Enter `block` and give its value, or None if it was not entered within `timeout`. See `WaitLimit`.
 
     Raises InvalidInput for a timeout that is not above 0.
     """
     timeout_s = seconds("timeout", timeout)
     async with AsyncExitStack() as stack:
         begun: T | None = None
-        limit = asyncio.timeout(timeout_s)
+        limit = asyncio.timeout(None)
         try:
             async with limit:
-                begun = await stack.enter_async_context(block)
+                with WaitLimit(timeout_s, lambda: limit.reschedule(0)):
+                    begun = await stack.enter_async_context(block)
         except TimeoutError:
             if not limit.expired():
                 raise

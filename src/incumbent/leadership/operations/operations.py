@@ -26,6 +26,7 @@ from incumbent.leadership.view.control import (
     Paused,
     Successor,
 )
+from incumbent.leadership.view.dead_members import read_without_dead
 from incumbent.leadership.view.election_state import ElectionState, change_control
 from incumbent.leadership.view.explanation import Statement, explain
 from incumbent.leadership.view.history import Record, as_told
@@ -51,7 +52,7 @@ class Operations:
 
     async def present(self) -> ElectionStatus:
         """Return the leader, the candidates and the operators' settings of one moment."""
-        state = await self._look(history=True)
+        state = await self._look_without_dead()
         return ElectionStatus(
             leader=leader_of(state.roster, state.control, state.records),
             candidates=candidates_of(state.roster, state.control, state.records),
@@ -60,7 +61,7 @@ class Operations:
 
     async def candidates(self) -> tuple[Candidate, ...]:
         """Return all candidates in the queue's order, the leader first."""
-        state = await self._look(history=True)
+        state = await self._look_without_dead()
         return candidates_of(state.roster, state.control, state.records)
 
     async def control(self) -> Control:
@@ -73,7 +74,7 @@ class Operations:
 
     async def why(self) -> tuple[Statement, ...]:
         """Explain why there is no leader, or why this one: the most important statement first."""
-        state = await self._look(history=True)
+        state = await self._look_without_dead()
         records = as_told(state.records, self._context.environment.wall_ms())
         return explain(state.queue, state.roster.token, state.control, records)
 
@@ -217,6 +218,11 @@ class Operations:
     async def _look(self, *, history: bool = False) -> ElectionState:
         self._context.check_open()
         return await (read_settled if history else ClientContext.read_election)(self._context, self.election)
+
+    async def _look_without_dead(self) -> ElectionState:
+        return await read_without_dead(
+            self.election, lambda: self._look(history=True), lambda state: state.roster.members
+        )
 
     async def _say(self, alter: Callable[[Control], Control], candidate: str = "") -> Outcome:
         self._context.check_open()

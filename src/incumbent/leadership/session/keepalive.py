@@ -143,9 +143,10 @@ class SessionKeepalive:
     # --- the heartbeat --------------------------------------------------------------------------------------------
 
     async def _renew_until_over(self) -> None:
-        while self.over is None and os.getpid() == self._pid:  # a forked child renews nothing (P75)
-            if await self._pause():
-                await self._renew()
+        with self._attempts:
+            while self.over is None and os.getpid() == self._pid:  # a forked child renews nothing (P75)
+                if await self._pause():
+                    await self._renew()
 
     async def _pause(self) -> bool:
         """Wait until the next renewal is due, or its time has changed. Returns True if it is due.

@@ -137,7 +137,9 @@ class SessionPool:
                     lambda: self._engine.end_session(ref), self._environment.rng, self._engine_status
                 )
         except TimeoutError:
-            log.warning("the engine did not answer, so the session ends after its TTL")
+            log.warning(
+                "the engine did not answer, so the session ends after its TTL%s", self._engine_status.detail
+            )
         except IncarnationChanged as error:
             log.info("the session ends after its TTL: %s", error)
         except Exception:

@@ -6,12 +6,15 @@ while, again every TOLD_AGAIN_S, and once when it is over; not once for each cal
 
 from __future__ import annotations
 
+import asyncio
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Self
 
-from incumbent.errors import IncumbentError
-from incumbent.ports import Clock
+from incumbent.errors import EngineUnavailable, IncumbentError
+from incumbent.ports import Clock, retry_listener
 from incumbent.text import get_logger
 
 log = get_logger("incumbent.leadership")
@@ -23,6 +26,8 @@ TOLD_AGAIN_S: Final = 300.0
 """How often it is logged again while it lasts."""
 QUIET_S: Final = 30.0
 """An error that no call has met for this time is over, and starts anew when it returns."""
+SILENT_S: Final = 0.5
+"""A request without a response for this long explains a timeout."""
 ELECTIONS_MAX: Final = 16_384
 """Elections that are remembered as accepted. In a forgotten one a refusal ends the campaign."""
 ERRORS_MAX: Final = 64
@@ -45,6 +50,57 @@ class EngineStatus:
         self._clock = clock
         self._accepted_in: dict[str, None] = {}
         self._known: dict[str, _LastingError] = {}
+        self._retrying: dict[RetryReport, None] = {}
+        self._abandoned: BaseException | None = None  # of an action that never succeeded
+        self._reported = ("", 0.0)  # the last report of a wait, and its time
+
+    @property
+    def last_error(self) -> BaseException | None:
+        """The error of an action that is being retried, or that was abandoned with no success since."""
+        reports = tuple(self._retrying)  # a copy, for callers on other threads
+        errors = [error for report in reports if (error := report.error) is not None]
+        if errors:
+            return errors[-1]
+        return self._abandoned or next(filter(None, map(self._silence_of, reports)), None)
+
+    @property
+    def detail(self) -> str:
+        """`last_error` as a suffix for the message of a timeout, or ""."""
+        error = self.last_error
+        return "" if error is None else f"; last error: {in_words(error)}"
+
+    def gave_up(self, about: str) -> None:
+        """Log `last_error` for a wait that ended without a result. Repeats are logged every LASTING_S."""
+        detail, now_s = self.detail, self.now_s()
+        kind, reported_s = self._reported
+        if detail and (_kind(detail) != kind or now_s - reported_s >= LASTING_S):
+            self._reported = (_kind(detail), now_s)
+            log.warning("%s: stopped waiting for the engine%s", about, detail)
+
+    @contextmanager
+    def waiting(self, about: str) -> Iterator[None]:
+        """Call `gave_up` if the block is cancelled, which is how a caller's timeout arrives."""
+        try:
+            yield
+        except asyncio.CancelledError:
+            self.gave_up(about)
+            raise
+
+    def began(self, report: RetryReport) -> None:
+        self._retrying[report] = None
+
+    def ended(self, report: RetryReport) -> None:
+        self._retrying.pop(report, None)
+        self._abandoned = report.error or self._abandoned or self._silence_of(report)
+
+    def answered(self) -> None:
+        self._abandoned = None
+
+    def _silence_of(self, report: RetryReport) -> EngineUnavailable | None:
+        sent_s = report.sent_s
+        if sent_s is None or self.now_s() - sent_s < SILENT_S:
+            return None
+        return EngineUnavailable(f"no response for {self.now_s() - sent_s:.1f} s")
 
     def accepted(self, election: str) -> None:
         """The engine accepted this cluster object as a candidate there: address, login and rights were correct once."""
@@ -58,7 +114,7 @@ class EngineStatus:
     def failed(self, words: str, lasting_s: float, about: str, trace: BaseException | None) -> None:
         """A call failed with these words. The error is logged once it has lasted `lasting_s`, with the traceback of `trace`.
         `about` says what could not be done."""
-        now_s, kind = self._now_s(), _kind(words)
+        now_s, kind = self.now_s(), _kind(words)
         known = self._known.get(kind)
         if known is None or now_s - known.last_s > QUIET_S + lasting_s:
             known = self._known[kind] = _LastingError(now_s, now_s)
@@ -82,19 +138,54 @@ class EngineStatus:
         """A call that had failed with these words succeeds again."""
         known = self._known.pop(_kind(words), None)
         if known is not None and known.told_s is not None:
-            lasted_s = self._now_s() - known.since_s
+            lasted_s = self.now_s() - known.since_s
             log.warning("over after %.0f s: %s", lasted_s, words)
 
-    def _now_s(self) -> float:
+    def now_s(self) -> float:
         return self._clock.now_ns() / 1e9
 
 
 class RetryReport:
-    """Reports the errors of one action that is repeated until it succeeds. Without `engine_status` nothing is reported."""
+    """Reports the errors of one action that is repeated until it succeeds. Without `engine_status` nothing is reported.
+
+    Inside ``with``, its latest error also counts for `EngineStatus.last_error`.
+    """
 
     def __init__(self, engine_status: EngineStatus | None) -> None:
         self._engine_status = engine_status
         self._met: dict[str, None] = {}  # the errors since the last success
+        self.error: BaseException | None = None  # the latest of them
+        self.sent_s: float | None = None  # when the request in progress began
+
+    def __enter__(self) -> Self:
+        if self._engine_status is not None:
+            self._engine_status.began(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._engine_status is not None:
+            self._engine_status.ended(self)
+
+    @contextmanager
+    def request(self) -> Iterator[None]:
+        """Like ``with self``, for one request: also notices silence, and the engine's internal retries."""
+        if self._engine_status is not None:
+            self.sent_s = self._engine_status.now_s()
+        token = retry_listener.set(self.note)
+        with self:
+            try:
+                yield
+            except Exception:
+                self.error = self.sent_s = None  # the caller gets this error directly
+                raise
+            finally:
+                with suppress(ValueError):  # an abandoned coroutine is closed in another context
+                    retry_listener.reset(token)
+
+    def note(self, error: BaseException) -> None:
+        """Remember the error without logging it. A bare timeout does not replace a more specific error."""
+        if self.error is None or not isinstance(error, TimeoutError):
+            self.error = error
 
     def failed(
         self, error: BaseException, *, lasting_s: float = LASTING_S, about: str = "", fix: str = ""
@@ -102,6 +193,7 @@ class RetryReport:
         """Use `lasting_s` = 0 for an error that does not pass by itself. `about` and `fix` are put before and behind its words."""
         if self._engine_status is None:
             return
+        self.note(error)
         words = in_words(error) + fix
         if len(self._met) < ERRORS_MAX:
             self._met[words] = None
@@ -109,6 +201,9 @@ class RetryReport:
         self._engine_status.failed(words, lasting_s, about, None if known else error)
 
     def worked(self) -> None:
+        self.error = self.sent_s = None
+        if self._engine_status is not None:
+            self._engine_status.answered()
         for words in self._met:
             if self._engine_status is not None:
                 self._engine_status.passed(words)

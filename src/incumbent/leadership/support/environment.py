@@ -100,17 +100,18 @@ async def until_answered(
     Errors that last are logged, once for all calls that share `engine_status`. Raises every error that is not TRANSIENT.
     """
     backoff, attempts = Backoff(rng), RetryReport(engine_status)
-    while True:
-        try:
-            async with asyncio.timeout(CALL_S_MAX):
-                answer = await act()
-        except TRANSIENT as error:
-            log.info("the engine call is repeated: %r", error)
-            attempts.failed(error)
-        else:
-            attempts.worked()
-            return answer
-        await backoff.pause()
+    with attempts.request():
+        while True:
+            try:
+                async with asyncio.timeout(CALL_S_MAX):
+                    answer = await act()
+            except TRANSIENT as error:
+                log.info("the engine call is repeated: %r", error)
+                attempts.failed(error)
+            else:
+                attempts.worked()
+                return answer
+            await backoff.pause()
 
 
 class Tasks:

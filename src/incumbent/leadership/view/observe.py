@@ -9,6 +9,7 @@ from typing import Final
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.session.lease import NS_PER_S
 from incumbent.leadership.support.environment import Backoff, log
+from incumbent.leadership.view.dead_members import before_first_live, read_without_dead
 from incumbent.leadership.view.election_state import ElectionState
 from incumbent.leadership.view.leader import UNKNOWN, Leader, Sighting, is_unsettled, leader_of, needs_history
 from incumbent.leadership.view.watch import follow_group, read_within_ttl
@@ -50,7 +51,12 @@ async def observe(context: ClientContext, election: str) -> AsyncGenerator[Sight
 
 async def read_leader(context: ClientContext, election: str) -> Sighting:
     """Return who leads now, or UNKNOWN if the engine does not answer within a TTL."""
-    return _sighting(await read_within_ttl(context, election, lambda: _read_state(context, election)))
+    state = await read_without_dead(
+        election,
+        lambda: read_within_ttl(context, election, lambda: _read_state(context, election)),
+        lambda state: () if state is None else before_first_live(state.roster.members),
+    )
+    return _sighting(state)
 
 
 def _sighting(state: ElectionState | None) -> Sighting:

@@ -9,6 +9,7 @@ from typing import TypeVar
 from incumbent.engines.api import Engine
 from incumbent.errors import EngineError
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.support.environment import TRANSIENT, Backoff, Tasks, log
 from incumbent.leadership.view.election_state import ElectionState
 
@@ -81,6 +82,7 @@ async def wait_until(
                 if watch is former:
                     await watch.wait(context.ttl)
     except TimeoutError:
+        context.engine_status.gave_up(election)
         return None
     finally:
         if watch is not None:
@@ -104,19 +106,27 @@ async def read_within_ttl(context: ClientContext, group: str, look: Callable[[],
     """Call `look` until it succeeds, for at most a TTL. Returns None if the engine did not answer."""
     context.check_open()
     backoff = Backoff(context.environment.rng, max_s=context.ttl / 4)
-    try:
-        async with asyncio.timeout(context.ttl):
-            while True:
-                try:
-                    return await look()
-                except TRANSIENT as error:
-                    log.info("%s: cannot be read: %r", group, error)
-                await backoff.pause()
-    except TimeoutError:
-        return None
-    except EngineError as error:
-        log.warning("%s: cannot be read: %r", group, error)
-        return None
+    attempts = RetryReport(context.engine_status)
+    with attempts.request():
+        try:
+            async with asyncio.timeout(context.ttl):
+                while True:
+                    try:
+                        found = await look()
+                    except TRANSIENT as error:
+                        log.info("%s: cannot be read: %r", group, error)
+                        attempts.note(error)
+                    else:
+                        attempts.worked()
+                        return found
+                    await backoff.pause()
+        except TimeoutError as error:
+            attempts.note(error)
+            context.engine_status.gave_up(group)
+        except EngineError as error:
+            attempts.note(error)
+            log.warning("%s: cannot be read: %r", group, error)
+    return None
 
 
 async def follow_group(

@@ -1,0 +1,62 @@
+"""A timeout for a campaign that is extended while only dead holders are in the way: see `dead_members`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Final
+
+from incumbent.leadership.view.dead_members import SLACK_S
+
+EXPIRIES_MAX: Final = 2
+"""Consecutive expiries that one limit allows for. A semaphore may need two: in its queue and in a slot."""
+
+_limits: ContextVar[tuple[WaitLimit, ...]] = ContextVar("incumbent_wait_limits", default=())
+
+
+class WaitLimit:
+    """Calls `on_expired` once after `seconds`, unless the ``with`` block has ended.
+
+    Campaigns in the block, or in tasks created there, can postpone the call with `extend_waits`.
+    """
+
+    def __init__(self, seconds: float, on_expired: Callable[[], object]) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._deadline = self._latest = self._loop.time() + seconds
+        self._on_expired = on_expired
+        self._timer: asyncio.TimerHandle | None = None
+
+    def __enter__(self) -> None:
+        self._token = _limits.set((*_limits.get(), self))
+        self._timer = self._loop.call_at(self._deadline, self._expire)
+
+    def __exit__(self, *_: object) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        with suppress(ValueError):  # an abandoned coroutine is closed in another context
+            _limits.reset(self._token)
+
+    def extend(self, expires_in: float | None) -> None:
+        if self._timer is None or self._loop is not asyncio.get_running_loop():
+            return
+        when = self._deadline
+        if expires_in is not None:
+            needed = expires_in + SLACK_S
+            self._latest = max(self._latest, self._deadline + EXPIRIES_MAX * needed)
+            when = min(max(when, self._loop.time() + needed), self._latest)
+        if when != self._timer.when():
+            self._timer.cancel()
+            self._timer = self._loop.call_at(when, self._expire)
+
+    def _expire(self) -> None:
+        self._timer = None
+        self._on_expired()
+
+
+def extend_waits(expires_in: float | None) -> None:
+    """Let the caller's limits outlast an expiry in that many seconds. None restores their own deadlines."""
+    for limit in _limits.get():
+        limit.extend(expires_in)
