@@ -113,7 +113,7 @@ def test_a_bad_history_is_found_out(fault: ElectionFault, lines: list[Line]) -> 
 def test_every_fault_has_a_history_that_shows_it() -> None:
     """A fault that no test can produce is a fault that the judge may never find."""
     cases = test_a_bad_history_is_found_out.pytestmark[0].args[1]  # type: ignore[attr-defined]
-    assert {case[0] for case in cases} == set(ElectionFault)
+    assert {case[0] for case in cases} == set(ElectionFault) - {ElectionFault.NO_PROGRESS}  # test_progress.py
 
 
 def test_elections_are_judged_apart() -> None:

@@ -567,3 +567,22 @@ class TheLastOneCounts(StrangerStore):
         self, name: str, writes: Sequence[CellWrite], claimed: Claimed | None
     ) -> tuple[Cell, ...]:
         return super().write_cells(name, list({w.name: w for w in writes}.values()), claimed)
+
+
+# --- progress -----------------------------------------------------------------------------------------------
+
+
+@breaks("check_a_waiting_client_works_after_the_holder_dies")
+class LeadsButWritesNothing(StrangerStore):
+    def write_cells(
+        self, name: str, writes: Sequence[CellWrite], claimed: Claimed | None
+    ) -> tuple[Cell, ...]:
+        return tuple(Cell(write.value, 1) for write in writes)
+
+
+@breaks("check_short_lived_clients_work_after_the_holder_dies")
+class EachClientRestartsTheTtl(StrangerEngine):
+    def __init__(self, store: StrangerStore) -> None:
+        super().__init__(store)
+        for session in store.sessions.values():
+            session.renewed_ns = store.now_ns()

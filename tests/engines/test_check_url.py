@@ -12,7 +12,10 @@ from incumbent.errors import InvalidInput, Unsupported
 
 pytestmark = pytest.mark.slow  # imports the drivers
 
+TLS = "tls_ca={missing}&tls_certificate={missing}&tls_key={missing}"
 URLS = {
+    "cluster": "cluster://127.0.0.1:1?" + TLS,
+    "voter": "cluster://{missing}?cluster=app&node=a&peers=a@127.0.0.1:1&" + TLS,
     "etcd": "etcd://127.0.0.1:1?tls_ca={missing}",
     "kubernetes": "kubernetes://jobs?kubeconfig={missing}",
     "local": "local://{missing}?busy_timeout=1",
@@ -24,7 +27,7 @@ ENTRY_POINTS = [registry.check_url, incumbent.connect, incumbent.blocking.connec
 
 
 @pytest.mark.parametrize("check", ENTRY_POINTS)
-@pytest.mark.parametrize("scheme", URLS)
+@pytest.mark.parametrize("scheme", [*registry.BUILT_IN, "voter"])
 def test_options_are_checked_without_a_server_or_files(scheme, check, tmp_path):
     url = URLS[scheme].format(missing=tmp_path / "missing")
     check(url)

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
 from incumbent.engines.api import Entry, Roster
+from incumbent.engines.conformance import progress
 from incumbent.engines.conformance.sessions import _read_until_gone
 from incumbent.errors import IncumbentError
 from incumbent.testing import CHECKS, Check, NotConforming, check_engine, run_check
-from tests.engines.broken import FAULTS, TwoLead
+from tests.engines.broken import FAULTS, EachClientRestartsTheTtl, TwoLead
 from tests.engines.test_conformance_stranger import StrangerHarness
 
 
@@ -50,3 +52,13 @@ async def test_an_engine_that_never_waits_hangs_no_check() -> None:
     asyncio.get_running_loop().call_soon(setattr, engine, "members", ())
     async with asyncio.timeout(5):
         await _read_until_gone(engine, ["g"])
+
+
+async def test_an_observer_engine_without_the_expiry_hint_is_skipped_with_a_reason() -> None:
+    class Observer(EachClientRestartsTheTtl):
+        @property
+        def guarantees(self):
+            return replace(super().guarantees, server_clock="observer")
+
+    check = progress.check_short_lived_clients_work_after_the_holder_dies
+    assert "expires_in" in str(await run_check(check, StrangerHarness(engine_type=Observer)))

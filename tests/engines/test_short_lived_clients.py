@@ -168,6 +168,7 @@ async def test_postgres_timestamps_follow_renewals_and_go_with_their_session():
             assert server.ask("SELECT value FROM incumbent.member") == []
 
 
+@pytest.mark.long
 def test_status_with_a_read_only_role_leaves_out_a_dead_holder():
     with postgres(fsync="off") as server:
         with holder(server.url(), "x", ttl=2):

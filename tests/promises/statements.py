@@ -113,6 +113,9 @@ AREAS: Final[Mapping[str, Mapping[int, str]]] = {
         78: "A scheduler of APScheduler or Celery begins each tick at most once over all hosts. A new leader reports one that a crash may have lost.",
         79: "Traffic of a Kubernetes Service that went to a new leader never goes back to an earlier one.",
     },
+    "Progress": {
+        80: "While the engine is reachable and a healthy, eligible candidate exists, work resumes within twice the sum of TTL and release delay, plus 15 s. This includes short-lived clients.",
+    },
 }
 PROMISES: Final[Mapping[int, str]] = {
     number: words for promises in AREAS.values() for number, words in promises.items()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import subprocess
 import sys
@@ -109,6 +110,26 @@ def accept_everything(monkeypatch: pytest.MonkeyPatch) -> None:
 def never_elect(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody's write reaches the resource."""
     monkeypatch.setattr(SimResource, "write", lambda *_: None)
+
+
+def idle_first_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first leader of a run does nothing for 8 s. Work resumes later, so only the progress rule notices."""
+    lead = candidate.WholeCandidate._lead
+
+    async def idle(self, term):
+        if not self._resource.accepted:
+            await asyncio.sleep(8)
+        await lead(self, term)
+
+    monkeypatch.setattr(candidate.WholeCandidate, "_lead", idle)
+
+
+@pytest.mark.slow
+def test_a_leader_that_does_nothing_breaks_the_progress_rule(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P80."""
+    idle_first_leader(monkeypatch)
+    with pytest.raises(InvariantViolated, match="no work was done"):
+        run(RunConfig(seed=2, nodes=3, events=1_500, plan="none", gear=Gear.WHOLE))
 
 
 PLANTED: dict[str, tuple[Callable[[pytest.MonkeyPatch], None], str]] = {

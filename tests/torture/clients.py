@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
 
+from incumbent.check.history import HistoryEvent, HistoryEventKind
 from incumbent.check.models import (
     ABSENT,
     REFUSED,
@@ -19,6 +20,7 @@ from incumbent.check.models import (
     Operation,
     Put,
 )
+from incumbent.cli.demo.recorder import CLOCK
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown, Overloaded
 from incumbent.kv import api as kv
 from incumbent.leadership.connect import connect
@@ -27,6 +29,7 @@ from incumbent.runtime.client import ClusterClient
 from incumbent.runtime.frames import Address
 
 CALL_TIMEOUT_S: Final = 3.0
+ELECTION: Final = "torture"
 KEYS: Final = 24
 OPERATIONS_PER_ROUND: Final = 3000
 """Then other keys are used: what is unknown of a key makes its judgement harder with every one."""
@@ -121,6 +124,7 @@ class Terms:
     now: dict[int, Term] = field(default_factory=dict)
     tokens: list[int] = field(default_factory=list)
     overlaps: list[str] = field(default_factory=list)
+    worked: list[HistoryEvent] = field(default_factory=list)
 
     def look(self) -> None:
         valid = {number: term.token for number, term in self.now.items() if term.is_valid}
@@ -143,13 +147,17 @@ async def stand(number: int, url: str, terms: Terms) -> None:
 
                 async def reign(term: Term) -> None:
                     terms.begun(number, term)
-                    for _ in range(300):
+                    for step in range(300):
+                        if step % 10 == 0 and term.is_valid:
+                            terms.worked.append(
+                                HistoryEvent(HistoryEventKind.ACTING, CLOCK.now_ns(), 0, ELECTION)
+                            )
                         await asyncio.sleep(0.01)
                         terms.look()
 
                 while True:
                     try:
-                        await cluster.election("torture").run(reign)
+                        await cluster.election(ELECTION).run(reign)
                     finally:
                         terms.now.pop(number, None)
         except IncumbentError:

@@ -17,13 +17,16 @@ from typing import Any, Final
 
 from incumbent.check.linear import Verdict, judge
 from incumbent.check.models import UNKNOWN, Get, Registers
+from incumbent.check.progress import progress_bound_ns, stalls
 from incumbent.errors import IncumbentError
 from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.kv.api import Range
+from incumbent.leadership.election import RELEASE_DELAY_S
 from incumbent.runtime.client import ClusterClient
 from incumbent.runtime.operator import Operator
-from tests.torture.clients import Recorded, Terms, one_operation, stand, work
+from tests.torture.clients import ELECTION, TTL_S, Recorded, Terms, one_operation, stand, work
 from tests.torture.hosts import NAMES, Hosts
+from tests.torture.progress import ProgressLog
 
 CLIENTS: Final = 24
 CANDIDATES: Final = 3
@@ -37,6 +40,7 @@ HEALED_TIMEOUT_S: Final = 30.0
 class Torture:
     hosts: Hosts
     random: Random
+    progress: ProgressLog
     faults: Counter[str] = field(default_factory=Counter)
     restarts: Counter[str] = field(default_factory=Counter)
     notes: Counter[str] = field(default_factory=Counter)
@@ -54,15 +58,20 @@ class Torture:
             "full_disk": self._full_disk, "disk_error": self._disk_error, "clock_step": self._clock_step,
             "restart": self._restart, "transfer": self._transfer,
         }  # fmt: skip
+        kinds = {kind: inject for kind, inject in kinds.items() if kind not in self.hosts.impossible}
         weights = [1 if kind == "kill_all" else 3 for kind in kinds]
         while time.monotonic() < end_s:
             (kind,) = self.random.choices(list(kinds), weights)
             name = self.random.choice(NAMES)
             sys.stderr.write(f"{time.strftime('%H:%M:%S')} {kind} {name}\n")
+            self.progress.note("outage")
             await kinds[kind](name)
             self.faults[kind] += 1
             self._start_those_that_ended()
-            await asyncio.sleep(self.random.uniform(*BETWEEN_S))
+            self.progress.note("recovered")
+            await asyncio.gather(
+                asyncio.sleep(self.random.uniform(*BETWEEN_S)), self.progress.wait_for_work()
+            )
 
     def _start_those_that_ended(self) -> None:
         for name in self.hosts.ended():
@@ -163,15 +172,20 @@ async def torture(
 ) -> dict[str, Any]:
     """Cause faults for this long, heal the cluster, read everything once more, and check the history."""
     hosts = Hosts(directory, protocol)
-    run = Torture(hosts, Random(seed))
     recorded, terms = Recorded(), Terms()
+    progress = ProgressLog(
+        progress_bound_ns(TTL_S, RELEASE_DELAY_S), lambda: terms.worked[-1].time_ns if terms.worked else 0
+    )
+    run = Torture(hosts, Random(seed), progress)
     async with cluster(hosts) as client:
         tasks = [
             asyncio.create_task(work(n, hosts.addresses, recorded, seed, PAUSE_S)) for n in range(CLIENTS)
         ]
         candidates = [asyncio.create_task(stand(n, run.url, terms)) for n in range(CANDIDATES)]
         began = time.monotonic()
+        progress.note("available", election=ELECTION, process="candidates")
         await run.faults_until(began + seconds)
+        progress.note("unavailable", election=ELECTION, process="candidates")
         run._start_those_that_ended()
         await client.read(Range(b"k"), timeout=HEALED_TIMEOUT_S)
         for task in [*tasks, *candidates]:
@@ -183,6 +197,8 @@ async def torture(
             told = await one_operation(client, "last", Get(key), recorded)
             assert told is not UNKNOWN
     judged = judge(Registers(), recorded.operations)
+    events = sorted([*progress.events, *terms.worked], key=lambda event: event.time_ns)
+    stall_ns = max(stall.duration_ns for stall in stalls(events, ELECTION))
     return {
         "seed": seed,
         "seconds": round(time.monotonic() - began),
@@ -197,10 +213,12 @@ async def torture(
         "violation": judged.violation.explain() if judged.violation else None,
         "undecided": [str(key) for key in judged.undecided],
         "terms": len(terms.tokens),
+        "longest_stall_s": round(stall_ns / 1e9, 2),
         "overlaps": terms.overlaps,
         "broken": [repr(end) for end in ends if not isinstance(end, asyncio.CancelledError)],
         "clean": judged.verdict is Verdict.LINEARIZABLE
         and not terms.overlaps
+        and stall_ns <= progress.bound_ns
         and all(isinstance(end, asyncio.CancelledError) for end in ends),
     }
 

@@ -29,6 +29,11 @@ class HistoryEventKind(StrEnum):
     KILLED = "killed"
     STOPPED = "stopped"
     CONTINUED = "continued"
+    # For the progress rule:
+    AVAILABLE = "available"  # a healthy, eligible process wants to lead: election, process
+    UNAVAILABLE = "unavailable"  # it no longer does: election, process
+    OUTAGE = "outage"  # the engine may be unreachable from now on
+    RECOVERED = "recovered"  # one outage is over
 
 
 OF_A_CANDIDATE: Final = {
@@ -39,6 +44,13 @@ OF_A_CANDIDATE: Final = {
     HistoryEventKind.ACTING,
 }
 OF_A_RESOURCE: Final = {HistoryEventKind.ACCEPTED, HistoryEventKind.REFUSED}
+OF_THE_ENGINE: Final = {HistoryEventKind.OUTAGE, HistoryEventKind.RECOVERED}
+WITH_ELECTION: Final = {
+    *OF_A_CANDIDATE,
+    *OF_A_RESOURCE,
+    HistoryEventKind.AVAILABLE,
+    HistoryEventKind.UNAVAILABLE,
+}
 DIGITS_MAX: Final = 19  # of a token, which is below 2**63
 WITH_DEADLINE: Final = {HistoryEventKind.ELECTED, HistoryEventKind.EXTENDED}
 
@@ -87,9 +99,9 @@ def _event(number: int, line: str) -> HistoryEvent:
         kind,
         take.integer("time_ns"),
         number,
-        election=take.text("election") if kind in OF_A_CANDIDATE | OF_A_RESOURCE else "",
+        election=take.text("election") if kind in WITH_ELECTION else "",
         candidate=take.text("candidate") if kind in OF_A_CANDIDATE else "",
-        process=take.text("process") if kind not in OF_A_RESOURCE else "",
+        process=take.text("process") if kind not in OF_A_RESOURCE | OF_THE_ENGINE else "",
         token=take.integer("token") if kind in OF_A_CANDIDATE | OF_A_RESOURCE else 0,
         deadline_ns=take.integer("deadline_ns") if kind in WITH_DEADLINE else 0,
         highest=take.integer("highest") if kind is HistoryEventKind.REFUSED else 0,

@@ -15,6 +15,7 @@ from itertools import pairwise
 from typing import Final
 
 from incumbent.check.history import HistoryEvent, HistoryEventKind
+from incumbent.check.progress import ElectionStall, stalls
 
 
 class ElectionVerdict(StrEnum):
@@ -33,6 +34,7 @@ class ElectionFault(StrEnum):
     ACCEPTED_FROM_NOBODY = "accepted_from_nobody"
     # a resource refused a token that is not below the highest that it has seen
     REFUSED_WRONGLY = "refused_wrongly"
+    NO_PROGRESS = "no_progress"  # no work was done within the bound: see `progress`
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +65,7 @@ class ElectionJudgement:
     refused: int
     # events that are missing in the history; without them the verdict cannot be OK
     gaps: tuple[str, ...] = ()
+    longest_stall_ns: int | None = None  # None: progress was not checked
 
     @property
     def overlaps(self) -> int:
@@ -77,10 +80,15 @@ class ElectionJudgement:
         return tokens
 
 
-def judge(events: Sequence[HistoryEvent]) -> ElectionJudgement:
-    """Check a history whose events are sorted by time, as `history.parse` returns them."""
+def judge(events: Sequence[HistoryEvent], *, progress_within_ns: int | None = None) -> ElectionJudgement:
+    """Check a history whose events are sorted by time, as `history.parse` returns them.
+
+    The progress rule applies only if `progress_within_ns` gives its bound.
+    """
     leaderships = _leaderships(events)
     findings: list[ElectionFinding] = []
+    gaps = _gaps(leaderships, events)
+    stalled: list[ElectionStall] = []
     for election in sorted({event.election for event in events if event.election}):
         mine = [leadership for leadership in leaderships if leadership.election == election]
         its_events = [event for event in events if event.election == election]
@@ -88,7 +96,12 @@ def judge(events: Sequence[HistoryEvent]) -> ElectionJudgement:
         findings += _tokens(mine)
         findings += _acts(mine, its_events)
         findings += _resource(mine, its_events)
-    gaps = _gaps(leaderships, events)
+        if progress_within_ns is not None:
+            its_stalls = list(stalls(events, election))
+            findings += _too_long(its_stalls, election, progress_within_ns)
+            stalled += its_stalls
+            if not its_stalls:
+                gaps.append(f"{election}: progress needs an `available` candidate outside of outages")
     verdict = (
         ElectionVerdict.VIOLATED if findings else ElectionVerdict.UNKNOWN if gaps else ElectionVerdict.OK
     )
@@ -103,6 +116,7 @@ def judge(events: Sequence[HistoryEvent]) -> ElectionJudgement:
         count[HistoryEventKind.ACCEPTED],
         count[HistoryEventKind.REFUSED],
         tuple(gaps),
+        max((stall.duration_ns for stall in stalled), default=None),
     )
 
 
@@ -249,6 +263,20 @@ def _resource(
         if highest is None or event.token > highest.token:
             highest = event
     return findings
+
+
+def _too_long(found: Sequence[ElectionStall], election: str, bound_ns: int) -> list[ElectionFinding]:
+    return [
+        ElectionFinding(
+            ElectionFault.NO_PROGRESS,
+            election,
+            f"no work was done for {stall.duration_ns / 1e9:.3f} s although the engine was reachable and a "
+            f"candidate was available; the bound is {bound_ns / 1e9:g} s",
+            stall.lines,
+        )
+        for stall in found
+        if stall.duration_ns > bound_ns
+    ]
 
 
 def _who(leadership: RecordedLeadership) -> str:

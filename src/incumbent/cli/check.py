@@ -10,17 +10,22 @@ from typing import Final
 
 from incumbent.check import history
 from incumbent.check.leadership import ElectionJudgement, ElectionVerdict, judge
+from incumbent.durations import seconds
 from incumbent.runtime.textfile import decoded, read_text
 from incumbent.text import join_lines
 
 HISTORY_BYTES_MAX: Final = 1024 * 1024 * 1024
 """Limit for one file: about five million events."""
+BOUND_S_MAX: Final = 366 * 86400
 EXIT: Final = {ElectionVerdict.OK: 0, ElectionVerdict.VIOLATED: 1, ElectionVerdict.UNKNOWN: 2}
 
 
 def check(arguments: argparse.Namespace) -> int:
     """Judge the histories in these files as one. 0 ok, 1 violated, 2 unknown."""
-    judgement = judge(history.parse(line for path in arguments.history for line in _lines(path)))
+    within = arguments.progress_within
+    bound_ns = None if within is None else round(seconds("--progress-within", within, most=BOUND_S_MAX) * 1e9)
+    events = history.parse(line for path in arguments.history for line in _lines(path))
+    judgement = judge(events, progress_within_ns=bound_ns)
     print(json.dumps(_as_json(judgement), indent=1) if arguments.json else _summary(judgement))
     return EXIT[judgement.verdict]
 
@@ -33,6 +38,7 @@ def _lines(path: str) -> Sequence[str]:
 
 
 def _as_json(judgement: ElectionJudgement) -> dict[str, object]:
+    stall_ns = judgement.longest_stall_ns
     return {
         "verdict": judgement.verdict.value,
         "overlaps": judgement.overlaps,
@@ -50,10 +56,12 @@ def _as_json(judgement: ElectionJudgement) -> dict[str, object]:
             for f in judgement.findings
         ],
         "gaps": list(judgement.gaps),
+        **({} if stall_ns is None else {"longest_stall_ns": stall_ns}),
     }
 
 
 def _summary(judgement: ElectionJudgement) -> str:
+    stall_ns = judgement.longest_stall_ns
     return join_lines(
         [
             f"{len(judgement.leaderships)} leaderships, {judgement.accepted} writes accepted, {judgement.refused} refused",
@@ -62,6 +70,7 @@ def _summary(judgement: ElectionJudgement) -> str:
                 for f in judgement.findings
             ),
             *(f"  missing: {gap}" for gap in judgement.gaps),
+            *([] if stall_ns is None else [f"longest time without work: {stall_ns / 1e9:.3f} s"]),
             f"verdict: {judgement.verdict}",
         ]
     )

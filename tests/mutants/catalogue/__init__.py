@@ -19,6 +19,7 @@ from tests.mutants.catalogue.memberships import MEMBERSHIPS
 from tests.mutants.catalogue.paxos import PAXOS
 from tests.mutants.catalogue.postgres import POSTGRES
 from tests.mutants.catalogue.programs import PROGRAMS
+from tests.mutants.catalogue.progress import PROGRESS
 from tests.mutants.catalogue.reads import READS
 from tests.mutants.catalogue.recipes import RECIPES
 from tests.mutants.catalogue.redis import REDIS
@@ -44,6 +45,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *REQUESTS,
     *LEADERS,
     *PROGRAMS,
+    *PROGRESS,
     *FRAMEWORKS,
     *VERBS,
     *RESUMES,

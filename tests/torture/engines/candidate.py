@@ -50,6 +50,18 @@ class Candidate:
                 print(f"{self._name}: {type(error).__name__}: {error}", file=sys.stderr, flush=True)
                 await asyncio.sleep(AGAIN_S)
 
+    async def visit(self, url: str) -> None:
+        """Like a cron job with `--wait 0`: connect, write once unless another candidate is in front, leave."""
+        async with incumbent.connect(url, ttl=self._ttl_s, guardian=False) as cluster:
+            election = cluster.election(ELECTION, candidate=self._name, fenced=True, listener=self._recorder)
+            campaign = election.campaign()
+            campaign.only_as_first()
+            async with campaign as term:
+                checked_ns = CLOCK.now_ns()
+                term.check()
+                self._recorder.acting(ELECTION, self._name, term.token, time_ns=checked_ns)
+                await self._write(term.token, 0.0)
+
     async def _lead(self, term: incumbent.Term) -> None:
         end_ns = CLOCK.now_ns() + int(self._random.uniform(*LEADS_S) * 1e9)
         while (checked_ns := CLOCK.now_ns()) < end_ns:

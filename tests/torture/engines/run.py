@@ -7,19 +7,25 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from incumbent.check.history import parse
-from incumbent.cli.demo.recorder import CLOCK
+from incumbent.check.progress import progress_bound_ns
+from incumbent.cli.demo.recorder import CLOCK, Recorder, TermRecorder
+from incumbent.errors import IncumbentError
+from incumbent.leadership.campaign.candidate import BehindAnother
 from tests.servers.spaces import OUTSIDE, apart
+from tests.torture.engines.candidate import Candidate
 from tests.torture.engines.faults import CANDIDATES, Fault, Kind, Verb, Whom, plan
-from tests.torture.engines.sink import sink
+from tests.torture.engines.sink import ELECTION, sink
 from tests.torture.engines.standing import NAMES, Standing, standing
 from tests.torture.engines.verdict import Struck, report
 from tests.torture.engines.world import World
 from tests.torture.engines.worlds import SETTINGS
+from tests.torture.progress import ProgressLog
 
 T = TypeVar("T")
 
@@ -34,9 +40,11 @@ HEALED_TIMEOUT_S: Final = 30.0
 class Run:
     world: World
     standing: Standing
+    progress: ProgressLog
     struck: list[Struck] = field(default_factory=list)
     broken: list[str] = field(default_factory=list)
     notes: Counter[str] = field(default_factory=Counter)
+    _calm_after: int = 0  # number of faults before the last calm period
     _busy: set[str] = field(default_factory=set)
     _asking: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -56,6 +64,19 @@ class Run:
                 else:
                     self.notes[f"nobody to {fault.kind}"] += 1
                 await asyncio.sleep(fault.next_s)
+                if fault.next_s > fault.lasts_s:  # the plan has a calm period here
+                    await asyncio.gather(*running)
+                    await self._calm()
+
+    async def _calm(self) -> None:
+        """Inject nothing until work is done. The bound runs from when the servers are ready."""
+        if any(one.kind.whom not in CANDIDATES for one in self.struck[self._calm_after :]):
+            self.progress.note("outage")
+            await self.look_for_ended()
+            await self.ask(self.world.wait)
+            self.progress.note("recovered")
+        self._calm_after = len(self.struck)
+        await self.progress.wait_for_work()
 
     async def _victims(self, fault: Fault) -> Sequence[str]:
         """The processes for this fault. None while they are still affected by another one, except for steps of the clock."""
@@ -78,6 +99,9 @@ class Run:
     async def _strike(self, fault: Fault, victims: Sequence[str]) -> None:
         sys.stderr.write(f"{time.strftime('%H:%M:%S')} {fault.kind}: {', '.join(victims)}\n")
         begin_ns = CLOCK.now_ns()
+        # The other candidates must make progress while one is down or cut off.
+        of_candidate = fault.kind.whom in CANDIDATES
+        self.progress.note("stopped" if of_candidate else "outage", process=victims[0])
         if fault.kind.verb is Verb.STEP:
             await self._begin(fault, victims)
         else:
@@ -88,6 +112,7 @@ class Run:
                 await self._end(fault.kind, victims)
             finally:
                 self._busy.difference_update(victims)
+        self.progress.note("continued" if of_candidate else "recovered", process=victims[0])
         self.struck.append(Struck(fault.kind, victims, begin_ns, CLOCK.now_ns()))
 
     async def _begin(self, fault: Fault, victims: Sequence[str]) -> None:
@@ -129,7 +154,22 @@ class Run:
             if leader is None:
                 self.broken.append(f"nobody of {left} led within {HEALED_TIMEOUT_S} s after the last fault")
                 return
-            self.standing.begin(Verb.KILL, leader, 0)
+            # The last one takes its guardian along, and so leaves a dead holder behind.
+            self.standing.begin(Verb.KILL if left > 1 else Verb.CRASH, leader, 0)
+            self.progress.note("killed", process=leader)
+
+    async def short_lived_clients(self, visitor: Candidate) -> None:
+        """Start one client after another, until one has worked or the bound has passed."""
+        self.progress.note("available", election=ELECTION, process="cron")
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self.progress.bound_ns / 1e9 + TTL_S):
+                while True:
+                    self.notes["short-lived clients"] += 1
+                    with suppress(BehindAnother, IncumbentError):
+                        await visitor.visit(self.world.url(0))
+                        break
+                    await asyncio.sleep(TTL_S / 4)
+        self.progress.note("unavailable", election=ELECTION, process="cron")
 
     async def until_led(self, timeout_s: float) -> str | None:
         """The candidate that leads and writes from now on. None if there is none in time."""
@@ -160,22 +200,31 @@ async def run(engine: str, directory: Path, seconds: float, seed: int) -> dict[s
             directory, spaces, setting.hosts or (OUTSIDE,), world.url, TTL_S, (str(socket), str(seed))
         ) as candidates,
     ):
-        torment = Run(world, candidates)
+        progress = ProgressLog(progress_bound_ns(TTL_S, 0.0), lambda: candidates.history.led[1])
+        torment = Run(world, candidates, progress)
         if await torment.until_led(BEGUN_TIMEOUT_S) is None:
             raise TimeoutError("nobody led before the first fault")
+        for name in NAMES:
+            progress.note("available", election=ELECTION, process=name)
         began = time.monotonic()
         await torment.faults_until(began + seconds, plan(seed, setting.kinds, TTL_S, setting.steps_s))
         await torment.look_for_ended()
+        progress.note("outage")
         await torment.ask(world.wait)
+        progress.note("recovered")
         await torment.roll_call()
+        with closing(Recorder(history)) as recorder:
+            visitor = Candidate("cron", TTL_S, str(socket), str(seed), TermRecorder(recorder))
+            await torment.short_lived_clients(visitor)
         lasted_s = time.monotonic() - began
     judged = report(
-        parse(history.read_text().splitlines()),
+        sorted([*parse(history.read_text().splitlines()), *progress.events], key=lambda event: event.time_ns),
         torment.struck,
         setting.excused,
         TTL_S,
         torment.broken,
         torment.notes,
+        progress.bound_ns,
     )
     return {
         "engine": engine,

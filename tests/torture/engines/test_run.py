@@ -12,11 +12,13 @@ from typing import Any
 
 import pytest
 
+from incumbent.check.progress import stalls
 from incumbent.cli.demo.recorder import CLOCK
 from tests.torture.engines import run
 from tests.torture.engines.faults import CANDIDATES, Fault, Kind, Verb, Whom, plan
 from tests.torture.engines.run import Run
 from tests.torture.engines.worlds import SETTINGS
+from tests.torture.progress import ProgressLog
 
 Done = tuple[str, Verb, tuple[str, ...]]
 FAST = 0.01
@@ -80,7 +82,7 @@ def standing(done: list[Done]) -> Standing:
 
 @pytest.fixture
 def running(done: list[Done], standing: Any) -> Run:
-    return Run(World(done), standing)
+    return Run(World(done), standing, ProgressLog(10**9, CLOCK.now_ns))
 
 
 @pytest.mark.parametrize("engine", SETTINGS)
@@ -168,7 +170,7 @@ async def test_every_candidate_is_called_in_the_end(
     standing.history = Led()  # type: ignore[assignment]
     await running.roll_call()
     assert running.broken == []
-    assert done == [("begin", Verb.KILL, ("a",))] * 4
+    assert done == [("begin", Verb.KILL, ("a",))] * 3 + [("begin", Verb.CRASH, ("a",))]
 
 
 async def test_a_candidate_that_ends_by_itself_is_broken_and_a_server_is_started_again(
@@ -180,3 +182,13 @@ async def test_a_candidate_that_ends_by_itself_is_broken_and_a_server_is_started
     assert running.notes == {"server m0 ended with status -6": 1}
     assert isinstance(running.world, World)
     assert running.world.started == ["m0"]
+
+
+@pytest.mark.parametrize("whom", [Whom.HOLDER, Whom.SERVERS])
+async def test_later_faults_do_not_hide_a_stall(running: Run, whom: Whom) -> None:
+    running.progress = progress = ProgressLog(50_000_000, lambda: 0)
+    progress.note("available", election="e", process="b")
+    await running.faults_until(
+        time.monotonic() + 60, iter([Fault(Kind(Verb.STOP, whom), 0.0, 5, 0, FAST)] * 2)
+    )
+    assert max(stall.duration_ns for stall in stalls(progress.events, "e")) > progress.bound_ns

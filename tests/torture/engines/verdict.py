@@ -59,6 +59,7 @@ class Report:
             "refused": self.judgement.refused,
             "leaderless_s": round((end_ns - begin_ns) / 1e9, 2),
             "leaderless_during": meanwhile,
+            "longest_stall_s": round((self.judgement.longest_stall_ns or 0) / 1e9, 2),
             "excused": [finding.explanation for finding in self.excused],
             "findings": [f"{finding.fault}: {finding.explanation}" for finding in self.faults],
             "gaps": list(self.judgement.gaps),
@@ -75,9 +76,10 @@ def report(
     ttl_s: float,
     broken: Sequence[str] = (),
     notes: Mapping[str, int] | None = None,
+    progress_within_ns: int | None = None,
 ) -> Report:
     """`events` in order of time. `excuses`: for how many TTLs after such a fault two may believe that they lead."""
-    judgement = judge(events)
+    judgement = judge(events, progress_within_ns=progress_within_ns)
     windows = [
         (one.begin_ns, one.end_ns + int(excuses[one.kind] * ttl_s * 1e9))
         for one in struck

@@ -126,6 +126,10 @@ class Lab:
         self._clients.append(engine)
         return engine
 
+    async def disconnect(self, client: Engine) -> None:
+        self._clients.remove(client)
+        await client.close()
+
     async def session(
         self, engine: Engine, ttl: float | None = None, *, release_delay: float = 0.0
     ) -> Session:

@@ -10,6 +10,7 @@ from typing import Final
 from incumbent.check.history import HistoryEvent, HistoryEventKind
 from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.errors import IncumbentError, LeadershipLost
+from incumbent.leadership.campaign.candidate import BehindAnother
 from incumbent.leadership.connect import Cluster, connect
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.support.environment import Environment
@@ -76,18 +77,31 @@ class WholeCandidate:
 
     async def run(self, *, ttl_s: float, fenced: bool) -> None:
         world = environment_of(self._home, self._kernel, self._random)
+        self._resource.note(HistoryEventKind.AVAILABLE, election=ELECTION, process=self._name)
         async with connect(engine=self._engine, ttl=ttl_s, world=world) as cluster:
             while True:
                 await self._stand(cluster, fenced=fenced)
                 await asyncio.sleep(self._random.random() * THINK_MAX_S)
 
-    async def _stand(self, cluster: Cluster, *, fenced: bool) -> None:
+    async def run_short_lived(self, *, ttl_s: float, fenced: bool) -> None:
+        """Like a cron job: each attempt has a new session, and leaves if another candidate is in front."""
+        self._resource.note(HistoryEventKind.AVAILABLE, election=ELECTION, process=self._name)
+        while True:
+            world = environment_of(self._home, self._kernel, self._random)
+            async with connect(engine=self._engine, ttl=ttl_s, world=world) as cluster:
+                await self._stand(cluster, fenced=fenced, waits=False)
+            await asyncio.sleep(self._random.uniform(ttl_s, 2 * ttl_s))
+
+    async def _stand(self, cluster: Cluster, *, fenced: bool, waits: bool = True) -> None:
         election = cluster.election(ELECTION, candidate=self._name, fenced=fenced, listener=self._listen)
+        campaign = election.campaign()
+        if not waits:
+            campaign.only_as_first()
         # the cluster does not answer: try again
         try:
-            async with election.campaign() as term:
+            async with campaign as term:
                 await self._lead(term)
-        except LeadershipLost:
+        except (LeadershipLost, BehindAnother):
             return
         except IncumbentError:
             await asyncio.sleep(THINK_MAX_S)

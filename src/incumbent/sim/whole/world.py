@@ -10,13 +10,16 @@ from typing import Final
 
 from incumbent.check.history import HistoryEventKind
 from incumbent.check.leadership import ElectionFault, ElectionVerdict, judge
+from incumbent.check.progress import progress_bound_ns
+from incumbent.consensus.api import Message
 from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.errors import invariant
 from incumbent.ids import NodeId, RequestId
+from incumbent.leadership.election import RELEASE_DELAY_S
 from incumbent.node.api import RequestResult
 from incumbent.sim.network import MS
 from incumbent.sim.voter import SimVoter, VoterHost
-from incumbent.sim.whole.candidate import SimResource, WholeCandidate
+from incumbent.sim.whole.candidate import WRITE_DELAY_MAX_NS, SimResource, WholeCandidate
 from incumbent.sim.whole.link import SimLink
 from incumbent.sim.whole.voter import WholeVoter
 from incumbent.sim.world import SimWorld, WorldConfig
@@ -25,6 +28,10 @@ CANDIDATES: Final = 3
 TTL_S: Final = 0.4
 LEADER_WITHIN_NS: Final = 15_000 * MS
 """After healing, a candidate must be elected through the leadership API, and write, within this time."""
+RETRIES_S: Final = 4.0
+"""For the progress rule. Less than is promised, because a simulated request fails after 0.4 s."""
+FAST_NS: Final = 5 * MS
+"""With slower links or disks, a term with this short TTL may not start, so the engine counts as unreachable."""
 
 
 _SILENCE: Final = logging.NullHandler()
@@ -32,12 +39,18 @@ _SILENCE: Final = logging.NullHandler()
 
 class WholeWorld(SimWorld):
     def __init__(self, setting: WorldConfig) -> None:
+        self._reachable = False
+        self._short_lived = False
         self.whole: dict[NodeId, WholeVoter] = {}
         # faults are on purpose here, so the log would be full of errors
         logging.getLogger("incumbent").addHandler(_SILENCE)
         super().__init__(replace(setting, candidates=0))
         self.resource = SimResource(self.kernel)
         self._fenced = setting.seed % 2 == 0
+        self.resource.note(HistoryEventKind.OUTAGE)  # until the voters have a leader
+        self.progress_within_ns = progress_bound_ns(
+            TTL_S, 0.0 if self._fenced else RELEASE_DELAY_S, RETRIES_S
+        )
         self._lives = 0
         for voter in list(self.whole.values())[:CANDIDATES]:
             voter.on_start = self._stand
@@ -55,6 +68,20 @@ class WholeWorld(SimWorld):
     def crashed(self, voter: SimVoter) -> None:
         super().crashed(voter)
         self.resource.note(HistoryEventKind.KILLED, process=self._name(voter))
+
+    def stepped(self, voter: SimVoter, cause: Message | None) -> None:
+        super().stepped(voter, cause)
+        if self._reachable != self._is_reachable():
+            self._reachable = not self._reachable
+            self.resource.note(HistoryEventKind.RECOVERED if self._reachable else HistoryEventKind.OUTAGE)
+
+    def _is_reachable(self) -> bool:
+        """Whether the progress rule applies. It does while a minority of the voters is down."""
+        network = self.network
+        if network.cut or network.loss or max(network.delay_span_ns, self.fsync_max_ns) > FAST_NS:
+            return False
+        disturbed = any(voter.paused or voter.fsync_max_ns is not None for voter in self.voters.values())
+        return not disturbed and self.leader() is not None
 
     def _name(self, voter: SimVoter) -> str:
         return f"{voter.me}/{voter.lives}"
@@ -74,11 +101,23 @@ class WholeWorld(SimWorld):
     async def application(self, voter: WholeVoter, engine: ClusterEngine, random: Random) -> None:
         """What runs in the voter's process until that ends."""
         candidate = WholeCandidate(voter, self._name(voter), engine, self.resource, self.kernel, random)
-        await candidate.run(ttl_s=TTL_S, fenced=self._fenced)
+        run = candidate.run_short_lived if self._short_lived else candidate.run
+        await run(ttl_s=TTL_S, fenced=self._fenced)
 
     def demand_more(self) -> None:
         _demand_a_leader(self)
+        self._replace_with_short_lived()
+        _demand_a_leader(self)
         _judge(self)
+
+    def _replace_with_short_lived(self) -> None:
+        """Crash every candidate's host, which leaves a dead holder and a dead queue behind."""
+        self._short_lived = True
+        for voter in list(self.whole.values())[:CANDIDATES]:
+            if voter.node is not None:
+                self.crash(voter)
+                voter.start()
+        self.run_for(WRITE_DELAY_MAX_NS)  # the dead holder's last writes are not the new clients' work
 
     def close(self) -> None:
         for voter in self.whole.values():
@@ -98,8 +137,9 @@ def _demand_a_leader(world: WholeWorld) -> None:
 
 
 def _judge(world: WholeWorld) -> None:
-    """Tokens rise, and stale writes are refused. While clocks keep their limit, no two leaderships overlap."""
-    found = judge(world.resource.history)
+    """Work is done in time, tokens rise, and stale writes are refused.
+    While clocks keep their limit, no two leaderships overlap."""
+    found = judge(world.resource.history, progress_within_ns=world.progress_within_ns)
     beyond_bound = (
         {ElectionFault.OVERLAP, ElectionFault.ACTED_OUTSIDE_TERM} if not world.elections.lawful else set()
     )
