@@ -65,7 +65,7 @@ def test_every_public_name_is_there_and_listed() -> None:
 @pytest.mark.parametrize(
     ("owner", "names"),
     [
-        (incumbent.Cluster, ["election", "engine", "guarantees"]),
+        (incumbent.Cluster, ["election", "engine", "guarantees", "last_error"]),
         (
             incumbent.Election,
             [
@@ -82,7 +82,7 @@ def test_every_public_name_is_there_and_listed() -> None:
                 "try_campaign",
             ],
         ),
-        (incumbent.blocking.Cluster, ["close", "election", "guarantees"]),
+        (incumbent.blocking.Cluster, ["close", "election", "guarantees", "last_error"]),
         (
             incumbent.blocking.Election,
             [

@@ -28,6 +28,7 @@ from incumbent.errors import (
 from incumbent.ids import LeaseId, Revision, name_of
 from incumbent.kv.api import NO_LEASE, Command, Query, Result
 from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestUnknown
+from incumbent.ports import report_retry
 from incumbent.runtime.connection import LIMITS, NetworkLimits
 from incumbent.runtime.frames import (
     Address,
@@ -197,6 +198,7 @@ class ClusterClient:
                     trouble = outcome
                 case _:
                     assert_never(outcome)
+            report_retry(EngineUnavailable(trouble))
             await self._pause(news, min(deadline - loop.time(), self._random.uniform(backoff / 2, backoff)))
             backoff = min(2 * backoff, BACKOFF_MAX_S)
             redirects = 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.catalogue.celery import CELERY
 from tests.mutants.catalogue.disks import DISKS
 from tests.mutants.catalogue.elections import ELECTIONS
 from tests.mutants.catalogue.engines import ENGINES
@@ -47,6 +48,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *PROGRAMS,
     *PROGRESS,
     *FRAMEWORKS,
+    *CELERY,
     *VERBS,
     *RESUMES,
     *RECIPES,

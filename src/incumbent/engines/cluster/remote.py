@@ -11,6 +11,7 @@ from incumbent.engines.cluster.reference import Address
 from incumbent.errors import EngineUnavailable, IncumbentError
 from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import NO_LEASE, Command, Query, Result
+from incumbent.ports import report_retry
 from incumbent.runtime.access import warn_of_open_secret
 from incumbent.runtime.client import ClusterClient
 from incumbent.runtime.connection import LIMITS
@@ -61,6 +62,8 @@ async def open_remote(
                 trouble = EngineUnavailable(f"{seed[0]}:{seed[1]} is of no formed cluster yet")
             if asyncio.get_running_loop().time() > deadline:
                 raise EngineUnavailable(f"no voter of a formed cluster was found: {trouble}")
+            if trouble is not None:
+                report_retry(trouble)
             await asyncio.sleep(PAUSE_S)
     except asyncio.CancelledError as cancelled:
         raise cancelled from trouble  # a caller with a shorter timeout can read the reason here
