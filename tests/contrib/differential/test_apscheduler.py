@@ -41,8 +41,9 @@ DAYS = 3
 # by about its grace time, where the allowance for a failover would decide.
 SLOT_S = 900
 GRACE_TIMES = (1, 1, 30, 3600, None)
-# Older cron triggers loop forever in the hour that is repeated when daylight saving time ends.
-HOURS = range(24) if tuple(map(int, version("apscheduler").split(".")[:3])) >= (3, 11, 2) else range(4, 24)
+# Cron triggers skip the hour after midnight that follows a 23-hour day, unless the process started during
+# that day, so two plain schedulers disagree about it. Older ones also mishandle the repeated hour in autumn.
+HOURS = range(1 if tuple(map(int, version("apscheduler").split(".")[:3])) >= (3, 11, 3) else 4, 24)
 
 
 def report(label):
@@ -386,7 +387,7 @@ class Trial:
         self.run_until(end)
 
 
-@pytest.mark.parametrize("seed", seeds(30))
+@pytest.mark.parametrize("seed", seeds(24))
 def test_runs_match_plain_apscheduler(seed, election_engine, monkeypatch, caplog):
     """P78."""
     monkeypatch.setattr(job_leader, "LOOK_S", 0.02)

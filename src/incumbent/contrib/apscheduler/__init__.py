@@ -119,7 +119,7 @@ class _LeaderScheduler(DispatchingScheduler):
         with self._jobstores_lock:
             if any(store.lookup_job(job_id) for store in self._memory_stores(jobstore)):
                 self._warn_on_standby(f"the removal of job {job_id}")
-            self._overrides.pop(job_id, None)
+            self._forget(job_id)
             self._ids.forget(job_id)
         super().remove_job(job_id, jobstore)
 
@@ -128,7 +128,7 @@ class _LeaderScheduler(DispatchingScheduler):
             for store in self._memory_stores(jobstore):
                 for job in store.get_all_jobs():
                     self._warn_on_standby("the removal of all jobs")
-                    self._overrides.pop(job.id, None)
+                    self._forget(job.id)
             if jobstore is None:
                 self._ids.forget(None)
         super().remove_all_jobs(jobstore)
@@ -144,6 +144,7 @@ class _LeaderScheduler(DispatchingScheduler):
         if not is_shared(store):
             if replace_existing or not store.lookup_job(job.id):
                 self._prepare_in_memory(job)
+                self._schedules[job.id] = (job.trigger, describe(job.trigger))  # saves time when it is due
         elif replace_existing and self._is_starting_up():
             self._prepare_redeclared(job, jobstore_alias, store)
         super()._real_add_job(job, jobstore_alias, replace_existing)

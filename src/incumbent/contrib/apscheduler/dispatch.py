@@ -105,6 +105,7 @@ class DispatchingScheduler(BaseScheduler):
         self._checked_at = 0.0  # the Unix time of the last pass that submitted everything that was due
         self._startup_ids = set[str]()
         self._overrides = dict[str, Override]()
+        self._schedules = dict[str, tuple[Any, str]]()  # trigger and description of each job in memory
         self._running_keys = dict[str, str]()  # by job id, where the key in the record differs from it
         super().__init__(gconfig or {}, **options)
 
@@ -278,7 +279,9 @@ class DispatchingScheduler(BaseScheduler):
     def _due(self, store: Any, job: Any, now: datetime) -> _Due | None:
         if not (times := job._get_run_times(now)):
             return None
-        key, schedule = job.id, describe(job.trigger)
+        trigger, schedule = self._schedules.get(key := job.id, (None, ""))
+        if trigger is not job.trigger:
+            schedule = describe(job.trigger)
         last = self._leader.last(key) or 0.0
         if is_one_off(job.trigger) and is_shared(store):
             if has_default_id(job):
@@ -333,10 +336,14 @@ class DispatchingScheduler(BaseScheduler):
             copy.max_instances = sys.maxsize  # a different job with this default id may still be running
         return copy
 
+    def _forget(self, job_id: str) -> None:
+        self._overrides.pop(job_id, None)
+        self._schedules.pop(job_id, None)
+
     def _advance(self, alias: str, job: Any, following: datetime | None) -> None:
         with suppress(JobLookupError):  # another process has removed it
             if following is None:
-                self._overrides.pop(job.id, None)
+                self._forget(job.id)
                 super().remove_job(job.id, alias)
             else:
                 job.next_run_time = following
