@@ -1,0 +1,85 @@
+"""A passing run can be trusted: failures are final, skips need a reason, and claimed versions are tested."""
+
+import os
+import subprocess
+import sys
+import tomllib
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.version import Version
+
+from tests.interop.libraries import LIBRARIES, PYTHON
+from tests.servers import packages
+from tests.servers.packages import ROOT
+
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
+
+
+@pytest.mark.parametrize(("target", "steps"), [("test", 3), ("test-long", 2)])
+def test_step_that_fails_only_once_fails_the_target(target, steps, tmp_path):
+    calls = tmp_path / "calls"
+    for name in ("python", "ruff", "mypy", "pytest"):
+        body = f'echo >>{calls}; [ "$(wc -l <{calls})" != "$FAILING" ]' if name == "pytest" else ""
+        (tmp_path / name).write_text(f"#!/bin/sh\n{body}\n")
+        (tmp_path / name).chmod(0o755)
+
+    def passes(failing):
+        calls.write_text("")
+        command = ["make", "--old-file=setup", target, f"BIN={tmp_path}"]
+        environment = {"PATH": os.environ["PATH"], "FAILING": str(failing)}
+        return not subprocess.run(
+            command, cwd=ROOT, env=environment, capture_output=True, check=False
+        ).returncode
+
+    assert [passes(failing) for failing in range(1, steps + 2)] == [False] * steps + [True]
+
+
+SKIPS = """
+import pytest
+from tests.servers.packages import FetchFailed, NotAvailable
+
+def test_needless(): pytest.skip("zsh is not installed")
+def test_not_applicable(): pytest.skip("does not apply")
+def test_root(): raise NotAvailable("needs root")
+def test_download(): raise FetchFailed("no such package")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("strict", "outcomes"), [("", "sssF"), ("1", "FsFF" if os.geteuid() == 0 else "FssF")]
+)
+def test_ci_rejects_skips_of_tests_that_could_run(strict, outcomes, tmp_path):
+    (tmp_path / "test_it.py").write_text(SKIPS)
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "-p", "tests.skips"],
+        cwd=tmp_path,
+        env={**os.environ, "PYTHONPATH": str(ROOT), "INCUMBENT_TEST_STRICT": strict},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.stdout.split()[0] == outcomes
+
+
+def test_ci_rejects_a_download_during_a_test(monkeypatch, tmp_path):
+    monkeypatch.setattr(packages, "CACHE", tmp_path)
+    monkeypatch.setenv("INCUMBENT_TEST_STRICT", "1")
+    with pytest.raises(packages.FetchFailed, match="during a test"):
+        packages._once("server", print)
+
+
+def test_oldest_allowed_release_of_each_library_is_tested():
+    groups = [*PROJECT["project"]["optional-dependencies"].values(), PROJECT["dependency-groups"]["dev"]]
+    required = {each.name: each.specifier for group in groups for each in map(Requirement, group)}
+    for name, (oldest, newest) in LIBRARIES.items():
+        allowed = required[Requirement(name).name]
+        (floor,) = (Version(bound.version) for bound in allowed if bound.operator == ">=")
+        assert Version(oldest).release[:2] == floor.release[:2], name
+        assert newest in allowed
+
+
+def test_oldest_and_newest_advertised_python_are_tested():
+    advertised = [line.split()[-1] for line in PROJECT["project"]["classifiers"] if "Python :: 3." in line]
+    assert (advertised[0], advertised[-1]) == PYTHON
