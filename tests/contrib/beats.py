@@ -99,6 +99,8 @@ class Beats:
 
     def run_without_engine(self):
         """Tick during an outage that the leader only notices when its write gets no response."""
+        # Simulated time has passed since the last tick, so let the leader's background save catch up.
+        until(lambda: not any(b._leader.leads and b._leader._record.unsaved for b in self.running))
         expiry = threading.Timer(0.01, self.engine.pass_time, [2 * TTL_S])
         with self.engine.cut_off():
             expiry.start()

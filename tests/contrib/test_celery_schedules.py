@@ -40,6 +40,15 @@ def test_deployments_without_a_schedule_file_do_not_postpone_a_task(beats):
     assert sent == [[], [], ["daily"]] * 2
 
 
+def test_failovers_do_not_block_a_frequent_task_behind_an_hourly_one(beats):
+    app = beats.app(beat_schedule=tasks(often=1, hourly=HOUR))
+    beats.start(app), beats.start(app)
+    for _ in range(2):
+        assert beats.run(HOUR) == ["hourly", "often"]
+        beats.hand_over()
+        assert [beats.run(1) for _ in range(3)] == [["often"]] * 3
+
+
 def test_crontab_keeps_its_time_zone(beats):
     deploy(beats, timezone="Europe/Berlin", beat_schedule=tasks(report=crontab(hour=6, minute=0)))
     assert [hour for hour in range(1, 49) if beats.run(HOUR)] == [5, 29]

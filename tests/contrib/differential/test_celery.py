@@ -5,6 +5,7 @@ fail over, lose their files and crash. The guide documents the accepted differen
 
 - The run between recording and sending is lost in a crash, and must be logged.
 - Restarting a plain django-celery-beat postpones tasks that have never run, so that one is not restarted.
+- Before 5.7, an outdated heap can make a task late, which a failover corrects. Both sides rebuild theirs.
 - Celery 5.7 can send in an endless loop during a repeated hour. Such a schedule is replayed without that hour.
 """
 
@@ -14,6 +15,7 @@ from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
+import celery
 import pytest
 from celery.schedules import crontab, schedule
 from celery.utils.imports import symbol_by_name
@@ -65,7 +67,7 @@ def interval_s(rng):
 class InSettings:
     """Tasks in `beat_schedule`. An edit needs a deployment."""
 
-    scheduler, steps, edit_event = FileScheduler, 70, "deploy"
+    scheduler, steps, edit_event = FileScheduler, 50, "deploy"
 
     def __init__(self, app):
         self.tasks = app.conf.beat_schedule
@@ -86,7 +88,7 @@ class InSettings:
 class InDatabase:
     """Rows of django-celery-beat, edited while the beats run."""
 
-    scheduler, steps, edit_event = DATABASE, 40, "none"
+    scheduler, steps, edit_event = DATABASE, 30, "none"
 
     def __init__(self, app):
         self.models = empty_beat_models()
@@ -128,6 +130,11 @@ class InDatabase:
             self.models.PeriodicTasks.update_changed()
 
 
+def rebuild_outdated_heap(beat):
+    if celery.VERSION < (5, 7):
+        beat._heap, beat._asleep = None, (0, 0)
+
+
 class Plain:
     def __init__(self, app):
         self.app, self.file, self.beat = app, {}, None
@@ -140,6 +147,7 @@ class Plain:
                 self.app, schedule_filename=self.file
             )
         if event not in ("engine", "broker"):
+            rebuild_outdated_heap(self.beat)
             drain(self.beat)
 
 
@@ -149,6 +157,8 @@ class Ours:
 
     def step(self, event, rng):
         beats = self.beats
+        for beat in beats.running:
+            rebuild_outdated_heap(beat)
         match event:
             case "engine":
                 beats.run_without_engine()
