@@ -131,7 +131,7 @@ class InDatabase:
 
 
 def rebuild_outdated_heap(beat):
-    if celery.VERSION < (5, 7):
+    if celery.VERSION < (5, 7) and isinstance(beat, FileScheduler):  # the database scheduler does it itself
         beat._heap, beat._asleep = None, (0, 0)
 
 
