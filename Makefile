@@ -7,6 +7,8 @@ PYTEST := $(BIN)/pytest -q
 REPORTS := .cache/reports
 # Slow tests mostly wait, so more files run at a time than there are cores.
 PARALLEL := -n 4 --dist loadfile
+# Container images often set this, and each process that a test starts would compile the source again.
+unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
 .PHONY: help setup servers demo test test-long test-versions check fix interop bench mutants soak torture explore lock clean

@@ -200,6 +200,7 @@ def test_an_outage_of_all_members_ends_the_term_and_is_recovered_from(
         candidates.judged()
 
 
+@pytest.mark.timing
 async def test_a_restored_etcd_ends_the_term_and_a_newcomer_is_stopped_by_the_sink(tmp_path: Path) -> None:
     """P31, P33: who was connected ends its term and waits for the bump; who was not gets a token that the resource has seen above.
     After the bump the first leads again, above all."""

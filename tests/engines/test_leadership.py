@@ -24,6 +24,7 @@ async def cluster(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Clu
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.__name__)
+@pytest.mark.timing
 async def test_on_a_directory(story: Story, tmp_path: Path) -> None:
     async def client() -> Engine:
         return await LocalEngine.open(tmp_path / "engine")
@@ -32,5 +33,6 @@ async def test_on_a_directory(story: Story, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.__name__)
+@pytest.mark.timing
 async def test_on_three_voters(story: Story, cluster: Cluster) -> None:
     await perform(story, ClusterService(cluster).client)

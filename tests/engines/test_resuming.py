@@ -44,7 +44,12 @@ def _resumed(directory: Path, url: str, standing: Candidates, ttl_s: float, *, p
     standing.start("a", url)
     token = until_written(standing, 0)
 
-    standing.stop("a")
+    # Paused inside a transaction, the leader would keep the database locked for the second process.
+    with closing(
+        sqlite3.connect(directory / "jobs.db", isolation_level=None, timeout=PATIENCE_S)
+    ) as database:
+        database.execute("BEGIN EXCLUSIVE")
+        standing.stop("a")
     standing.start("b", url)
     standing.until(lambda: "is held by a live process" in standing.log.read_text(), "nobody was refused")
     standing.go_on("a")

@@ -63,6 +63,8 @@ def test_a_stopped_holder_is_succeeded_and_wakes_up_deposed(
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
 @pytest.mark.parametrize("whom", ["leader", "follower"])
+@pytest.mark.long
+@pytest.mark.timing
 def test_an_ensemble_that_loses_a_member_keeps_one_leader(
     zookeepers: ZooKeeperService, tmp_path: Path, whom: str, number: signal.Signals
 ) -> None:

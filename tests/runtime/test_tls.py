@@ -100,6 +100,7 @@ async def test_tls_to_a_port_without_is_told_so(tmp_path: Path, authority: Autho
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_clients_certificate_cannot_speak_as_a_voter(tmp_path: Path, authority: Authority) -> None:
     async with secured(tmp_path, authority, "a", "b", "c") as three:
         leader = await three.leader()

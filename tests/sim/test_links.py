@@ -122,6 +122,7 @@ def test_every_directed_matrix_of_three() -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(200)
 @pytest.mark.parametrize("block", range(8))
+@pytest.mark.long
 def test_every_symmetric_matrix_of_five(block: int) -> None:
     """All 1,024, from equal logs."""
     names = world_of(0, 5).names
@@ -139,6 +140,7 @@ def hopeless(world: SimWorld) -> bool:
 @pytest.mark.slow
 @pytest.mark.timeout(200)
 @pytest.mark.parametrize("block", range(8))
+@pytest.mark.long
 def test_every_symmetric_matrix_of_five_with_writes_on_their_way(block: int) -> None:
     """If nothing is done although a node is connected with a quorum, the logs are the reason. That is shown for each case, and
     there are few."""

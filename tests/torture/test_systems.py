@@ -15,6 +15,7 @@ SECONDS = 5.0
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("engine", SERVERS)
 @pytest.mark.parametrize("system", ["ring", "standby"])
+@pytest.mark.long
 async def test_a_system_survives_a_slice_of_torture(system, engine, seed):
     """P67 P70 P71."""
     if (why := can_run()) is not None:

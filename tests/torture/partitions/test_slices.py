@@ -17,6 +17,7 @@ SECONDS = 5.0
 @pytest.mark.slow
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("engine", SERVERS)
+@pytest.mark.long
 def test_no_message_is_lost_or_doubled_in_a_slice_of_torture(engine, tmp_path, seed):
     """P60, P61, P62, P64."""
     if (why := can_run()) is not None:
