@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 from contextlib import closing
 from pathlib import Path
@@ -186,7 +185,7 @@ def test_url_precedence(url_for, monkeypatch, tmp_path, caplog) -> None:
 
 @pytest.fixture(scope="module")
 def database():
-    with postgres(fsync="off", unix_socket_directories=f"@incumbent-test-{os.getpid()}") as server:
+    with postgres(fsync="off", unix_socket_directories=".") as server:
         server.ask('CREATE ROLE "own%er"; CREATE ROLE web LOGIN NOINHERIT IN ROLE "own%er"')
         yield server
 
@@ -220,7 +219,7 @@ def test_engine_connects_where_and_as_whom_django_does(
         monkeypatch.setenv("PGPORT", str(port))
     changes = {
         "options": {"OPTIONS": {"connect_timeout": 5, "options": "-c search_path=app", "keepalives": 1}},
-        "socket": {"HOST": database.settings["unix_socket_directories"]},
+        "socket": {"HOST": str(database.data(PRIMARY))},
         "service": {"NAME": "", "USER": "", "PORT": "", "OPTIONS": {"service": "shop"}},
         "hostaddr": {"HOST": "db.invalid", "OPTIONS": {"hostaddr": host}},
         "pgport": {"PORT": ""},
