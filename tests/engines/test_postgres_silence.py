@@ -164,6 +164,7 @@ def test_errors_say_what_they_mean(raised: type[psycopg.Error], means: type[Incu
 @pytest.mark.parametrize(
     ("words", "means"),
     [
+        ('invalid sslmode value: "requier"', InvalidInput),
         ("connection refused", EngineUnavailable),
         ("FATAL:  the database system is starting up", EngineUnavailable),
         ('FATAL:  LDAP authentication failed for user "app"', EngineUnavailable),  # its server may be down

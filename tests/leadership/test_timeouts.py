@@ -6,6 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from incumbent.cli import main
+from incumbent.engines import registry
 from incumbent.errors import EngineError, EngineUnavailable
 from incumbent.leadership.campaign.wait_limit import EXPIRIES_MAX
 from incumbent.leadership.view.dead_members import SLACK_S
@@ -14,6 +16,7 @@ from incumbent.recipes.lock import Lock
 from incumbent.recipes.membership import Membership
 from incumbent.recipes.semaphore import Semaphore
 from incumbent.sim.loop import simulate
+from tests.engines.stranger import StrangerEngine, StrangerStore
 from tests.leadership.lab import Lab, mend
 
 
@@ -107,3 +110,15 @@ def test_an_extension_ends_with_the_suspicion_and_is_bounded(suspect_s, waited_s
 
     simulate(story, seed=1)
     assert "last error" not in caplog.text
+
+
+@pytest.mark.slow
+def test_status_prints_the_last_error(monkeypatch, capsys, tmp_path):
+    async def look(_):
+        engine = StrangerEngine(StrangerStore(lambda: 0))
+        engine.on_request = fails
+        return engine
+
+    monkeypatch.setattr(registry, "look", look)
+    assert main(["status", "--timeout", "0.5", f"local://{tmp_path}", "x"]) == 2
+    assert "last error: EngineUnavailable: disk is full" in capsys.readouterr().out

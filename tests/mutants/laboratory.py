@@ -18,6 +18,7 @@ from tests.mutants.mutant import Finding, Killer, Mutant, Seeds
 ROOT: Final = Path(__file__).parent.parent.parent
 COPIED: Final = (
     "src",
+    "bench",
     "tests",
     "docs",
     "examples",

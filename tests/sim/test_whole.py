@@ -19,6 +19,7 @@ from incumbent.sim.plans import STRIKES, WEATHER
 from incumbent.sim.run import build, run
 from incumbent.sim.run_config import Gear, RunConfig
 from incumbent.sim.survey import survey
+from incumbent.sim.topology import Topology
 from incumbent.sim.whole import candidate
 from incumbent.sim.whole.candidate import SimResource
 from incumbent.sim.whole.world import WholeWorld
@@ -189,3 +190,8 @@ def test_a_paused_process_does_nothing_until_it_goes_on() -> None:
     assert leader.summary is not None
     assert leader.summary.role is Role.FOLLOWER, "somebody else leads a later term"
     world.close()
+
+
+@pytest.mark.slow
+def test_candidates_in_three_regions_make_progress() -> None:
+    assert run(RunConfig(seed=0, nodes=3, topology=Topology.THREE_REGIONS, gear=Gear.WHOLE)).leaderships > 1

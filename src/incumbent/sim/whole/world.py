@@ -18,6 +18,7 @@ from incumbent.ids import NodeId, RequestId
 from incumbent.leadership.election import RELEASE_DELAY_S
 from incumbent.node.api import RequestResult
 from incumbent.sim.network import MS
+from incumbent.sim.topology import Topology
 from incumbent.sim.voter import SimVoter, VoterHost
 from incumbent.sim.whole.candidate import WRITE_DELAY_MAX_NS, SimResource, WholeCandidate
 from incumbent.sim.whole.link import SimLink
@@ -26,6 +27,8 @@ from incumbent.sim.world import SimWorld, WorldConfig
 
 CANDIDATES: Final = 3
 TTL_S: Final = 0.4
+TTL_ACROSS_REGIONS_S: Final = 1.6
+"""A term starts only if the engine responds within TTL/3."""
 LEADER_WITHIN_NS: Final = 15_000 * MS
 """After healing, a candidate must be elected through the leadership API, and write, within this time."""
 RETRIES_S: Final = 4.0
@@ -39,6 +42,7 @@ _SILENCE: Final = logging.NullHandler()
 
 class WholeWorld(SimWorld):
     def __init__(self, setting: WorldConfig) -> None:
+        self._ttl_s = TTL_ACROSS_REGIONS_S if setting.topology is Topology.THREE_REGIONS else TTL_S
         self._reachable = False
         self._short_lived = False
         self.whole: dict[NodeId, WholeVoter] = {}
@@ -49,7 +53,7 @@ class WholeWorld(SimWorld):
         self._fenced = setting.seed % 2 == 0
         self.resource.note(HistoryEventKind.OUTAGE)  # until the voters have a leader
         self.progress_within_ns = progress_bound_ns(
-            TTL_S, 0.0 if self._fenced else RELEASE_DELAY_S, RETRIES_S
+            self._ttl_s, 0.0 if self._fenced else RELEASE_DELAY_S, RETRIES_S
         )
         self._lives = 0
         for voter in list(self.whole.values())[:CANDIDATES]:
@@ -102,7 +106,7 @@ class WholeWorld(SimWorld):
         """What runs in the voter's process until that ends."""
         candidate = WholeCandidate(voter, self._name(voter), engine, self.resource, self.kernel, random)
         run = candidate.run_short_lived if self._short_lived else candidate.run
-        await run(ttl_s=TTL_S, fenced=self._fenced)
+        await run(ttl_s=self._ttl_s, fenced=self._fenced)
 
     def demand_more(self) -> None:
         _demand_a_leader(self)
