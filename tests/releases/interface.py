@@ -1,109 +1,137 @@
-"""What programs may use of a release, as JSON: the documented classes and functions with their arguments, and all commands.
+"""What the imported release accepts outside Python: commands, flags, settings, variables and URL options.
 
-Run it with a release's source to record that: ``PYTHONPATH=THERE/src python tests/releases/interface.py > interface-COMMIT.json``.
+The result is a flat dictionary of facts. A later release may add facts, but not drop or change one.
 """
 
 from __future__ import annotations
 
 import argparse
-import inspect
 import json
-from collections.abc import Iterator
-from enum import Enum
-from importlib import import_module
+import os
+from contextlib import suppress
+from importlib.util import find_spec
+from operator import attrgetter
+from pathlib import Path
+from unittest import mock
 
-DOCUMENTED = {
-    "incumbent": "",
-    "incumbent.blocking": "connect Cluster Election",
-    "incumbent.engines.api": "Cell CellWrite Claimed Ender Engine Guarantees Member Roster Session Waiting",
-    "incumbent.engines.url": "EngineUrl",
-    "incumbent.fencing.api": "Fence",
-    "incumbent.fencing.asgi": "Fenced",
-    "incumbent.fencing.files": "Fence",
-    "incumbent.fencing.http": "Admitted",
-    "incumbent.fencing.memory": "Fence",
-    "incumbent.fencing.postgres": "Fence",
-    "incumbent.fencing.redis": "Check Fence",
-    "incumbent.fencing.refusals": "Refusal",
-    "incumbent.fencing.rule": "parse_token",
-    "incumbent.fencing.sql": "Check",
-    "incumbent.fencing.sqlite": "Fence",
-    "incumbent.fencing.wsgi": "Fenced",
-    "incumbent.leadership.roll": "UNKNOWN",
-    "incumbent.leadership.term": "Term",
-    "incumbent.recipes.blocking": "Lock Membership Ring Schedule Semaphore",
-    "incumbent.recipes.lock": "Lock",
-    "incumbent.recipes.membership": "Membership News Peer news_between",
-    "incumbent.recipes.ring": "Ring",
-    "incumbent.recipes.schedule": "Schedule",
-    "incumbent.recipes.semaphore": "Semaphore Slot",
-    "incumbent.recipes.ticks": "Mark Missed Tick",
-    "incumbent.recipes.view": "View",
-    "incumbent.server.board": "Board",
-    "incumbent.server.http": "StatusServer",
-    "incumbent.server.terms": "pages",
-    "incumbent.testing": "",
+from incumbent import cli
+from incumbent.cli.options import OPTIONS
+from incumbent.cli.settings import settings
+from incumbent.engines import registry
+from incumbent.engines.url import EngineUrl
+from incumbent.errors import InvalidInput
+from tests.releases.processes import free_address
+
+SETTING_FIELDS = {
+    "heartbeat_ms": "timing.heartbeat_ns",
+    "election_ms": "timing.election_timeout_min_ns",
+    "election_ms_max": "timing.adaptive_max_ns",
+    "log_tail_entries": "limits.replica.compaction_tail",
 }
-"""Names in each module; none: those of its ``__all__``."""
-GIVEN = {"Candidate", "Cluster", "Election", "Handover", "Outcome", "Record", "Term", "TermEvent"}
-"""Programs get objects of these classes, and do not make them."""
-
-BUILT_IN = {*dir(Exception), *dir(tuple)}
+"""Settings whose field in the voter's configuration has another name."""
 
 
-def interface() -> dict[str, list[str]]:
-    """What each class, method, function ("module:Class.method") and command takes."""
-    found: dict[str, list[str]] = {}
-    for name, listed in DOCUMENTED.items():
-        module = import_module(name)
-        for public in listed.split() or module.__all__:
-            found |= dict(_of(f"{name}:{public}", public, getattr(module, public)))
-    return found | dict(_commands())
+async def interface(directory):
+    with mock.patch.dict(os.environ, clear=True):
+        return dict([*_commands(), *_variables(), *_settings(Path(directory)), *await _urls(directory)])
 
 
-def _of(path: str, name: str, value: object) -> Iterator[tuple[str, list[str]]]:
-    if isinstance(value, type) and issubclass(value, Enum):
-        yield path, [f"*{member.name}={member.value}" for member in value]
-        return
-    yield path, [] if name in GIVEN else arguments(value)
-    for public in dir(value) if isinstance(value, type) else ():
-        member = getattr(value, public)
-        if not public.startswith("_") and public not in BUILT_IN and not isinstance(member, type):
-            yield f"{path}.{public}", arguments(member)
-
-
-def arguments(value: object) -> list[str]:
-    """The names in order; "=" behind an argument that may be left out, "*" in front of one that is given by name."""
-    try:
-        signature = inspect.signature(value)  # type: ignore[arg-type]
-    except (TypeError, ValueError):
-        return []  # it is not called
-    marks = {
-        inspect.Parameter.KEYWORD_ONLY: "*",
-        inspect.Parameter.VAR_POSITIONAL: "...",
-        inspect.Parameter.VAR_KEYWORD: "...",
-    }
+def differences(recorded, current):
+    """A recorded None only requires that the fact is still present."""
     return [
-        f"{marks.get(one.kind, '')}{one.name}{'' if one.default is one.empty else '='}"
-        for one in signature.parameters.values()
+        f"{fact}: was {old!r}, is {current[fact]!r}" if fact in current else f"{fact}: is gone"
+        for fact, old in recorded.items()
+        if fact not in current or old not in (None, current[fact])
     ]
 
 
-def _commands() -> Iterator[tuple[str, list[str]]]:
-    from incumbent.cli import build_parser
-
-    waiting = [("incumbent", build_parser())]
-    while waiting:
-        name, parser = waiting.pop()
-        verbs = [action for action in parser._actions if isinstance(action, argparse._SubParsersAction)]
-        given = [
-            f"<{a.nargs or 1}>"
-            for a in parser._actions
-            if not a.option_strings and a not in verbs and a.help != argparse.SUPPRESS
-        ]
-        yield name, [*(option for action in parser._actions for option in action.option_strings), *given]
-        waiting += [(f"{name} {verb}", own) for action in verbs for verb, own in action.choices.items()]
+def _parsers(name, parser):
+    subcommands = [each for each in parser._actions if isinstance(each, argparse._SubParsersAction)]
+    yield name, [each for each in parser._actions if each not in subcommands]
+    for action in subcommands:
+        for verb, subparser in action.choices.items():
+            yield from _parsers(f"{name} {verb}", subparser)
 
 
-if __name__ == "__main__":
-    print(json.dumps(dict(sorted(interface().items())), separators=(",", ":")).replace('],"', '],\n"'))
+def _commands():
+    parsers = dict(_parsers("incumbent", cli.build_parser()))
+    if find_spec("incumbent.contrib"):
+        from incumbent.contrib.django.management.commands.lead import Command
+
+        Command().add_arguments(lead := argparse.ArgumentParser())
+        parsers |= _parsers("manage.py lead", lead)
+    for name, actions in parsers.items():
+        # Whether argparse marks a variadic argument as required depends on the Python version.
+        required = [each for each in actions if each.required and each.nargs not in ("*", argparse.REMAINDER)]
+        yield f"{name} requires", sorted((*each.option_strings, "argument")[0] for each in required)
+        effective = _run_defaults() if name == "incumbent run" else None
+        positional = [each for each in actions if not each.option_strings and each.help != argparse.SUPPRESS]
+        labelled = [(f"argument {number}", each) for number, each in enumerate(positional, 1)]
+        for label, action in labelled + [(flag, each) for each in actions for flag in each.option_strings]:
+            yield f"{name} {label} values", 1 if action.nargs is None else action.nargs
+            default = getattr(effective, action.dest, action.default)
+            if action.option_strings and default not in (None, argparse.SUPPRESS):
+                yield f"{name} {label} default", json.loads(json.dumps(default, default=str))
+            yield from ((f"{name} {label} accepts {choice}", True) for choice in action.choices or ())
+
+
+def _run_defaults():
+    """`run` fills in its defaults after parsing."""
+    from incumbent.run.options import RunOptions
+
+    given = cli.build_parser().parse_args(["run", "URL", "job"], argparse.Namespace(program=["true"]))
+    return RunOptions.of("URL", given)
+
+
+def _variables():
+    """The flags whose default follows the variable of the same name."""
+
+    def defaults():
+        parsers = _parsers("incumbent", cli.build_parser())
+        return {
+            (name, f"INCUMBENT_{each.dest.upper()}"): each.default for name, own in parsers for each in own
+        }
+
+    unset = defaults()
+    with mock.patch.dict(os.environ, {variable: "1" for _, variable in unset}):
+        changed = [key for key, default in defaults().items() if default != unset[key]]
+    return [(f"{name} reads {variable}", True) for name, variable in changed]
+
+
+def _settings(directory):
+    """Each setting of `serve`: its default, and that the file and the variable act as the flag does."""
+    file = directory / "serve.toml"
+
+    def load(in_file, environment, flags):
+        values = {"node": "a", "data_dir": "data"} | in_file
+        file.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in values.items()))
+        try:
+            return settings(str(file), environment, flags)
+        except InvalidInput as error:  # an invalid value also shows that the setting was read
+            return str(error)
+
+    default = load({}, {}, {})
+    for key in (option.key for option in OPTIONS):
+        variable, by_flag = f"INCUMBENT_{key.upper()}", load({}, {}, {key: "1"})
+        yield f"serve reads the key {key}", load({key: "1"}, {}, {}) == by_flag != default
+        yield f"serve reads {variable}", load({}, {variable: "1"}, {}) == by_flag != default
+        for field in (SETTING_FIELDS.get(key, key), f"limits.{key}"):
+            with suppress(AttributeError):
+                yield f"serve default of {key}", str(attrgetter(field)(default.voter))
+
+
+class _Intercepted(Exception):
+    """Stops `connect` at the check of the options, before it contacts a server."""
+
+
+async def _urls(directory):
+    urls = {scheme: f"{scheme}://{free_address()}" for scheme in registry.BUILT_IN}
+    urls |= {"local": f"local://{directory}", "embedded cluster": f"cluster://{directory}"}
+    urls["kubernetes"] = f"kubernetes://default?kubeconfig={directory}/missing"
+    facts = []
+    for name, url in urls.items():
+        with mock.patch.object(EngineUrl, "allow_options", side_effect=_Intercepted) as check:
+            with suppress(_Intercepted):
+                await registry.connect(url)
+            facts += [(f"{name} URL accepts {option}", True) for option in check.call_args.args[0]]
+    return facts

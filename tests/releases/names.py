@@ -42,10 +42,10 @@ IMPORT = re.compile(r"^\s*from (incumbent[\w.]*) import (\([^)]*\)|[\w, ]+)", re
 INSTANCE_ATTRIBUTE = object()
 
 
-def record(tree: Path, known: Iterable[str]) -> dict[str, Any]:
+def record(tree: str, known: Iterable[str]) -> dict[str, Any]:
     """Describe the public names of `tree`, and those in `known` that it has, each with its members."""
     found = {}
-    for name in {*known, *_exported(tree), *_documented(tree)}:
+    for name in {*known, *_exported(Path(tree)), *_documented(Path(tree))}:
         if (description := describe(name)) is not None:
             found[name] = description
             if description["kind"] == "class":

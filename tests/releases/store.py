@@ -1,7 +1,6 @@
 """Writes an archive of everything that a release stores on disks, for later releases to open.
 
-Run it with that release's source: ``PYTHONPATH=THERE/src python tests/releases/store.py tests/releases/stored-COMMIT.tar.gz``.
-`contents.json` in it says what was written.
+`record.py` runs it with that release's source. `contents.json` in it says what was written.
 """
 
 from __future__ import annotations
@@ -19,9 +18,9 @@ from tempfile import TemporaryDirectory
 
 import incumbent
 from incumbent.fencing import files, sqlite
+from tests.releases.processes import free_address
 
 ELECTION = "billing"
-PORT = 17400
 PROGRAM = """
 import asyncio, sys, incumbent
 async def main():
@@ -62,7 +61,7 @@ def write(there: Path) -> None:
     page["origin"] |= {"boot": "another", "machine": "another"}  # this machine's are nobody's business
     (there / "resume").write_text(json.dumps(page))
 
-    address = f"127.0.0.1:{PORT}"
+    address = free_address()
     options = (
         "--node",
         "a",

@@ -1,55 +1,74 @@
-"""Programs and scripts that were written for an earlier release find everything where it was."""
+"""Flags, settings, URL options, exit codes, JSON keys, endpoints and metrics of every release still work."""
 
 from __future__ import annotations
 
 import json
-from pathlib import Path
+import re
+from functools import partial
 
 import pytest
 
-from tests.releases.interface import interface
-
-HERE = Path(__file__).parent
-MAY_BE_LEFT_OUT = ("<?>", "<*>")  # arguments of commands
-
-
-def broken(before: list[str], now: list[str]) -> list[str]:
-    """What a caller written for `before` may not do any more. Members of enumerations and options of commands are arguments here."""
-    places, places_now = ([one.rstrip("=") for one in each if one[0] not in "*-"] for each in (before, now))
-    names, names_now = ({one.strip("*=") for one in each} for each in (before, now))
-    optional = {one.strip("*=") for one in before if one.endswith("=")}
-    required = {
-        one.strip("*") for one in now if one[0] != "-" and "=" not in one and one not in MAY_BE_LEFT_OUT
-    }
-    if lost := sorted(names - names_now):
-        return lost
-    if places != places_now[: len(places)]:
-        return ["the order of arguments"]
-    return [f"{one} is required" for one in sorted(required - (names - optional))]
+from incumbent.engines import local
+from incumbent.node import limits
+from incumbent.server import terms
+from tests.releases import outputs
+from tests.releases.interface import differences, interface
+from tests.releases.trees import RECORDED, ROOT, releases
 
 
-@pytest.mark.parametrize("recorded", sorted(HERE.glob("interface-*.json")), ids=lambda path: path.stem)
-def test_every_documented_name_takes_what_it_took(recorded: Path) -> None:
-    now = interface()
-    for name, before in json.loads(recorded.read_text()).items():
-        assert name in now, f"{name} is gone"
-        assert broken(before, now[name]) == [], name
+def breaks(name, current, since="0.1.0"):
+    recorded = (json.loads((RECORDED / version / f"{name}.json").read_text()) for version in releases(since))
+    return sorted({difference for facts in recorded for difference in differences(facts, current)})
 
 
+async def test_flags_settings_and_url_options_are_unchanged(tmp_path):
+    assert breaks("interface", await interface(tmp_path)) == []
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(180)
 @pytest.mark.parametrize(
-    ("before", "now", "says"),
+    "scenario",
     [
-        (["self", "a", "*b="], ["self", "a", "*b=", "*c="], []),
-        (["self", "a"], ["self", "a="], []),
-        (["self", "a"], ["self"], ["a"]),
-        (["a", "b"], ["b", "a"], ["the order of arguments"]),
-        (["a"], ["a", "b"], ["b is required"]),
-        (["a="], ["a"], ["a is required"]),
-        (["--x", "<1>"], ["--y", "<1>"], ["--x"]),
-        (["--x"], ["--x", "<?>"], []),
-        (["--x"], ["--x", "<1>"], ["<1> is required"]),
-        (["*RED=red"], ["*RED=rouge"], ["RED=red"]),
+        pytest.param(each, marks=[pytest.mark.long] if each is outputs.tools else [])
+        for each in outputs.SCENARIOS
     ],
 )
-def test_what_breaks_a_program_is_found(before: list[str], now: list[str], says: list[str]) -> None:
-    assert broken(before, now) == says
+async def test_exit_codes_json_and_endpoints_are_unchanged(scenario, tmp_path):
+    assert breaks(f"output-{scenario.__name__}", await scenario(tmp_path), outputs.SCENARIOS[scenario]) == []
+
+
+async def test_removed_option_and_changed_default_are_detected(tmp_path, monkeypatch):
+    monkeypatch.setattr(local, "OPTIONS", set(local.OPTIONS) - {"busy_timeout"})
+    monkeypatch.setattr(limits, "Limits", partial(limits.Limits, sessions_max=5))
+    assert breaks("interface", await interface(tmp_path)) == [
+        "local URL accepts busy_timeout: is gone",
+        "serve default of sessions_max: was '20000', is '5'",
+    ]
+
+
+@pytest.mark.slow
+async def test_changed_exit_code_json_key_and_route_are_detected(tmp_path, monkeypatch):
+    def without_metrics(board):
+        return {path: page for path, page in terms.pages(board).items() if path != "/metrics"}
+
+    async def renaming(*words, command=outputs.command):
+        code, output = await command(*words)
+        return code, output.replace("token_text", "token_string")
+
+    monkeypatch.setattr("incumbent.cli.EXIT_ERROR", 3)
+    monkeypatch.setattr(outputs, "pages", without_metrics)
+    monkeypatch.setattr(outputs, "command", renaming)
+    assert set(breaks("output-elections", await outputs.elections(tmp_path))) >= {
+        "invalid URL exits with: was 2, is 3",
+        "leader prints .token_text: is gone",
+        "leader metric incumbent_leads: is gone",
+    }
+
+
+def test_no_deprecation_announces_a_removal():
+    announcement = re.compile(
+        r"(next|later|future)\s+(release|version|one)\s+(will\s+)?(refuse|reject|remove)"
+    )
+    paths = [*ROOT.glob("src/**/*.py"), *ROOT.glob("docs/**/*.md")]
+    assert [path for path in paths if announcement.search(path.read_text())] == []

@@ -16,15 +16,17 @@ import incumbent
 from incumbent.cli import main
 from incumbent.errors import StaleToken
 from incumbent.fencing import files, sqlite
+from tests.releases.trees import RECORDED, releases
 from tests.runtime.ports import free_addresses
 
-ARCHIVES = sorted(Path(__file__).parent.glob("stored-*.tar.gz"))
+ARCHIVES = {version: RECORDED / version / "files.tar.gz" for version in releases()}
+ARCHIVES["1dad7c1"] = RECORDED / "files-1dad7c1.tar.gz"  # a commit between 0.1.0 and 0.2.0
 ELECTION = "billing"
 
 
-@pytest.fixture(params=ARCHIVES, ids=lambda path: path.name.partition(".")[0])
+@pytest.fixture(params=ARCHIVES)
 def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    with tarfile.open(request.param) as archive:
+    with tarfile.open(ARCHIVES[request.param]) as archive:
         archive.extractall(tmp_path, filter="data")
     return tmp_path
 

@@ -1,12 +1,15 @@
-"""Source trees of earlier releases, for tests that run an old process next to a current one.
+"""Access to earlier releases: their recorded fixtures, and their source trees.
 
-subprocess.Popen([sys.executable, "-m", "incumbent", "serve", ...], env=released_env("0.2.0"))
+To run an old process next to a current one:
+
+    subprocess.Popen([sys.executable, "-m", "incumbent", "serve", ...], env=released_env("0.2.0"))
 """
 
 from __future__ import annotations
 
 import atexit
 import io
+import json
 import os
 import shutil
 import subprocess
@@ -61,3 +64,10 @@ def env_of(tree: Path) -> dict[str, str]:
 def released_env(version: str) -> dict[str, str]:
     """The environment for a process of an earlier release. Skips like `released_tree`."""
     return env_of(released_tree(version))
+
+
+def unpack(version: str, name: str, directory: Path):
+    """Extract a recorded fixture to `directory/data`, and return what its release read from that data."""
+    with tarfile.open(RECORDED / version / f"{name}.tar.xz") as archive:
+        archive.extractall(directory, filter="data")
+    return json.loads((directory / "expected.json").read_text())

@@ -1,0 +1,133 @@
+"""Records a release in `recorded/VERSION` by running the code of its commit.
+
+    python -m tests.releases.record VERSION [COMMIT]
+
+Only missing files are written. So the same command adds a new kind of fixture to an earlier release.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import subprocess
+import tarfile
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.releases import names, systems, workloads
+from tests.releases.interface import interface
+from tests.releases.outputs import SCENARIOS
+from tests.releases.processes import free_address, python, worker
+from tests.releases.stores import STORES, first_release
+from tests.releases.trees import RECORDED, ROOT, as_tuple, env_of, extract
+
+
+def save_facts(target, facts):
+    lines = (f"{json.dumps(key)}: {json.dumps(value)}" for key, value in sorted(facts.items()))
+    target.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+
+def save_data(target, directory, expected):
+    (directory / "expected.json").write_text(json.dumps(expected))
+    with tarfile.open(target, "w:xz") as archive:
+        for name in ("expected.json", "data"):
+            archive.add(directory / name, name)
+
+
+async def record_names(target, directory, tree):
+    earlier = {name for path in RECORDED.glob("*/names.json") for name in json.loads(path.read_text())}
+    async with worker(env_of(tree)) as call:
+        save_facts(target, await call(names.record, tree, sorted(earlier)))
+
+
+async def record_facts(function, target, directory, tree):
+    async with worker(env_of(tree)) as call:
+        save_facts(target, await call(function, directory))
+
+
+async def record_files(target, directory, tree):
+    async with python("-m", "tests.releases.store", target, env=env_of(tree)) as process:
+        assert await process.wait() == 0
+
+
+async def record_store(name, target, directory, tree):
+    async with STORES[name](directory, env_of(tree)) as url, worker(env_of(tree)) as call:
+        expected = await call(workloads.write_state, url)
+        if name in ("postgresql", "redis"):
+            await call(workloads.raise_fence, url, workloads.FENCE_TOKEN)
+    save_data(target, directory, expected)
+
+
+async def record_large_disk(target, directory, tree):
+    env = env_of(tree) | {"INCUMBENT_STORED_BYTES_MAX": str(1 << 30)}
+    async with STORES["raft"](directory, env) as url, worker(env) as call:
+        await call(workloads.write_bulk, url, list(range(workloads.BULK_BATCHES)))
+        expected = await call(workloads.lead_once, url, "a"), await call(workloads.read_bulk, url)
+    save_data(target, directory, expected)
+
+
+async def record_replicas(start, write, target, directory, tree):
+    """Two runs, so that the journals contain more than one epoch."""
+    for text in ("abcdefg", "hijklm"):
+        addresses = [free_address(), free_address()]
+        async with worker(env_of(tree)) as call:
+            for node, address in zip("ab", addresses, strict=True):
+                await call(start, directory / "data", node, address)
+            expected = await call(write, addresses, text)
+    save_data(target, directory, expected)
+
+
+async def record_call(function, argument, target, directory, tree):
+    async with worker(env_of(tree)) as call:
+        expected = await call(function, directory / "data", argument)
+    save_data(target, directory, expected)
+
+
+ENDPOINT_SLICE = {"kind": "EndpointSlice", "metadata": {"name": "web"}, "addressType": "IPv4"}
+PARTS = [  # file, first release that has it, recorder
+    ("names.json", "0.1.0", record_names),
+    ("interface.json", "0.1.0", partial(record_facts, interface)),
+    *(
+        (f"output-{each.__name__}.json", first, partial(record_facts, each))
+        for each, first in SCENARIOS.items()
+    ),
+    ("files.tar.gz", "0.1.0", record_files),
+    *((f"{name}.tar.xz", first_release(name), partial(record_store, name)) for name in STORES),
+    ("large-disk.tar.xz", "0.1.0", record_large_disk),
+    ("standby.tar.xz", "0.2.0", partial(record_replicas, systems.start_standby, systems.send)),
+    ("partition-logs.tar.xz", "0.2.0", partial(record_replicas, systems.start_broker, systems.append)),
+    ("cache.tar.xz", "0.2.0", partial(record_call, systems.serve_all_keys, "a")),
+    ("apscheduler.tar.xz", "0.2.0", partial(record_call, systems.run_apscheduler, ["old"])),
+    ("celery.tar.xz", "0.2.0", partial(record_call, systems.run_celery, ["old"])),
+    ("endpoint-slice.tar.xz", "0.2.0", partial(record_call, systems.publish_endpoint, ENDPOINT_SLICE)),
+]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("version", type=as_tuple, help="for example 0.3.0")
+    parser.add_argument("commit", nargs="?", help="default: the recorded commit, or HEAD for a new version")
+    arguments = parser.parse_args()
+    folder = RECORDED / ".".join(map(str, arguments.version))
+    known = (folder / "commit").read_text().strip() if (folder / "commit").exists() else None
+    revision = f"{arguments.commit or known or 'HEAD'}^{{commit}}"
+    commit = subprocess.check_output(["git", "rev-parse", "--verify", revision], cwd=ROOT, text=True).strip()
+    tree = extract(commit)
+    if known not in (None, commit):
+        parser.error(f"{folder.name} is already recorded from {known[:7]}; use a new version")
+    if not known and f'__version__ = "{folder.name}"' not in (tree / "src/incumbent/__init__.py").read_text():
+        parser.error(f"{commit[:7]} is not version {folder.name}; set __version__ and commit it first")
+    folder.mkdir(exist_ok=True)
+    (folder / "commit").write_text(commit + "\n")
+    for name, first, recorder in PARTS:
+        if as_tuple(first) <= arguments.version and not (folder / name).exists():
+            print(f"recording {folder.name}/{name}", flush=True)
+            with TemporaryDirectory() as directory:
+                asyncio.run(recorder(Path(directory, name), Path(directory), tree))
+                (folder / name).write_bytes(Path(directory, name).read_bytes())
+
+
+if __name__ == "__main__":
+    main()

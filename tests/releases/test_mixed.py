@@ -1,0 +1,151 @@
+"""Processes of an earlier release and of this one work together, as they do during a rolling upgrade."""
+
+from __future__ import annotations
+
+import json
+from contextlib import AsyncExitStack
+
+import pytest
+
+from tests.releases import systems, workloads
+from tests.releases.outputs import TIMEOUT, command
+from tests.releases.processes import free_address, until, voter, worker
+from tests.releases.stores import STORES, first_release, protocol_flags
+from tests.releases.trees import released_env, releases
+
+pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
+
+
+@pytest.mark.parametrize("store", [store for store in STORES if store not in ("paxos", "zab")])
+async def test_candidates_of_all_releases_share_an_election(store, tmp_path):
+    envs = {version: released_env(version) for version in releases()} | {"current": None}
+    async with STORES[store](tmp_path) as url, AsyncExitStack() as stack:
+        calls = {name: await stack.enter_async_context(worker(env)) for name, env in envs.items()}
+        leader = releases()[0]
+        for name, call in calls.items():
+            await call(workloads.keep_campaigning, url, name)
+            token = await calls[leader](workloads.wait_for_term)
+        for successor in [name for version in reversed(releases()) for name in ("current", version)]:
+            await calls[leader](workloads.wait_for_queue, leader, list(calls))
+            await calls[leader](workloads.hand_over, successor)
+            next_token = await calls[successor](workloads.wait_for_term)
+            assert next_token > token
+            leader, token = successor, next_token
+
+
+@pytest.mark.parametrize(
+    ("protocol", "version"),
+    [(each, version) for each in ("raft", "paxos", "zab") for version in releases(first_release(each))],
+)
+async def test_voters_are_upgraded_one_by_one(protocol, version, tmp_path):
+    """With two voters, every election and commit needs both releases."""
+    old = released_env(version)
+    addresses = {"a": free_address(), "b": free_address()}
+    endpoints = ",".join(addresses.values())
+    url = f"cluster://{endpoints}"
+    flags = ("--peers", ",".join(map("=".join, addresses.items())), *protocol_flags(protocol))
+    flags += ("--snapshot-entries", 10, "--log-tail-entries", 1)
+    tokens = []
+
+    async def succeeds(*words):
+        return (await command("cluster", *words, "--endpoints", endpoints, *TIMEOUT))[0] == 0
+
+    async def catch_up(node, env):
+        """The log is compacted, so an empty node needs the leader's snapshot."""
+        address = free_address()
+
+        async def has_state():
+            _, output = await command("cluster", "status", "--endpoints", address, "--json")
+            return output and json.loads(output)["nodes"][node].get("revision", 0) >= tokens[-1]
+
+        async with voter(node, tmp_path / node, address, *protocol_flags(protocol), env=env):
+            await until(lambda: succeeds("add", f"{node}={address}"))
+            await until(has_state)
+            await until(lambda: succeeds("remove", node))
+
+    async def restart(stack, node, env):
+        await stack.aclose()
+        await stack.enter_async_context(voter(node, tmp_path / node, addresses[node], *flags, env=env))
+
+    async def elect_under(node):
+        assert (await command("status", url, "any", *TIMEOUT))[0] == 0
+        await until(lambda: succeeds("transfer", node))
+        tokens.append(await old_client(workloads.lead_once, url, "old"))
+        tokens.append(await workloads.lead_once(url, "new"))
+
+    async with AsyncExitStack() as a, AsyncExitStack() as b, worker(old) as old_client:
+        await restart(a, "a", old)
+        await restart(b, "b", old)
+        await elect_under("a")
+        await restart(b, "b", None)
+        await elect_under("b")
+        await catch_up("old", old)
+        await elect_under("a")
+        await catch_up("new", None)
+        await restart(a, "a", None)
+        await elect_under("a")
+        async with workloads.connect(url) as cluster:
+            history = await cluster.election(workloads.ELECTION).operations.history()
+    assert [record.token for record in history] == tokens == sorted(set(tokens))
+
+
+@pytest.mark.parametrize("version", releases("0.2.0"))
+async def test_standby_replicates_between_releases_in_both_directions(version, tmp_path):
+    addresses, text = [free_address(), free_address()], "!"
+    async with worker(released_env(version)) as old, worker() as new:
+        calls = {"a": old, "b": new}
+        for (node, call), address in zip(calls.items(), addresses, strict=True):
+            await call(systems.start_standby, tmp_path, node, address)
+        await systems.send(addresses, text)
+        for node in "aba":
+            if not await calls[node](systems.is_active, node):
+                await command("handover", systems.engine(tmp_path), "standby/text", "--to", node, *TIMEOUT)
+                await until(lambda node=node: calls[node](systems.is_active, node))
+            for client in (old, new):
+                text += "abcdef"
+                assert await client(systems.send, addresses, "abcdef") == text
+
+
+@pytest.mark.parametrize("version", releases("0.2.0"))
+@pytest.mark.parametrize("first", ["old", "new"])
+async def test_partition_logs_replicate_between_releases(version, first, tmp_path):
+    addresses = [free_address(), free_address()]
+    async with worker(released_env(version)) as old, worker() as new:
+        calls = (old, new) if first == "old" else (new, old)
+        for node, call, address in zip("ab", calls, addresses, strict=True):
+            await call(systems.start_broker, tmp_path, node, address)
+
+        async def both_lead():
+            return {each["leader"] for each in await old(systems.append, addresses, "old")} == {"a", "b"}
+
+        await until(both_lead)
+        for number, each in enumerate(await new(systems.append, addresses, "new")):
+            assert [record for _, record in each["records"]] == [f"old {number}", f"new {number}"]
+
+
+@pytest.mark.parametrize("version", releases("0.2.0"))
+@pytest.mark.parametrize("first", ["old", "new"])
+async def test_cache_nodes_split_keys_and_clients_read_either_view(version, first, tmp_path):
+    async with worker(released_env(version)) as old, worker() as new:
+        a, b = (old, new) if first == "old" else (new, old)
+        await a(systems.serve_all_keys, tmp_path, "a")
+        await b(systems.start_cache, tmp_path, "b")
+
+        async def agree():
+            # Keys only move from a to b, so b is read first.
+            (of_b, view_b), (of_a, view_a) = await b(systems.served, "b"), await a(systems.served, "a")
+            assert not of_a.keys() & of_b.keys()
+            owners = {key: ["a" if key in of_a else "b", epoch] for key, (_, epoch) in (of_a | of_b).items()}
+            return (
+                of_a and of_b and await a(systems.route, view_b) == await b(systems.route, view_a) == owners
+            )
+
+        await until(agree)
+
+
+@pytest.mark.parametrize("version", releases("0.2.0"))
+@pytest.mark.parametrize("run", [systems.run_apscheduler, systems.run_celery])
+async def test_schedulers_of_two_releases_take_turns_without_repeating(version, run, tmp_path):
+    async with worker(released_env(version)) as old, worker() as new:
+        for call, jobs in ((old, "a"), (new, "ab"), (old, "abc"), (new, "abcd")):
+            assert await call(run, tmp_path, list(jobs)) == [jobs[-1]]
