@@ -22,7 +22,7 @@ from incumbent.runtime.formation import FormCluster, WaitForNodes, decide, peer_
 from incumbent.runtime.frames import Frame, Hello, Refuse, RefuseCode, refusal_error
 from incumbent.runtime.identity import Identity
 from incumbent.runtime.notes import Notes, logger
-from incumbent.runtime.operator_frames import OperatorAnswer, OperatorRequest
+from incumbent.runtime.operator_frames import NOT_AN_OPERATOR, OperatorAnswer, OperatorRequest
 from incumbent.runtime.operator_server import OperatorServer
 from incumbent.runtime.threads import in_thread
 from incumbent.runtime.tls import Tls
@@ -154,9 +154,7 @@ class ClusterFormation:
 
     def _on_call(self, connection: FrameConnection, frame: Frame) -> None:
         if isinstance(frame, OperatorRequest) and not self.access.may_operate(connection.who):
-            connection.send(
-                OperatorAnswer(frame.id, problem="no rule admits this client to operating the cluster")
-            )
+            connection.send(OperatorAnswer(frame.id, problem=NOT_AN_OPERATOR))
         elif isinstance(frame, OperatorRequest):
             self.operator_server.on_ask(connection, frame)
         else:

@@ -17,6 +17,7 @@ from incumbent.errors import (
     IdentityMismatch,
     IncumbentError,
     InvalidInput,
+    NotAllowed,
     OutcomeUnknown,
     ProtocolViolation,
 )
@@ -24,6 +25,7 @@ from incumbent.ids import DiskId, NodeId, make_node_id, name_of
 from incumbent.runtime.connection import LIMITS, FrameConnection, NetworkLimits
 from incumbent.runtime.frames import Address, Bye, Frame, Hello, Refuse
 from incumbent.runtime.operator_frames import (
+    NOT_AN_OPERATOR,
     ChangeMembers,
     FetchState,
     HandOver,
@@ -109,6 +111,8 @@ class OperatorConnection:
 
 
 def _report(told: OperatorAnswer) -> NodeReport:
+    if told.problem == NOT_AN_OPERATOR:
+        raise NotAllowed(told.problem)
     if told.problem:
         raise (OutcomeUnknown if told.unknown else EngineUnavailable)(told.problem)
     report: NodeReport = json.loads(told.report)

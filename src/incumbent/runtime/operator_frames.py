@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 
 from incumbent.ids import NodeId
 
 Host = tuple[str, int]
+
+NOT_AN_OPERATOR: Final = "no rule admits this client to operating the cluster"
+"""Clients recognise the rejection by this text, which every release sends. Do not reword it."""
 
 
 class Initialize(msgspec.Struct, frozen=True, array_like=True, tag="initialize"):
