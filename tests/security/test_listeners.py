@@ -127,7 +127,6 @@ async def test_tls_client_of_plain_nodes_raises(listener, ca, tmp_path):
 
 
 async def test_oversized_and_malformed_input_stops_no_node(listener, tmp_path):
-    """P77."""
     async with serving(listener, tmp_path) as nodes:
         with pytest.raises(InvalidInput, match="bytes"):
             await listener.request(nodes.addresses.values(), bytes(17 << 20))

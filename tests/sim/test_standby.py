@@ -9,12 +9,14 @@ import pytest
 from incumbent.errors import InvariantViolated, OutcomeUnknown, StateDiverged
 from incumbent.recipes.log.follower import LogFollower
 from incumbent.recipes.log.insync import InSyncSet
+from incumbent.recipes.log.lineage import Lineage
 from incumbent.recipes.log.messages import LogAcknowledged
 from incumbent.recipes.standby.frames import StandbyFrame
 from incumbent.recipes.standby.passive import PassiveReplica
 from incumbent.sim.run import run
 from incumbent.sim.run_config import Gear, RunConfig
 from incumbent.sim.survey import survey
+from incumbent.sim.whole.standby_host import JournalStorage
 
 SLICE = 12
 """Seeds in every `make test`."""
@@ -49,6 +51,14 @@ def lead_without_orders(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(InSyncSet, "may_lead", lambda *_: True)
 
 
+def trust_any_cell(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Lineage, "covers", lambda *_: True)
+
+
+def trust_torn_journals(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(JournalStorage, "torn_bytes", property(lambda _: 0, lambda *_: None), raising=False)
+
+
 def acknowledge_before_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     handle = PassiveReplica._handle
 
@@ -63,7 +73,9 @@ def acknowledge_before_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("plant", [lead_without_orders, acknowledge_before_the_disk])
+@pytest.mark.parametrize(
+    "plant", [lead_without_orders, acknowledge_before_the_disk, trust_any_cell, trust_torn_journals]
+)
 def test_a_planted_fault_is_found(
     monkeypatch: pytest.MonkeyPatch, plant: Callable[[pytest.MonkeyPatch], None]
 ) -> None:

@@ -6,7 +6,7 @@ import logging
 import ssl
 import time
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from incumbent.text import get_logger
 
@@ -39,7 +39,16 @@ class ExpiryWarning:
 
 
 def expiry_of(server: ssl.SSLContext, client: ssl.SSLContext) -> float | None:
-    """When the certificate of `server` expires, in seconds since 1970; 0 if it has. None if `client` does not trust its authority.
+    """When the certificate of `server` expires, in seconds since 1970; 0 if it has. None if `client` does not trust its authority."""
+    try:
+        certificate = own_certificate(server, client)
+    except ssl.SSLCertVerificationError as error:
+        return 0.0 if error.verify_code == CERTIFICATE_HAS_EXPIRED else None
+    return float(ssl.cert_time_to_seconds(certificate["notAfter"])) if certificate else None
+
+
+def own_certificate(server: ssl.SSLContext, client: ssl.SSLContext) -> dict[str, Any]:
+    """The certificate of `server`. Raises SSLCertVerificationError if `client` rejects it.
 
     Python reads only the certificates of other sides, so the two contexts shake hands in memory.
     """
@@ -51,7 +60,4 @@ def expiry_of(server: ssl.SSLContext, client: ssl.SSLContext) -> float | None:
             side.do_handshake()
         except ssl.SSLWantReadError:
             continue  # the other side's turn
-        except ssl.SSLCertVerificationError as error:
-            return 0.0 if error.verify_code == CERTIFICATE_HAS_EXPIRED else None
-    certificate = dialling.getpeercert()
-    return None if certificate is None else float(ssl.cert_time_to_seconds(str(certificate["notAfter"])))
+    return dialling.getpeercert() or {}

@@ -23,6 +23,8 @@ PROTOCOL_FORMAT: Final = 2
 open all others."""
 FILE_NAME: Final = "identity.json"
 LOCK_NAME: Final = "lock"
+ASIDE_PREFIX: Final = "aside-"
+"""Of subdirectories with journals that are no longer used."""
 DISK_ID_BYTES: Final = 6
 
 
@@ -147,8 +149,9 @@ def _is_ours(path: Path) -> bool:
         return False
     if not path.is_dir():
         raise InvalidInput("data_dir", f"{path} is not a directory", "give a directory")
-    # Accept what a crash during the first start leaves behind.
-    foreign = sorted({item.name for item in path.iterdir()} - {LOCK_NAME, f"{FILE_NAME}.new"})
+    # Accept what a crash during the first start leaves behind, and what an empty mount point holds.
+    names = {item.name for item in path.iterdir() if not item.name.startswith(ASIDE_PREFIX)}
+    foreign = sorted(names - {LOCK_NAME, f"{FILE_NAME}.new", "lost+found"})
     if foreign:
         raise InvalidInput(
             "data_dir",

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from incumbent.errors import InvalidInput
-from incumbent.runtime.expiry import ExpiryWarning
+from incumbent.runtime.expiry import ExpiryWarning, own_certificate
 from incumbent.runtime.frames import Address, Hello, Refuse, RefuseCode, SpeakerKind
 from incumbent.runtime.threads import connect_by_name
 from incumbent.text import get_logger
@@ -79,16 +79,10 @@ class Tls:
 
     def own_names(self) -> frozenset[str] | None:
         """The DNS names in this process's certificate; None if its own CA file does not verify it."""
-        to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-        dialling = self._client.wrap_bio(to_client, to_server)
-        for side in (dialling, self._server.wrap_bio(to_server, to_client, server_side=True), dialling):
-            try:
-                side.do_handshake()
-            except ssl.SSLWantReadError:
-                continue
-            except ssl.SSLCertVerificationError:
-                return None
-        return _dns_names(dialling.getpeercert() or {})
+        try:
+            return _dns_names(own_certificate(self._server, self._client))
+        except ssl.SSLCertVerificationError:
+            return None
 
     def reload(self) -> bool:
         """Read the files again. Returns False if they cannot be used: the log says why, and the old certificates stay."""

@@ -9,8 +9,88 @@ from tests.mutants.mutant import Mutant, suite
 LOG: Final = "recipes/log/"
 CHANCE: Final = (suite("tests/recipes/log/test_chance.py"),)
 TOLD: Final = (suite("tests/recipes/log/test_leader.py"),)
+OF_RECOVERY: Final = "tests/recipes/standby/test_recovery.py::"
+OF_REJECTIONS: Final = "tests/recipes/standby/test_rejections.py::"
+OF_STALLS: Final = "tests/recipes/standby/test_stalls.py::"
 
 REPLICATION: Final[tuple[Mutant, ...]] = (
+    Mutant(
+        "a restored cell is trusted",
+        "recipes/standby/cell.py",
+        "return self.lineage.covers(disk.lineage.last)",
+        "return True",
+        (suite(OF_RECOVERY + "test_restored_engine_loses_nothing"),),
+    ),
+    Mutant(
+        "a follower acknowledges without storing that the set shrank",
+        "recipes/standby/passive.py",
+        "frame.changes > lineage.last.changes",
+        "False",
+        (suite(OF_RECOVERY + "test_follower_stores_evidence_of_a_smaller_set_before_it_acknowledges"),),
+    ),
+    Mutant(
+        "a restart forgets that the journal was torn",
+        "recipes/log/journal.py",
+        "torn=head.torn or ",
+        "torn=",
+        (suite(OF_RECOVERY + "test_replica_with_damaged_last_write_does_not_lead"),),
+    ),
+    Mutant(
+        "the newest log wins a comparison",
+        "recipes/log/comparison.py",
+        " and one.lineage.covers(term)",
+        "",
+        (suite("tests/recipes/log/test_comparison.py"),),
+    ),
+    Mutant(
+        "a leader rejects a command that a follower applied",
+        "recipes/standby/rejections.py",
+        "if not all(results.values()):",
+        "if False:",
+        (suite(OF_REJECTIONS + "test_replica_that_fails_alone_stops"),),
+    ),
+    Mutant(
+        "a successor alone rejects a command of the former leader",
+        "recipes/standby/rejections.py",
+        "followers or self._was_only_leader_since(offset)",
+        "True",
+        (suite(OF_REJECTIONS + "test_successor_alone_does_not_reject_what_may_be_acknowledged"),),
+    ),
+    Mutant(
+        "a rejected command is not rolled back",
+        "recipes/standby/replica.py",
+        "self._undo, self.raised = offset, None",
+        "self.raised = None",
+        (suite(OF_REJECTIONS + "test_rejected_commands_leave_no_trace"),),
+    ),
+    Mutant(
+        "a replica that catches up applies a command before its rejection arrives",
+        "recipes/standby/replica.py",
+        "if is_latest:",
+        "if True:",
+        (suite(OF_REJECTIONS + "test_new_replica_with_corrected_code_skips_rejected_command"),),
+    ),
+    Mutant(
+        "a dropped follower may lead although it missed commits",
+        "recipes/standby/active.py",
+        "committed == self._leader.committed and ",
+        "",
+        (suite(OF_STALLS + "test_follower_that_missed_a_commit_does_not_become_eligible"),),
+    ),
+    Mutant(
+        "leadership circles while nobody can commit",
+        "recipes/standby/monitor.py",
+        "self._stall.yielded(committed)",
+        "pass",
+        (suite(OF_STALLS + "test_leadership_does_not_circle"),),
+    ),
+    Mutant(
+        "a client certificate can follow a standby",
+        "recipes/standby/server.py",
+        "self._host.security.not_a_node(stream)",
+        '""',
+        (suite("tests/security/test_listeners.py::test_only_node_certificates_can_replicate"),),
+    ),
     Mutant(
         "a follower acknowledges records that are not on its disk",
         LOG + "follower.py",
@@ -150,7 +230,7 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a replica that starts again forgets its snapshot",
         "recipes/standby/replica.py",
-        "            state.sequencer.load(saved[2])\n",
+        "            await self._load(saved[0], saved[2])\n",
         "            pass\n",
         (suite("tests/recipes/standby/test_standby.py::test_a_replica_goes_on_from_its_snapshot"),),
         promises=("P71",),

@@ -54,6 +54,26 @@ class Replicas:
         with suppress(asyncio.CancelledError):
             await task
 
+    async def stop_all(self):
+        """Together, so that none takes over."""
+        tasks, self.tasks = self.tasks.values(), {}
+        for task in tasks:
+            task.cancel()
+        for task in tasks:
+            with suppress(asyncio.CancelledError):
+                await task
+
+    async def start_in_order(self, names, machine=Total):
+        """The first one leads."""
+        for name in names:
+            self.start(name, machine())
+            await self.in_sync(*self.tasks)
+
+    async def send(self, order):
+        """The total after the order, by a new client."""
+        async with asyncio.timeout(30), self.client() as client:
+            return int((await client.send(order))[0])
+
     @property
     def active(self):
         return next(

@@ -12,10 +12,10 @@ import pytest
 import incumbent
 from incumbent.engines.api import Cell
 from incumbent.errors import OutcomeUnknown, Overloaded, StorageFailed, VersionConflict
-from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.journal import Journal
 from incumbent.recipes.log.messages import LogAcknowledged, LogCut, LogPosition
 from incumbent.recipes.standby import Standby, active
+from incumbent.recipes.standby.cell import StandbyCell
 from incumbent.recipes.standby.frames import ReplicaJoins
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import RecordKind, encode_record
@@ -310,16 +310,16 @@ async def test_orders_do_not_wait_while_a_restarted_replica_catches_up(tmp_path)
         cells.append(wanted)
         return wanted
 
-    known = InSyncSet(epoch=2, leader="a", in_sync={"a": state.journal.process, "b": "b1"})
+    known = StandbyCell(epoch=2, leader="a", in_sync={"a": state.journal.process, "b": "b1"})
     leader = active.ActiveReplica(state, "a", known, write, 10.0)
     tasks = [asyncio.create_task(work) for work in (state.run(), leader.keep_set())]
     leader.follower_joined(FrameStream(lambda *_: None), ReplicaJoins(1, "total", "b", "b2", 1, 2))
     for end in range(1, 200):
         leader.follower_said("b", LogAcknowledged(2, end))
         await asyncio.sleep(0.01)
-        if state.committed == 1001:
+        if state.committed == 1002:
             break
-    assert state.committed == 1001
+    assert state.committed == 1002  # with the record that announces the smaller set
     assert set(cells[-1].in_sync) == {"a"}
     for task in tasks:
         task.cancel()
@@ -410,7 +410,7 @@ async def test_a_replica_that_ends_leaves_the_set_to_the_one_that_has_caught_up(
         cells.append(wanted)
         return wanted
 
-    known = InSyncSet(epoch=2, leader="a", in_sync={"a": journal.process, "b": "b1"})
+    known = StandbyCell(epoch=2, leader="a", in_sync={"a": journal.process, "b": "b1"})
     leader = active.ActiveReplica(state, "a", known, write, 1.0)
     streams = {name: FrameStream(lambda *_: None) for name in "bc"}
     for name, stream in streams.items():
@@ -438,7 +438,7 @@ async def test_a_follower_that_hangs_leaves_the_set_once(tmp_path):
         await asyncio.sleep(0)
         return wanted
 
-    known = InSyncSet(epoch=2, leader="a", minimum=2, in_sync={"a": journal.process, "b": "b1"})
+    known = StandbyCell(epoch=2, leader="a", minimum=2, in_sync={"a": journal.process, "b": "b1"})
     leader = active.ActiveReplica(state, "a", known, write, 0.1)
     tasks = [asyncio.create_task(work) for work in (state.run(), leader.keep_set())]
     leader.follower_joined(FrameStream(lambda *_: None), ReplicaJoins(1, "total", "b", "b1", 1, 2))

@@ -46,3 +46,16 @@ def test_the_judge_finds_what_is_wrong():
     assert judge(Market(answers, [*feed[:2], *feed[1:]]))  # an output came twice
     assert judge(Market([(orders[0], (b"other",)), *answers[1:]], feed))
     assert judge(Market(answers[:-1], feed))  # applied, and not answered
+
+
+def test_book_rejects_a_huge_number():
+    assert Book().apply(b"limit a buy 5 " + b"9" * 5000, 0)[1:] == [b"rejected: not an order"]
+
+
+@pytest.mark.parametrize("count", [0, 1, 50])
+def test_book_saved_in_parts_is_one_json_list(count, monkeypatch):
+    monkeypatch.setattr(f"{Book.__module__}.PART_ORDERS", 7)
+    monkeypatch.setattr(f"{Book.__module__}.PART_BYTES", 60)
+    saved, book = json.dumps([(f"],[{n}]", "buy", n + 1, 5) for n in range(count)]).encode(), Book()
+    book.load(saved)
+    assert book.dump() == saved

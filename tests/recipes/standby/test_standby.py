@@ -9,7 +9,7 @@ from contextlib import aclosing
 import pytest
 
 import incumbent
-from incumbent.errors import Compacted, IncarnationChanged, InvalidInput, StateDiverged, Unsupported
+from incumbent.errors import IncarnationChanged, InvalidInput, StateDiverged, Unsupported
 from incumbent.recipes.standby import Standby, active
 from tests.recipes.standby.replicas import Total, running
 
@@ -166,8 +166,8 @@ async def test_a_new_replica_is_sent_a_snapshot(tmp_path):
         await replicas.in_sync("a", "b")
         await replicas.stop("a")
         assert await client.send(b"1") == (b"501",)
-        with pytest.raises(Compacted):
-            await anext(client.outputs(first=3))
+        async with aclosing(client.outputs(first=3)) as outputs:  # the replay window came with it
+            assert (await anext(outputs)).data == b"4"
 
 
 async def test_a_state_machine_that_depends_on_more_than_its_orders_is_found(tmp_path):

@@ -15,9 +15,14 @@ from __future__ import annotations
 import json
 from bisect import insort
 from collections.abc import Sequence
-from typing import Literal
+from itertools import islice
+from typing import Final, Literal
 
 Side = Literal["buy", "sell"]
+DIGITS_MAX: Final = 100
+# The json module holds the GIL for a whole call, which would delay lease renewals. So it gets small parts.
+PART_ORDERS: Final = 5_000
+PART_BYTES: Final = 200_000
 
 
 class Book:
@@ -105,19 +110,26 @@ class Book:
 
     def dump(self) -> bytes:
         """The waiting orders, oldest first at each price."""
-        waiting = [
+        waiting = (
             (name, side, price, self._orders[name][2])
             for side in ("buy", "sell")
             for price in self._prices[side]
             for name in self._queues[side][price]
-        ]
-        return json.dumps(waiting).encode()
+        )
+        parts = []
+        while part := list(islice(waiting, PART_ORDERS)):
+            parts.append(json.dumps(part)[1:-1].encode())
+        return b"[%b]" % b", ".join(parts)
 
     def load(self, saved: bytes) -> None:
         self.__init__()  # type: ignore[misc]
-        for name, side, price, quantity in json.loads(saved):
-            self._rest(name, side, quantity, price)
+        start, last = 1, len(saved) - 1
+        while start < last:
+            end = saved.find(b"], [", start + PART_BYTES) + 1 or last  # names contain no spaces
+            for name, side, price, quantity in json.loads(b"[%b]" % saved[start:end]):
+                self._rest(name, side, quantity, price)
+            start = end + len(b", ")
 
 
 def _number(text: str) -> bool:
-    return text.isascii() and text.isdecimal() and 0 < int(text) < 10**12
+    return text.isascii() and text.isdecimal() and len(text) <= DIGITS_MAX and 0 < int(text) < 10**12

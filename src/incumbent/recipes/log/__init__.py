@@ -3,7 +3,10 @@
 `epochs`: the records and the epochs in which they were written. `insync`: which replicas have everything, as one cell of the
 engine. `leader` and `follower`: what each side does with a message. All four are pure. `journal`: a replica's records on its disk.
 
-The nine rules that keep acknowledged records:
+`lineage` and `comparison` (pure): what happens when the engine and the disks disagree. `stall` (pure): when a
+leader steps down. `aside`: where a journal goes that cannot be used.
+
+The rules that keep acknowledged records:
 
 1. A follower acknowledges what is on its own disk *and* was compared with the present leader's log; never its own end, which may be a
    former leader's.
@@ -19,4 +22,6 @@ The nine rules that keep acknowledged records:
 8. A replica is a name and the processes that its journal names. An empty disk, or an older copy of one, lacks the process that the cell
    names, and is a new replica.
 9. Nobody else leads without force. Force begins a new history.
+10. The cell is trusted only if it covers the lineage on the replica's disk, and a log only if its last write
+    is intact. Otherwise the replicas compare their logs first.
 """

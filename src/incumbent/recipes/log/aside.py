@@ -13,15 +13,14 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from incumbent.errors import StorageCorrupt, StorageFailed
-from incumbent.runtime.identity import FILE_NAME, LOCK_NAME
+from incumbent.runtime.identity import ASIDE_PREFIX, FILE_NAME, LOCK_NAME
 from incumbent.runtime.storage.files import fsync_directory, lock_file
 from incumbent.text import get_logger
 
 T = TypeVar("T")
 logger = get_logger("incumbent.recipes")
 
-PREFIX: Final = "aside-"
-UNFINISHED: Final = f"{PREFIX}unfinished"
+UNFINISHED: Final = f"{ASIDE_PREFIX}unfinished"
 
 
 def put_aside(directory: Path, *, keep_identity: bool = True) -> Path:
@@ -37,13 +36,13 @@ def put_aside(directory: Path, *, keep_identity: bool = True) -> Path:
             unfinished.mkdir(mode=0o700, exist_ok=True)
             fsync_directory(directory)
             for path in sorted(directory.iterdir()):
-                if path.name not in staying and not path.name.startswith(PREFIX):
+                if path.name not in staying and not path.name.startswith(ASIDE_PREFIX):
                     path.rename(unfinished / path.name)
             if (directory / FILE_NAME).exists():
                 transfer = shutil.copy if keep_identity else os.rename
                 transfer(directory / FILE_NAME, unfinished / FILE_NAME)
             fsync_directory(unfinished)
-            aside = next(path for n in count(1) if not (path := directory / f"{PREFIX}{n}").exists())
+            aside = next(path for n in count(1) if not (path := directory / f"{ASIDE_PREFIX}{n}").exists())
             unfinished.rename(aside)
             fsync_directory(directory)
     except OSError as error:

@@ -43,11 +43,11 @@ def compare_logs(reports: Mapping[str, LogReport], members: Mapping[str, str]) -
     lost = {name for name, process in named if process not in reports[name].processes}
     lost |= {name for name, one in reports.items() if one.torn}
     current = {name: one for name, one in reports.items() if not _was_overruled(one, reports.values())}
-    needed = [(one, _last_acknowledged(one, reports, lost)) for one in current.values()]
+    needed = [_last_acknowledged(one, reports, lost) for one in current.values()]
     complete = [
         name
         for name, one in current.items()
-        if all(one.position >= at and one.lineage.covers(other.lineage.term(at[0])) for other, at in needed)
+        if all(one.position >= (term.epoch, end) and one.lineage.covers(term) for term, end in needed)
     ]
     if not complete:
         return LogComparison(problem="the logs have diverged, and several may hold acknowledged records")
@@ -84,18 +84,23 @@ def _was_overruled(report: LogReport, reports: Collection[LogReport]) -> bool:
 
 def _last_acknowledged(
     report: LogReport, reports: Mapping[str, LogReport], lost: Collection[str]
-) -> tuple[int, int]:
-    """The position up to which this log may have been acknowledged.
+) -> tuple[LineageTerm, int]:
+    """The last write of the cell under which this log may have been acknowledged, and up to which offset.
 
-    A leader that fewer than `minimum` replicas have heard of committed nothing.
+    Nothing was committed under a write that fewer than `minimum` replicas have seen.
     """
-    for epoch, end in reversed(report.runs[1:]):
-        began = LineageTerm(epoch, report.lineage.term(epoch).process)
-        witnesses = sum(name in lost or one.lineage.covers(began) for name, one in reports.items())
-        # A journal of release 0.2.0 lists no members, so there may be witnesses that have not reported.
-        if witnesses >= report.minimum or not report.members:
-            return epoch, end
-    return report.runs[0]
+    for epoch, end in reversed(report.runs):
+        own = report.lineage.term(epoch)
+        if not report.members:  # a journal of release 0.2.0: there may be replicas that nobody knows of
+            return own, end
+        seen = {min(own.changes, one.lineage.term(epoch).changes) for one in reports.values()}
+        for changes in sorted(seen, reverse=True):
+            write = LineageTerm(epoch, own.process, changes)
+            witnesses = sum(name in lost or one.lineage.covers(write) for name, one in reports.items())
+            if witnesses >= report.minimum:
+                return write, end
+    epoch, end = report.runs[0]  # a snapshot holds committed records only
+    return report.lineage.term(epoch), end
 
 
 def _listed(names: Collection[str]) -> str:

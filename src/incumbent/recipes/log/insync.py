@@ -6,7 +6,7 @@ The cell is written by compare-and-set, and only while its writer leads the elec
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Final, TypeAlias
+from typing import Final, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -34,7 +34,7 @@ class InSyncSet(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     in_sync: dict[str, ProcessId] = {}
     eligible: dict[str, ProcessId] = {}
 
-    def without(self, name: str) -> InSyncSet:
+    def without(self, name: str) -> Self:
         """The replica called `name` does not count any more."""
         if name not in self.in_sync:
             return self
@@ -44,13 +44,13 @@ class InSyncSet(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             eligible = {**eligible, name: self.in_sync[name]}
         return msgspec.structs.replace(self, in_sync=left, eligible=eligible)
 
-    def having(self, name: str, process: ProcessId) -> InSyncSet:
+    def having(self, name: str, process: ProcessId) -> Self:
         """The replica has every committed record, and counts from now on."""
         in_sync = {**self.in_sync, name: process}
         eligible = _less(self.eligible, name) if len(in_sync) < self.minimum else {}
         return msgspec.structs.replace(self, in_sync=in_sync, eligible=eligible)
 
-    def led_by(self, name: str, process: ProcessId, *, epoch: int, address: str) -> InSyncSet:
+    def led_by(self, name: str, process: ProcessId, *, epoch: int, address: str) -> Self:
         """A new leader takes over. The former one leaves the set; the others stay in it."""
         before = self.without(self.leader) if self.leader != name else self
         return msgspec.structs.replace(
@@ -70,6 +70,9 @@ class InSyncSet(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return (self.in_sync.get(name) or self.eligible.get(name)) in processes
 
 
+S = TypeVar("S", bound=InSyncSet)
+
+
 def _less(processes: Mapping[str, ProcessId], name: str) -> dict[str, ProcessId]:
     return {other: process for other, process in processes.items() if other != name}
 
@@ -78,10 +81,10 @@ def encode_set(value: InSyncSet) -> bytes:
     return msgspec.json.encode(value)
 
 
-def decode_set(value: bytes) -> InSyncSet:
+def decode_set(value: bytes, kind: type[S] = InSyncSet) -> S:  # type: ignore[assignment]
     """Raises InvalidInput when the cell holds something else, or comes from a later release."""
     try:
-        found = msgspec.json.decode(value, type=InSyncSet)
+        found = msgspec.json.decode(value, type=kind)
     except msgspec.MsgspecError as error:
         raise InvalidInput(
             "name", f"its cell does not hold an in-sync set ({error})", "use another name"

@@ -22,6 +22,7 @@ from incumbent.ports import Storage
 from incumbent.recipes.log.aside import open_or_put_aside
 from incumbent.recipes.log.epochs import EpochLog
 from incumbent.recipes.log.insync import ProcessId
+from incumbent.recipes.log.lineage import Lineage, LineageTerm
 from incumbent.runtime.identity import open_identity
 from incumbent.runtime.storage.log import RaftLog
 from incumbent.runtime.threads import DaemonExecutor, in_thread
@@ -39,6 +40,11 @@ class JournalHead(msgspec.Struct, frozen=True, array_like=True):
 
     processes: tuple[ProcessId, ...] = ()
     history: int = 0
+    # Release 0.2.0 ignores the rest. The next three are from the last cell that this replica accepted.
+    lineage: Lineage = Lineage()
+    members: dict[str, ProcessId] = {}
+    minimum: int = 0
+    torn: bool = False  # a damaged final write was removed, and the replica has not caught up since
 
 
 class Journal:
@@ -56,18 +62,23 @@ class Journal:
         on_close: Callable[[], None] = lambda: None,
     ) -> None:
         """Blocking. Raises StorageCorrupt, StorageFailed."""
-        self._storage, self._disk, self._beside, self._on_close = storage, disk, beside, on_close
+        self._storage, self._disk, self.beside, self._on_close = storage, disk, beside, on_close
         saved = storage.load()
         head = JournalHead() if saved.hard_state is None else _decode(saved.hard_state)
-        process = os.urandom(6).hex()
-        self.head = JournalHead((*head.processes[1 - PROCESSES_MAX :], process), head.history)
-        storage.persist([DurableRecord(hard_state=msgspec.msgpack.encode(self.head))])
         snapshot = saved.snapshot
         self.log = EpochLog(0, 0) if snapshot is None else EpochLog(int(snapshot.index), int(snapshot.term))
         for index in sorted(saved.entries):
             entry = saved.entries[index]
             self.log.append(int(entry.term), [entry.data or b""])
         self.log.intact = self.log.end
+        if self.log.newest > head.lineage.last.epoch:  # written by release 0.2.0
+            head = msgspec.structs.replace(head, lineage=Lineage(0, (LineageTerm(self.log.newest),)))
+        self.head = self._written_head = msgspec.structs.replace(
+            head,
+            processes=(*head.processes[1 - PROCESSES_MAX :], os.urandom(6).hex()),
+            torn=head.torn or bool(getattr(storage, "torn_bytes", 0)),
+        )
+        storage.persist([DurableRecord(hard_state=msgspec.msgpack.encode(self.head))])
         self._stored = self.log.end  # the records below were durable when the last write ended
         self._written = self.log.end  # the records below are durable, or on their way
 
@@ -94,7 +105,8 @@ class Journal:
     @property
     def behind(self) -> bool:
         """Whether the log has something that is not durable."""
-        return self.log.intact < self._written or self._written < self.log.end
+        has_records = self.log.intact < self._written or self._written < self.log.end
+        return has_records or self.head is not self._written_head
 
     @property
     def stored(self) -> int:
@@ -123,8 +135,18 @@ class Journal:
                 yield LogEntry(Index(index), Term(run.epoch), payload)
             begin += len(run.payloads)
 
-    async def _persist(self, record: DurableRecord) -> None:
-        await asyncio.wrap_future(self._disk.submit(self._storage.persist, [record]))
+    def note(self, **fields: Any) -> None:
+        """Change fields of the head. They become durable with the next write."""
+        head = msgspec.structs.replace(self.head, **fields)
+        if head != self.head:
+            self.head = head
+
+    async def _persist(self, *records: DurableRecord) -> None:
+        if self.head is not self._written_head:
+            self._written_head = self.head
+            records = (DurableRecord(hard_state=msgspec.msgpack.encode(self.head)), *records)
+        # Shielded, because a cancelled write would leave the head marked as written.
+        await asyncio.shield(asyncio.wrap_future(self._disk.submit(self._storage.persist, records)))
 
     # --- snapshots
 
@@ -132,7 +154,7 @@ class Journal:
         """Store the state that the records below `end` led to. The disk forgets those records; the log may keep them."""
         index = Index(end)
         parts = (state[at : at + PART_BYTES] for at in range(0, len(state), PART_BYTES))
-        blob = await self._beside(self._storage.write_snapshot, index, parts)
+        blob = await self.beside(self._storage.write_snapshot, index, parts)
         await self._persist(DurableRecord(snapshot=Snapshot(index, Term(epoch), _MEMBERSHIP, blob)))
 
     async def install(self, end: int, epoch: int, state: bytes) -> None:
@@ -144,7 +166,7 @@ class Journal:
 
     async def saved_snapshot(self) -> tuple[int, int, bytes] | None:
         """As `read_snapshot`, without blocking."""
-        found: tuple[int, int, bytes] | None = await self._beside(self.read_snapshot)
+        found: tuple[int, int, bytes] | None = await self.beside(self.read_snapshot)
         return found
 
     def read_snapshot(self) -> tuple[int, int, bytes] | None:
@@ -154,10 +176,10 @@ class Journal:
 
     # --- the whole
 
-    async def begin_history(self, history: int) -> None:
+    async def begin_history(self, history: int, lineage: Lineage | None = None) -> None:
         """This replica's records belong to `history` from now on."""
-        self.head = JournalHead(self.head.processes, history)
-        await self._persist(DurableRecord(hard_state=msgspec.msgpack.encode(self.head)))
+        self.head = JournalHead(self.head.processes, history, lineage or Lineage())
+        await self._persist()
 
     def close(self) -> None:
         """Let another process open the directory. What is on its way is still written."""

@@ -2,11 +2,20 @@
 
 `standby`: the replica that a user runs. `client`: sends orders to it and reads its outputs. `check`: whether a state machine is
 deterministic. Inside: `active` and `passive` are the two roles, `replica` what both have, `sequencer` (pure) what makes orders happen once,
-`frames` and `streams` what they say to each other.
+`frames` and `streams` what they say to each other, `server` the listener, `cell` what the engine stores,
+`rejections` what happens to a command that raises.
 """
 
-from incumbent.recipes.standby.client import StandbyClient
+from incumbent.recipes.standby.blocking import BlockingStandbyClient
+from incumbent.recipes.standby.client import StandbyClient, StandbyResponse
 from incumbent.recipes.standby.sequencer import StandbyOutput, StateMachine
 from incumbent.recipes.standby.standby import Standby
 
-__all__ = ["Standby", "StandbyClient", "StandbyOutput", "StateMachine"]
+__all__ = [
+    "BlockingStandbyClient",
+    "Standby",
+    "StandbyClient",
+    "StandbyOutput",
+    "StandbyResponse",
+    "StateMachine",
+]

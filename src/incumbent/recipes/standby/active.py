@@ -7,12 +7,17 @@ from collections.abc import Awaitable, Callable, Sequence
 from itertools import islice
 from typing import Final
 
+from msgspec.structs import replace
+
 from incumbent.errors import IncumbentError
-from incumbent.recipes.log.insync import REPLICAS_MAX, InSyncSet
+from incumbent.recipes.log.insync import REPLICAS_MAX, ProcessId
 from incumbent.recipes.log.leader import LogLeader
 from incumbent.recipes.log.messages import FollowerMessage, first_that_fit
+from incumbent.recipes.standby.cell import StandbyCell
 from incumbent.recipes.standby.frames import (
     Answers,
+    ApplyQuery,
+    ApplyReport,
     Orders,
     Outputs,
     ReplicaDigest,
@@ -22,6 +27,7 @@ from incumbent.recipes.standby.frames import (
     SnapshotPart,
     Subscribes,
 )
+from incumbent.recipes.standby.rejections import OrderRejections
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import OrderAnswer, RecordKind, encode_record
 from incumbent.recipes.standby.streams import FrameStream
@@ -49,8 +55,8 @@ class ActiveReplica:
         self,
         state: ReplicaState,
         node: str,
-        known: InSyncSet,
-        write_set: Callable[[InSyncSet], Awaitable[InSyncSet]],
+        known: StandbyCell,
+        write_set: Callable[[StandbyCell], Awaitable[StandbyCell]],
         patience_s: float,
     ) -> None:
         self.epoch = known.epoch
@@ -77,6 +83,9 @@ class ActiveReplica:
         )  # when enough replicas were in sync last; None: it was logged
         self._set_due = asyncio.Event()
         self._pumping = self._noticing = False
+        self._dropped: dict[str, tuple[ProcessId, int]] = {}  # with the commit point when each left the set
+        self._takes_queries: dict[str, bool] = {}
+        self._rejections = OrderRejections(state, self._append, self._query, self._began_s)
         state.on_stored, state.on_applied, state.on_digest = self._stored, self._applied, self._digest
         self._appended()
 
@@ -85,6 +94,7 @@ class ActiveReplica:
         another replica leads."""
         while True:
             self._change_rules()
+            self._rejections.check(self._known, asyncio.get_running_loop().time())
             wanted = self._wanted()
             if wanted is None:
                 self._report_waiting()
@@ -96,9 +106,23 @@ class ActiveReplica:
                 self._set_due.clear()
                 continue
             self._leader.intends(wanted)
-            self._known = await self._write_set(wanted)
+            before, self._known = self._known.members, await self._write_set(wanted)
+            if dropped := sorted(before.items() - self._known.members.items()):
+                self._dropped |= {node: (process, self._leader.committed) for node, process in dropped}
+                self._leader.announce(
+                    self._known.lineage.last.changes, encode_record(RecordKind.SET_CHANGED, 0)
+                )
+                self._appended()
             self._leader.knows(self._known)
             self._commit()
+
+    @property
+    def known(self) -> StandbyCell:
+        return self._known
+
+    def followers_with(self, end: int) -> set[str]:
+        """The connected followers that have stored the records below `end`."""
+        return {node for node in self._followers if self._leader.acknowledged(node) >= end}
 
     def _report_waiting(self) -> None:
         """Nothing is committed with too few replicas, and clients wait without an answer: say once why."""
@@ -139,6 +163,17 @@ class ActiveReplica:
         self._seen[joins.node] = (0, asyncio.get_running_loop().time())
         self._leader.joined(joins.node, joins.process)
         self._rules_known[joins.node] = joins.rules_known
+        self._takes_queries[joins.node] = joins.takes_queries
+
+    def follower_applied(self, node: str, result: ApplyReport) -> None:
+        self._rejections.results[node] = result
+        self._set_due.set()
+
+    def _query(self, node: str, offset: int) -> bool:
+        if node in self._followers and self._takes_queries[node]:
+            self._pump(node, notices=True)
+            self._followers[node].send(ApplyQuery(offset))
+        return self._takes_queries.get(node, True)
 
     def follower_said(self, node: str, message: FollowerMessage) -> None:
         stream = self._followers[node]
@@ -196,7 +231,7 @@ class ActiveReplica:
             self._rules_version = newest
             self._append([encode_record(RecordKind.RULES_CHANGED, wall_ms(), number=newest)])
 
-    def _wanted(self) -> InSyncSet | None:
+    def _wanted(self) -> StandbyCell | None:
         """The set as it should be, when it is not."""
         wanted, now = self._known, asyncio.get_running_loop().time()
         for node, process in self._leader.joinable().items():
@@ -210,6 +245,14 @@ class ActiveReplica:
                 and self._is_silent(node, now)
             ):
                 wanted = wanted.without(node)
+        if wanted == self._known and len(wanted.in_sync) < wanted.minimum:
+            # The commit point cannot move now. Replicas that left since it last moved can still take over.
+            complete = {
+                node: process
+                for node, (process, committed) in self._dropped.items()
+                if committed == self._leader.committed and node not in wanted.in_sync
+            }
+            wanted = replace(wanted, eligible=complete | wanted.eligible)
         return None if wanted == self._known else wanted
 
     def _is_silent(self, node: str, now: float) -> bool:
@@ -305,6 +348,9 @@ class ActiveReplica:
             self._pump(node, notices=True)
 
     def _applied(self, told: list[tuple[bytes, OrderAnswer]]) -> None:
+        self._rejections.has_responded |= bool(told)
+        if self._state.raised is not None:
+            self._set_due.set()
         by_session: dict[bytes, list[OrderAnswer]] = {}
         for session, answer in told:
             by_session.setdefault(session, []).append(answer)
@@ -322,6 +368,8 @@ class ActiveReplica:
             self._paused.clear()
 
     def _publish(self, stream: FrameStream) -> None:
+        if self._state.is_loading:
+            return
         sequencer = self._state.sequencer
         while not stream.is_slow and (first := self._subscribers[stream]) < sequencer.outputs_end:
             begin = max(first, sequencer.outputs_start)

@@ -10,7 +10,7 @@ import os
 from collections.abc import AsyncGenerator, Callable, Iterable
 from functools import partial
 from types import TracebackType
-from typing import Final, Self
+from typing import Final, NamedTuple, Self
 
 from incumbent.errors import Compacted, EngineUnavailable, IncarnationChanged, InvalidInput, OutcomeUnknown
 from incumbent.recipes.connections.addresses import address_of
@@ -54,6 +54,11 @@ OUTPUT_FRAMES_MAX: Final = 64
 """Frames of outputs that were read and not taken, above which the connection is not read."""
 
 
+class StandbyResponse(NamedTuple):
+    outputs: tuple[bytes, ...]
+    next_output: int  # the number of the first output of any later command
+
+
 class ActiveFinder:
     """Connections to all replicas. `on_active` is called with the connection of each new active replica,
     and `on_error` repeatedly while the replicas reject this client."""
@@ -92,7 +97,7 @@ class ActiveFinder:
                 await self._host.dial(stream, address)
                 stream.send(ClientJoins(VERSION, self._name))
                 await stream.closed.wait()
-                await self._host.security.check_closed(stream, address)
+                await self._host.check_closed(stream, address)
                 if stream.has_received and not self._failures.is_rejected(address):
                     pause_s = RETRY_S
             except TlsMismatch as error:
@@ -176,7 +181,7 @@ class StandbyClient:
         self._opened = False
         self._last = 0
         self._waiting: dict[
-            int, tuple[bytes, asyncio.Future[tuple[bytes, ...]]]
+            int, tuple[bytes, asyncio.Future[OrderAnswer]]
         ] = {}  # in the order of their numbers
         self._unsent: list[int] = []
 
@@ -218,9 +223,17 @@ class StandbyClient:
         Waits through a takeover, and for as long as no replica is active: put `asyncio.timeout` around it to give up earlier. A cancelled
         order may still be applied. Orders of one client are applied in the order of these calls.
 
-        Raises InvalidInput for an order that is too large, OutcomeUnknown when the answer cannot be had any more, and EngineUnavailable
-        outside of the client's ``async with`` block.
+        Raises InvalidInput if the order is too large or made the state machine raise, or if the TLS settings
+        cannot work; OutcomeUnknown if the response is lost; EngineUnavailable outside the ``async with`` block.
         """
+        return (await self._submit(order)).outputs
+
+    async def request(self, order: bytes) -> StandbyResponse:
+        """Like `send`, but also return the command's place among the outputs, from which to subscribe."""
+        answer = await self._submit(order)
+        return StandbyResponse(answer.outputs, answer.first + len(answer.outputs))
+
+    async def _submit(self, order: bytes) -> OrderAnswer:
         if not isinstance(order, bytes | bytearray | memoryview):
             raise InvalidInput("order", f"is of type {type(order).__name__}", "pass bytes")
         if len(order) > ORDER_BYTES_MAX:
@@ -230,7 +243,7 @@ class StandbyClient:
             self._room.release()
             raise EngineUnavailable("this client is not open: use it inside of its `async with` block")
         self._last += 1
-        answer: asyncio.Future[tuple[bytes, ...]] = asyncio.get_running_loop().create_future()
+        answer: asyncio.Future[OrderAnswer] = asyncio.get_running_loop().create_future()
         self._waiting[self._last] = (order, answer)
         if not self._unsent:
             asyncio.get_running_loop().call_soon(self._flush)
@@ -333,12 +346,15 @@ class StandbyClient:
             del self._unsent[0]
         if waiting.done():
             return
-        if answer.status is OrderStatus.ANSWER_GONE:
-            waiting.set_exception(
-                OutcomeUnknown("the order was applied, and its answer is not kept any more")
-            )
+        if answer.status is OrderStatus.DONE:
+            waiting.set_result(answer)
+        elif answer.rejection:
+            problem = f"the state machine raised {answer.rejection}"
+            waiting.set_exception(InvalidInput("order", problem, "nothing was changed: correct the order"))
         else:
-            waiting.set_result(answer.outputs)
+            waiting.set_exception(
+                OutcomeUnknown("the order was processed, and its answer is not kept any more")
+            )
 
     def _send_again(self) -> None:
         """All orders without an answer, in their order. A replica that applied one answers it anew."""

@@ -24,6 +24,7 @@ class ReplicaJoins(msgspec.Struct, frozen=True, array_like=True, tag="joins"):
     history: int
     epoch: int
     rules_known: int = 1  # the newest version of the state machine's rules that the replica has
+    takes_queries: bool = False  # release 0.2.0 closes the connection at an ApplyQuery
 
 
 class ClientJoins(msgspec.Struct, frozen=True, array_like=True, tag="client"):
@@ -62,6 +63,17 @@ class ReplicaDigest(msgspec.Struct, frozen=True, array_like=True, tag="digest"):
 
     end: int
     crc: int
+
+
+class ApplyQuery(msgspec.Struct, frozen=True, array_like=True, tag="query"):
+    """The record at `offset` raised on the leader. A follower that has got that far sends an ApplyReport."""
+
+    offset: int
+
+
+class ApplyReport(msgspec.Struct, frozen=True, array_like=True, tag="result"):
+    offset: int
+    raised: bool
 
 
 class SessionOpens(msgspec.Struct, frozen=True, array_like=True, tag="opens"):
@@ -103,6 +115,7 @@ class Outputs(msgspec.Struct, frozen=True, array_like=True, tag="outputs", gc=Fa
 StandbyFrame = (
     ReplicaJoins | ClientJoins | ReplicaLeads | JoinRefused | LogPosition | LogAcknowledged | LogCut | LogRecords
     | SnapshotPart | ReplicaDigest | SessionOpens | SessionCloses | Orders | Answers | Subscribes | Outputs
+    | ApplyQuery | ApplyReport
 )  # fmt: skip
 
 CODEC: Final = FrameCodec[StandbyFrame](StandbyFrame)

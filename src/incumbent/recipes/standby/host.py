@@ -51,3 +51,7 @@ class StandbyHost:
     async def dial(self, stream: FrameStream, address: Address) -> None:
         """Connect `stream`. Raises OSError."""
         await self.security.dial(stream, address)
+
+    async def check_closed(self, stream: FrameStream, address: Address) -> None:
+        """See ConnectionSecurity.check_closed."""
+        await self.security.check_closed(stream, address)

@@ -8,8 +8,11 @@ from typing import Final
 from incumbent.errors import IncumbentError, ProtocolViolation
 from incumbent.recipes.log.follower import LogFollower
 from incumbent.recipes.log.messages import LogCut, LogRecords
+from incumbent.recipes.standby.cell import StandbyCell
 from incumbent.recipes.standby.frames import (
     VERSION,
+    ApplyQuery,
+    ApplyReport,
     JoinRefused,
     ReplicaDigest,
     ReplicaJoins,
@@ -36,12 +39,14 @@ class FollowerRefused(IncumbentError):
 class PassiveReplica:
     """One connection to the active replica."""
 
-    def __init__(self, state: ReplicaState, name: str, node: str, epoch: int) -> None:
+    def __init__(self, state: ReplicaState, name: str, node: str, known: StandbyCell) -> None:
         """Raises StaleToken when this process followed or led a later epoch."""
         self._state = state
+        self._leader_is_old = known.written is None  # of release 0.2.0
+        epoch = known.epoch
         journal, rules_known = state.journal, state.sequencer.rules_known
         self._joins = ReplicaJoins(
-            VERSION, name, node, journal.process, journal.head.history, epoch, rules_known
+            VERSION, name, node, journal.process, journal.head.history, epoch, rules_known, takes_queries=True
         )
         self._follower = LogFollower(
             state.log, epoch=epoch, stored=state.journal.stored, committed=state.committed
@@ -61,7 +66,7 @@ class PassiveReplica:
                 await self._handle(frame)
                 if self._inbox.qsize() == INBOX_FRAMES_MAX // 2:
                     self._stream.pause(reading=True)
-            await host.security.check_closed(self._stream, address)
+            await host.check_closed(self._stream, address)
         finally:
             self._state.on_stored = lambda _: None
             self._stream.close()
@@ -76,17 +81,27 @@ class PassiveReplica:
         match frame:
             case LogRecords():
                 follower.take(frame)
+                lineage = self._state.journal.head.lineage
+                if frame.changes > lineage.last.changes and frame.epoch == lineage.last.epoch:
+                    self._state.journal.note(lineage=lineage.changed(frame.changes))
                 if frame.payloads:
                     self._state.changed()  # acknowledged once they are stored
                 else:
                     self._stream.send(follower.acknowledgement)
-                self._state.commit(follower.committed)
+                is_latest = follower.log.epoch_at(frame.committed - 1) == frame.epoch
+                self._state.commit(follower.committed, is_latest=is_latest or self._leader_is_old)
             case LogCut():
                 follower.cut_by(frame)
                 self._state.changed()
                 self._stream.send(follower.position)
             case ReplicaDigest():
                 self._state.leader_has(frame.end, frame.crc)
+                raised = self._state.raised
+                if self._leader_is_old and raised is not None and raised.offset < frame.end:
+                    self._state.fail(raised.error)  # the only sign that such a leader has applied the order
+            case ApplyQuery():
+                if (outcome := self._state.outcome_at(frame.offset)) is not None:
+                    self._stream.send(ApplyReport(frame.offset, outcome))
             case SnapshotPart():
                 self._parts.append(frame.data)
                 if frame.last:

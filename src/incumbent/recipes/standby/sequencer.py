@@ -7,6 +7,7 @@ applied once, however often it was sent: its session remembers the last answers.
 from __future__ import annotations
 
 import struct
+import zlib
 from collections import OrderedDict, deque
 from collections.abc import Sequence
 from enum import IntEnum
@@ -27,7 +28,7 @@ ANSWER_BYTES: Final = 128
 ORDER_OUTPUTS_BYTES_MAX: Final = 8 << 20
 """Of one order: they leave as one message."""
 OUTPUTS_KEPT_MAX: Final = 100_000
-"""For subscribers that come late."""
+"""The replay window of subscribers. Snapshots include it."""
 OUTPUTS_BYTES_MAX: Final = 256 << 20
 SESSION_BYTES: Final = 16
 _HEAD: Final = struct.Struct(f"<BQ{SESSION_BYTES}sQ")  # kind, time, session, number
@@ -45,15 +46,18 @@ class StateMachine(Protocol):
     """
 
     def apply(self, order: bytes, at_ms: int) -> Sequence[bytes]:
-        """Do it, and return its outputs, together at most 8 MiB. Refuse a bad order by an output: an exception ends every replica."""
+        """Apply a command and return its outputs, at most 8 MiB in total.
+
+        Report invalid input with an output. An exception rejects the command too, but undoing it is slow.
+        """
         ...
 
     def dump(self) -> bytes:
-        """All of the state. Equal states give equal bytes."""
+        """All of the state. Equal states give equal bytes. Runs in a thread, never during `apply`."""
         ...
 
     def load(self, saved: bytes) -> None:
-        """Replace the state by one that `dump` gave."""
+        """Replace the state completely with one from `dump`. Runs in a thread, never during `apply`."""
         ...
 
 
@@ -63,6 +67,10 @@ class RecordKind(IntEnum):
     SESSION_CLOSED = 2
     ORDER = 3
     RULES_CHANGED = 4  # the number is their version
+    # Release 0.2.0 ignores the following kinds.
+    SET_CHANGED = 5  # see LogLeader.announce
+    ORDER_REJECTED = 6  # the number is the order's offset, and the data is the error message
+    APPLIED = 7  # the number is an offset: the leader has applied or rejected all orders below it
 
 
 class StandbyOutput(NamedTuple):
@@ -86,6 +94,13 @@ class OrderAnswer(msgspec.Struct, frozen=True, array_like=True, gc=False):
     first: int = 0  # the number of its first output
     outputs: tuple[bytes, ...] = ()
 
+    @property
+    def rejection(self) -> str:
+        """The error message of a rejected order. Release 0.2.0 could not decode a new status, so it is stored
+        as the output of ANSWER_GONE, for which older clients raise OutcomeUnknown."""
+        is_rejected = self.status is OrderStatus.ANSWER_GONE and self.outputs
+        return self.outputs[0].decode(errors="replace") if is_rejected else ""
+
 
 class SequencedSession(msgspec.Struct, array_like=True):
     last: int = 0  # the number of its last order
@@ -103,6 +118,14 @@ class _SavedByRules(_Saved, array_like=True):
     """Written under later rules than the first, so that replicas of releases without them have equal bytes."""
 
     rules_version: int = 1
+
+
+class _SavedWithOutputs(_SavedByRules, array_like=True):
+    window: list[bytes] = []  # release 0.2.0 ignores it
+
+
+def number_and_data(record: bytes) -> tuple[int, bytes]:
+    return _HEAD.unpack_from(record)[3], record[_HEAD.size :]
 
 
 def encode_record(
@@ -142,12 +165,15 @@ class Sequencer:
         """The number of the oldest output that is kept."""
         return self.outputs_end - len(self.outputs)
 
-    def apply(self, record: bytes) -> tuple[bytes, OrderAnswer] | None:
-        """What to tell which session, if anything. Raises Unsupported, InvalidInput, and what the state machine raises."""
+    def apply(self, record: bytes, rejection: bytes | None = None) -> tuple[bytes, OrderAnswer] | None:
+        """What to tell which session, if anything. With `rejection` an order gets that error, and is not applied.
+
+        Raises Unsupported, InvalidInput, and what the state machine raises.
+        """
         kind, at_ms, session, number = _HEAD.unpack_from(record)
         self.now_ms = max(self.now_ms, at_ms)  # a new leader's clock may be behind
         if kind == RecordKind.ORDER:
-            return session, self._order(session, number, record[_HEAD.size :])
+            return session, self._order(session, number, record[_HEAD.size :], rejection)
         if kind == RecordKind.SESSION_OPENED:
             if session not in self._sessions:
                 if len(self._sessions) >= SESSIONS_MAX:
@@ -164,7 +190,7 @@ class Sequencer:
         if session is not None:
             self._answers_bytes -= sum(map(_answer_size, session.answers))
 
-    def _order(self, name: bytes, number: int, order: bytes) -> OrderAnswer:
+    def _order(self, name: bytes, number: int, order: bytes, rejection: bytes | None) -> OrderAnswer:
         session = self._sessions.get(name)
         if session is None:
             return OrderAnswer(number, OrderStatus.UNKNOWN_SESSION)
@@ -175,8 +201,12 @@ class Sequencer:
             return OrderAnswer(number, OrderStatus.ANSWER_GONE) if gone else session.answers[place]
         if number != session.last + 1:
             return OrderAnswer(number, OrderStatus.GAP)
-        outputs = outputs_of(self._machine, order, self.now_ms)
-        answer = OrderAnswer(number, OrderStatus.DONE, self.outputs_end, outputs)
+        if rejection is None:
+            outputs = outputs_of(self._machine, order, self.now_ms)
+            answer = OrderAnswer(number, OrderStatus.DONE, self.outputs_end, outputs)
+        else:
+            outputs = ()
+            answer = OrderAnswer(number, OrderStatus.ANSWER_GONE, self.outputs_end, (rejection,))
         session.last = number
         session.answers.append(answer)
         self._answers_bytes += _answer_size(answer)
@@ -207,21 +237,29 @@ class Sequencer:
         later = self.rules_version > 1
         return msgspec.msgpack.encode(_SavedByRules(*saved, self.rules_version) if later else _Saved(*saved))
 
+    def snapshot(self) -> tuple[bytes, int]:
+        """The state with the replay window, and the CRC-32 of the state alone: windows may differ."""
+        state = self.dump()
+        saved = msgspec.msgpack.decode(state, type=_SavedWithOutputs)
+        saved.window = list(self.outputs)
+        return msgspec.msgpack.encode(saved), zlib.crc32(state)
+
     def load(self, saved: bytes) -> None:
         """Raises StorageCorrupt for what `dump` did not give, and Unsupported."""
         try:
-            found = msgspec.msgpack.decode(saved, type=_SavedByRules)
+            found = msgspec.msgpack.decode(saved, type=_SavedWithOutputs)
         except msgspec.MsgspecError as error:
             raise StorageCorrupt(f"the snapshot of the state machine cannot be read: {error}") from error
         self._begin(found.rules_version)
         self.now_ms, self.outputs_end, self._sessions = (
             found.now_ms,
-            found.outputs,
+            found.outputs - len(found.window),
             OrderedDict(found.sessions),
         )
         self._answers_bytes = sum(
             _answer_size(answer) for session in self._sessions.values() for answer in session.answers
         )
+        self._publish(found.window)
         self._machine.load(found.machine)
 
 

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import msgspec
+from msgspec.structs import replace
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Cell, CellWrite
@@ -38,53 +38,43 @@ from incumbent.leadership.view.watch import follow_group
 from incumbent.recipes.connections.addresses import address_of, advertised_address, listen_address
 from incumbent.recipes.connections.security import TlsMismatch
 from incumbent.recipes.engine_needs import check_guarantees
-from incumbent.recipes.log.insync import InSyncSet, decode_set, encode_set
-from incumbent.recipes.log.messages import LogAcknowledged, LogPosition
+from incumbent.recipes.log.insync import encode_set
+from incumbent.recipes.log.lineage import TERMS_MAX
 from incumbent.recipes.standby.active import ActiveReplica
-from incumbent.recipes.standby.frames import (
-    VERSION,
-    ClientJoins,
-    JoinRefused,
-    Orders,
-    ReplicaJoins,
-    ReplicaLeads,
-    SessionCloses,
-    SessionOpens,
-    StandbyFrame,
-    Subscribes,
-)
-from incumbent.recipes.standby.host import ReplicaListener, StandbyHost
+from incumbent.recipes.standby.cell import CELL, StandbyCell, decode_cell, report_on
+from incumbent.recipes.standby.host import StandbyHost
+from incumbent.recipes.standby.monitor import CommitMonitor
 from incumbent.recipes.standby.passive import FollowerRefused, PassiveReplica
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import StateMachine, use_rules
-from incumbent.recipes.standby.streams import FrameStream
+from incumbent.recipes.standby.server import ReplicaServer
+from incumbent.recipes.standby.status import ReplicaStatus
 from incumbent.recipes.tasks import first_end
 from incumbent.runtime.tls import TlsFiles
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")
 
-CELL: Final = "in-sync"
 RETRY_S: Final = 0.02
 REFUSED_S: Final = 1.0
 """Between two attempts to follow a replica that refuses this one until somebody changes something."""
+BUMP_NEEDED: Final = "the engine issues tokens that were used before: run `incumbent engine bump URL`"
 SNAPSHOT_EVERY: Final = 100_000
-EARLY_FRAMES_MAX: Final = 2
-"""A follower says who it is and where its log ends, and then waits."""
 
 
 class Standby:
     """One replica of the state machine called `name`. Run `serve` in each of the processes.
 
-    - `node`: this replica's name; it keeps its `directory`, which no other replica may have, for ever.
-    - `listen`: where clients and the other replicas reach it, as ``host:port``.
-    - `minimum`: how many replicas have to store an order before it counts; the first replica ever says it for all. With 1 an active replica
-      that is alone goes on, and if it dies the others wait for it. With three replicas take 2: then any two of them go on.
-    - `patience`: how long a replica that is connected and silent may hold orders back before the others go on without it.
-    - `snapshot_every`: after how many orders the state is stored anew; the same for all replicas.
-    - `tls`: certificates of one authority, on replicas and clients. Without it `listen` has to be a loopback address, or `insecure` True.
-    - `force`: lead although this replica may lack orders that were acknowledged. For the one that is left when all that had everything are
-      lost for good. Clients and replicas hear that a new history began; the other replicas take this one's state.
+    - `node`, `directory`: this replica's permanent name, and its own data directory.
+    - `listen`: the ``host:port`` to bind. `address`: where other replicas connect to it, if that differs.
+    - `minimum`: how many replicas must store a command before it is committed. The first replica to start
+      fixes this value. With three replicas, use 2 to tolerate one failure.
+    - `patience`: how long an unresponsive follower may delay commits before it leaves the in-sync set.
+    - `snapshot_every`: records between snapshots. Use the same value on all replicas.
+    - `tls`: certificates for mutual TLS. Required on a non-loopback address, unless `insecure` is True.
+    - `node_names`: patterns for the DNS names in replicas' certificates, if not ``NODE.CLUSTER.incumbent``.
+    - `force`: lead even if this replica lacks acknowledged commands. The other replicas set their journals
+      aside and copy its state, and clients are notified.
     - `host`: another disk and network, for simulations.
 
     Raises InvalidInput.
@@ -128,20 +118,19 @@ class Standby:
         self._context = context_of(cluster)
         self._election = cluster.election(f"standby/{name}", candidate=node, fenced=True)
         self._engine = cluster.engine
-        self._known = InSyncSet()
+        self._known = self._last_written = StandbyCell()
         self._version = 0
         self._changed = asyncio.Event()  # the cell, or who leads: replaced at each change
         self._role = asyncio.Lock()  # held while this replica follows, and while it is active
-        self._elected = False
-        self._active: ActiveReplica | None = None
-        self._early: dict[FrameStream, list[StandbyFrame]] = {}  # of followers that read the cell first
-        self._listener: ReplicaListener
-        self._clients: dict[FrameStream, None] = {}  # in the order in which they came
+        self._elected = self._is_open = False
+        self._disputes = False  # this replica's disk contradicts the cell, and it is about to report that
+        self._monitor = CommitMonitor(self._election, self._context.ttl)
+        self._server = ReplicaServer(name, self._host, lambda: self._known, lambda: self._elected)
         self._state: ReplicaState
 
     @property
     def is_active(self) -> bool:
-        return self._active is not None
+        return self._server.active is not None
 
     @property
     def is_in_sync(self) -> bool:
@@ -149,8 +138,29 @@ class Standby:
         process = self._known.in_sync.get(self.node)
         return process is not None and process in self._state.journal.head.processes
 
+    def status(self) -> ReplicaStatus:
+        """Readiness and gauges. During a rolling restart, continue when `problem` is empty."""
+        if not self._is_open:
+            return ReplicaStatus(problem="the journal is not open")
+        known, state, problem = self._known, self._state, ""
+        if known.in_sync.get(self.node) != state.journal.process:
+            problem = "this replica is not in sync"
+        elif len(known.in_sync) < known.minimum:
+            problem = "too few replicas are in sync"
+        return ReplicaStatus(
+            problem=known.problem or problem,
+            active=self.is_active,
+            in_sync=len(known.in_sync),
+            minimum=known.minimum,
+            committed=state.committed,
+            unapplied=state.log.end - state.applied,
+        )
+
     async def serve(self) -> None:
-        """Be a replica until cancelled. Raises what ends one: StorageFailed, StateDiverged, an exception of the state machine."""
+        """Be a replica until cancelled.
+
+        Raises StorageFailed, StateDiverged, or an exception that the state machine raised on this replica only.
+        """
         while True:
             use_rules(self._machine, 1)
             if self._empty is None:
@@ -161,17 +171,24 @@ class Standby:
                 journal = await self._host.open_journal(self._directory, self.name, self.node)
                 self._state = await ReplicaState.open(journal, self._machine, self._snapshot_every)
                 stack.callback(self._state.journal.close)
-                self._listener = self._host.listen(self.address, self._accept)
-                stack.push_async_callback(self._listener.close)
+                stack.push_async_callback(self._server.listen(self.address).close)
+                self._is_open = True
                 try:
-                    await first_end(self._state.run(), self._watch_set(), self._follow(), self._lead())
+                    await first_end(
+                        self._state.run(), self._watch_set(), self._reconcile(), self._follow(), self._lead()
+                    )
                 except StateDiverged:
                     await self._state.journal.begin_history(
                         0
                     )  # it never leads, and takes another's state at the next start
                     raise
-                except _OtherHistory:
-                    pass
+                except _UnusableJournal as reason:
+                    logger.warning(
+                        "standby %s: %s has %d records %s: they are set aside in %s, and the leader's are copied",
+                        self.name, self.node, journal.log.end, reason, self._directory / "aside-N",
+                    )  # fmt: skip
+                finally:
+                    self._is_open = False
             await self._host.put_aside(self._directory)
 
     # --- the cell
@@ -189,23 +206,42 @@ class Standby:
         """A read returns at least the version that was known when it began, unless the engine was restored from a backup."""
         known = self._version
         cell = await self._engine.read_cell(self._election.name, CELL)
-        self._heard(cell, restored=cell.version < known)
+        self._heard(cell, restored=cell.version < known or cell.version == known == self._version)
 
     def _heard(self, cell: Cell, *, restored: bool = False) -> None:
         if cell.version > self._version or not self._version or restored:
-            self._version = cell.version
-            self._known = InSyncSet() if cell.value is None else decode_set(cell.value)
-            self._tell()
+            before, self._known, self._version = self._known, decode_cell(cell.value), cell.version
+            if self._known.problem not in ("", before.problem):
+                logger.warning("standby %s has no leader: %s", self.name, self._known.problem)
+            if self._known != before:
+                self._remember_cell()
+                self._tell()
+
+    def _trusts_cell(self) -> bool:
+        return (
+            not self._is_comparing
+            and self._known.agrees_with(self._state.journal.head)
+            and not self._unusable()
+        )
+
+    def _remember_cell(self) -> None:
+        """Keep in the journal what is needed to recognise an older copy of the cell."""
+        journal, known = self._state.journal, self._known
+        if journal.head.history == known.history and self._trusts_cell():
+            torn = journal.head.torn and known.members.get(self.node) != journal.process
+            journal.note(lineage=known.lineage, members=known.members, minimum=known.minimum, torn=torn)
+            if known.lineage.last.changes:  # a takeover is stored with the term's first record, in one sync
+                self._state.changed()
 
     def _tell(self) -> None:
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
-    async def _write(self, term: Term, wanted: InSyncSet) -> InSyncSet:
+    async def _write(self, term: Term, wanted: StandbyCell) -> StandbyCell:
         """Write the cell, until it is known what it holds. The same write is repeated when no answer came: whichever lands first, the other
         one is refused, so nothing of it can land later. Raises LeadershipLost."""
+        write = CellWrite(CELL, encode_set(wanted), self._version)
         while True:
-            write = CellWrite(CELL, encode_set(wanted), self._version)
             try:
                 (cell,) = await self._engine.write_cells(self._election.name, [write], term.claimed)
             except TRANSIENT:
@@ -221,11 +257,78 @@ class Standby:
             self._heard(Cell(write.value, cell.version))
             return self._known
 
+    async def _write_unelected(self, wanted: StandbyCell, version: int) -> bool:
+        """False if the cell has changed, which includes a write that succeeded but whose response was lost."""
+        write = CellWrite(CELL, encode_set(wanted), version)
+        try:
+            await self._context.ask(partial(self._engine.write_cells, self._election.name, [write], None))
+        except VersionConflict:
+            return False
+        return True
+
+    # --- when the cell and the disks disagree
+
+    @property
+    def _is_comparing(self) -> bool:
+        return self._disputes or bool(self._known.reports)
+
+    def _unusable(self) -> str:
+        """Why this replica's records must be set aside; "" if they need not."""
+        known, head = self._known, self._state.journal.head
+        if known.overruled.get(self.node) in head.processes:
+            return "that lost the comparison with the other replicas' logs"
+        is_too_old = len(known.lineage.terms) == TERMS_MAX and known.lineage.has_forgotten(head.lineage.last)
+        if is_too_old and self._state.log.end and not known.may_lead(self.node, head.processes):
+            return "that are too old to be verified"
+        return ""
+
+    async def _reconcile(self) -> None:
+        """Start a comparison of logs if the disk contradicts the cell, and take part in those of others."""
+        while True:
+            changed = self._changed
+            if not self._force and not self._trusts_cell():
+                try:
+                    await self._report()
+                except IncarnationChanged:  # until an operator runs `engine bump`
+                    await asyncio.sleep(REFUSED_S)
+                    continue
+            await changed.wait()
+
+    async def _report(self) -> None:
+        head = self._state.journal.head
+        await self._context.ask(self._read_set)  # the leader's frames can be ahead of the watch
+        if not self._known.reports and (reason := self._unusable()):
+            raise _UnusableJournal(reason)
+        if not self._known.reports and not self._known.agrees_with(head):
+            self._disputes = True
+            self._tell()
+        try:
+            # Not `async with self._role`: if the comparison ends first, that would wait for a whole term.
+            while self._is_comparing and (self._role.locked() or not self._is_flushed()):  # noqa: ASYNC110
+                await asyncio.sleep(RETRY_S)
+            while self._known.reports or (self._disputes and not self._known.agrees_with(head)):
+                if self._role.locked() or (wanted := self._with_own_report()) == self._known:
+                    return
+                await self._write_unelected(wanted, self._version)
+                await self._context.ask(self._read_set)
+        finally:
+            if self._disputes:
+                self._disputes = False
+                self._tell()
+
+    def _is_flushed(self) -> bool:
+        return self._state.journal.stored == self._state.log.end
+
+    def _with_own_report(self) -> StandbyCell:
+        return self._known.with_report(self.node, report_on(self._state.journal, self._minimum))
+
     # --- leading
 
     def _may_lead(self) -> bool:
         """A replica without records may found the set; later only those lead that have everything."""
         journal = self._state.journal
+        if self._is_comparing:
+            return False
         if self._known.history == journal.head.history and self._known.may_lead(
             self.node, journal.head.processes
         ):
@@ -258,23 +361,20 @@ class Standby:
                 raise InvalidInput(
                     "force", f"{leader.candidate} is active", "stop it first, or do without force"
                 )
-            known = InSyncSet(minimum=self._minimum) if cell.value is None else decode_set(cell.value)
-            process = self._state.journal.process
-            wanted = msgspec.structs.replace(
-                known, history=known.history + 1, leader="", in_sync={self.node: process}, eligible={}
-            )
-            write = CellWrite(CELL, encode_set(wanted), cell.version)
-            try:
-                await self._context.ask(partial(self._engine.write_cells, self._election.name, [write], None))
-            except VersionConflict:
-                continue  # also when a lost answer was a success: then once more
-            break
+            wanted = self._or_new(decode_cell(cell.value)).forced(self.node, self._state.journal.head)
+            if await self._write_unelected(wanted, cell.version):
+                break
         self._force = False
-        await self._state.journal.begin_history(wanted.history)
+        await self._state.journal.begin_history(wanted.history, wanted.lineage)
+        self._tell()
         logger.warning(
             "standby %s: %s was forced to lead with %d records: orders that were acknowledged may be lost; history %d begins",
             self.name, self.node, self._state.log.end, wanted.history,
         )  # fmt: skip
+
+    def _or_new(self, cell: StandbyCell) -> StandbyCell:
+        """The first replica to lead sets the minimum."""
+        return cell if cell.epoch or cell.in_sync else replace(cell, minimum=self._minimum)
 
     async def _campaign(self) -> None:
         try:
@@ -290,41 +390,61 @@ class Standby:
             async with self._role:
                 known = await self._take_over(term)
                 if known is None:
-                    return  # another replica changed the set meanwhile: leave the queue, and look again
+                    return  # leave the queue, and look again
                 logger.info("standby %s: %s is active, token %d", self.name, self.node, term.token)
-                self._active = active = ActiveReplica(
-                    self._state, self.node, known, lambda wanted: self._write(term, wanted), self._patience_s
+                change = partial(self._change_set, term)
+                active = ActiveReplica(self._state, self.node, known, change, self._patience_s)
+                self._last_written = known
+                self._server.begin_term(active)
+                await first_end(
+                    active.keep_set(),
+                    self._until_disputed(),
+                    self._monitor.until_stalled(active, self._state),
                 )
-                self._tell_clients()
-                early, self._early = self._early, {}
-                for stream, frames in early.items():
-                    stream.take(*frames)
-                try:
-                    await active.keep_set()
-                finally:
-                    self._active = None
-                    active.end()
-                    self._tell_clients()
         finally:
             self._elected = False
-            early, self._early = self._early, {}
-            for stream in early:
-                stream.close()
+            self._server.end_term()
             self._tell()
 
-    async def _take_over(self, term: Term) -> InSyncSet | None:
+    async def _take_over(self, term: Term) -> StandbyCell | None:
         """Write this replica into the cell: from then on no other one can commit an order. None: it must not lead."""
         journal = self._state.journal
         while True:
-            if not self._may_lead():
+            if not self._trusts_cell():
+                await self._context.ask(self._read_set)
+            if not self._may_lead() or not self._trusts_cell():
                 return None
-            before = self._known if self._known.epoch else InSyncSet(minimum=self._minimum)
+            self._remember_cell()
+            before = self._or_new(self._known)
+            if term.token <= before.epoch:
+                await self._write(term, replace(before, problem=BUMP_NEEDED))
+                await asyncio.sleep(REFUSED_S)
+                return None
+            if journal.head.torn and before.members.get(self.node) in journal.head.processes:
+                if self._is_flushed():
+                    await self._write(term, self._with_own_report())
+                return None
             wanted = before.led_by(self.node, journal.process, epoch=term.token, address=self._advertised)
-            written = await self._write(term, wanted)
-            if written == wanted:
-                if journal.head.history != written.history:
-                    await journal.begin_history(written.history)
-                return written
+            wanted = replace(wanted, written=before.lineage.led_by(term.token, journal.process), problem="")
+            if await self._write(term, wanted) == wanted:
+                if journal.head.history != wanted.history:
+                    await journal.begin_history(wanted.history, wanted.lineage)
+                    self._remember_cell()
+                return wanted
+
+    async def _change_set(self, term: Term, wanted: StandbyCell) -> StandbyCell:
+        """Raises LeadershipLost, also if another replica has written the cell: that must not be overwritten."""
+        wanted = replace(wanted, written=wanted.lineage.changed(wanted.lineage.last.changes + 1))
+        if self._known == self._last_written:
+            await self._write(term, wanted)
+        if self._known not in (wanted, self._last_written):
+            raise LeadershipLost(Reason.SUPERSEDED, "another replica has changed the in-sync set")
+        self._last_written = self._known
+        return self._known
+
+    async def _until_disputed(self) -> None:
+        while not self._is_comparing and self._known.leader == self.node:
+            await self._changed.wait()
 
     # --- following
 
@@ -333,14 +453,17 @@ class Standby:
         refused = ""
         while True:
             known, changed = self._known, self._changed
-            if self._elected or not known.leader or known.leader == self.node:
+            if self._elected or not known.leader or known.leader == self.node or not self._trusts_cell():
                 await changed.wait()
                 continue
             pause_s = RETRY_S
             async with self._role:
                 try:
                     await self._join_history(known.history)
-                    passive = PassiveReplica(self._state, self.name, self.node, known.epoch)
+                    if self._known != known or not self._trusts_cell():
+                        continue
+                    self._remember_cell()
+                    passive = PassiveReplica(self._state, self.name, self.node, known)
                     await self._until_led_anew(passive, known)
                 except (FollowerRefused, TlsMismatch) as error:
                     if isinstance(error, TlsMismatch) or error.lasts:
@@ -356,11 +479,16 @@ class Standby:
                 async with asyncio.timeout(pause_s):
                     await changed.wait()
 
-    async def _until_led_anew(self, passive: PassiveReplica, known: InSyncSet) -> None:
+    async def _until_led_anew(self, passive: PassiveReplica, known: StandbyCell) -> None:
         """Follow until the connection ends, this replica is elected, or the cell names another epoch."""
         following = asyncio.ensure_future(passive.follow(address_of("address", known.address), self._host))
         try:
-            while not following.done() and not self._elected and self._known.epoch == known.epoch:
+            while (
+                not following.done()
+                and not self._elected
+                and not self._is_comparing
+                and (self._known.epoch, self._known.leader) == (known.epoch, known.leader)
+            ):
                 await _either(following, self._changed)
         finally:
             following.cancel()
@@ -376,109 +504,13 @@ class Standby:
         ):  # higher: this process began a history, and has not read the cell since
             return
         if self._state.log.end:
-            logger.warning(
-                "standby %s: %s has %d records of another history: they are put aside, and the leader's are taken",
-                self.name, self.node, self._state.log.end,
-            )  # fmt: skip
-            raise _OtherHistory
+            raise _UnusableJournal("of another history")
         await journal.begin_history(history)
         self._tell()  # it may lead now, if nothing was acknowledged yet
 
-    # --- connections
 
-    def _accept(self) -> FrameStream:
-        return FrameStream(self._take, on_closed=self._closed, on_drained=self._drained)
-
-    def _take(self, stream: FrameStream, frame: StandbyFrame) -> None:
-        active, node = self._active, stream.follower
-        if active is None and self._elected and isinstance(frame, ReplicaJoins | LogPosition):
-            # This replica was written into the cell, and begins in a moment.
-            waiting = self._early.setdefault(stream, [])
-            if len(waiting) == EARLY_FRAMES_MAX:
-                raise ProtocolViolation("a follower has to wait for an answer")
-            waiting.append(frame)
-            return
-        match frame:
-            case ReplicaJoins():
-                problem = (
-                    self._host.security.not_a_node(stream)
-                    or self._refusal(frame.version, frame.name)
-                    or (active.refusal(frame) if active else "")
-                )
-                if (
-                    problem
-                    or active is None
-                    or frame.epoch != active.epoch
-                    or frame.history != self._known.history
-                ):
-                    stream.send(
-                        JoinRefused(problem or "this replica does not lead that epoch", retry=not problem)
-                    )
-                    stream.close()
-                    return
-                stream.follower = frame.node
-                self._listener.introduced(stream)
-                active.follower_joined(stream, frame)
-            case ClientJoins():
-                if problem := self._refusal(frame.version, frame.name):
-                    stream.send(JoinRefused(problem, retry=False))
-                    stream.close()
-                    return
-                self._clients[stream] = None
-                self._listener.introduced(stream)
-                stream.send(self._leads())
-            case LogPosition() | LogAcknowledged() if node and active is not None:
-                active.follower_said(node, frame)
-            case SessionOpens() | SessionCloses() | Orders() | Subscribes() if stream in self._clients:
-                self._serve_client(stream, frame)
-            case _:
-                raise ProtocolViolation(f"{type(frame).__name__} is out of place")
-
-    def _serve_client(
-        self, stream: FrameStream, frame: SessionOpens | SessionCloses | Orders | Subscribes
-    ) -> None:
-        """What comes to a replica that is not active is dropped: the client was told, and sends it again to the one that is."""
-        active = self._active
-        if active is None:
-            return
-        match frame:
-            case SessionOpens():
-                active.opens(stream, frame)
-            case SessionCloses():
-                active.closes(frame)
-            case Orders():
-                active.orders(stream, frame)
-            case Subscribes():
-                active.subscribes(stream, frame)
-
-    def _refusal(self, version: int, name: str) -> str:
-        if version != VERSION:
-            return f"version {version} is spoken there, {VERSION} here: use one release everywhere"
-        return "" if name == self.name else f"this is a replica of {self.name!r}, not of {name!r}"
-
-    def _leads(self) -> ReplicaLeads:
-        return ReplicaLeads(self._active is not None, self._known.epoch, self._known.history)
-
-    def _tell_clients(self) -> None:
-        for stream in self._clients:
-            stream.send(self._leads())
-
-    def _closed(self, stream: FrameStream) -> None:
-        self._listener.ended(stream)
-        self._clients.pop(stream, None)
-        self._early.pop(stream, None)
-        if self._active is not None:
-            self._active.client_left(stream)
-            if stream.follower:
-                self._active.follower_left(stream.follower, stream)
-
-    def _drained(self, stream: FrameStream) -> None:
-        if self._active is not None:
-            self._active.drained(stream)
-
-
-class _OtherHistory(Exception):
-    """The directory has records of another history than the cell."""
+class _UnusableJournal(Exception):
+    """The journal must be set aside. The message completes "it has N records"."""
 
 
 async def _either(task: asyncio.Future[None], event: asyncio.Event) -> None:

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from incumbent.consensus.api import DurableRecord
 from incumbent.errors import invariant
+
+BAD_ORDER: Final = b"bad"
+"""Changes the state, and then raises."""
 
 
 class OrderJudge:
@@ -52,6 +56,10 @@ class RecordedOrders:
         self._judge = judge
 
     def apply(self, order: bytes, at_ms: int) -> Sequence[bytes]:  # noqa: ARG002  - a state machine's
+        if order == BAD_ORDER:
+            self.orders.append(order)
+            raise ValueError("a bad order")
+        invariant(self.orders[-1:] != [BAD_ORDER], "log: a rejected order has changed the state")
         place = len(self.orders)
         self._judge.applies(place, order)
         self.orders.append(order)

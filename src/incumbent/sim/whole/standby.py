@@ -1,5 +1,7 @@
 """A world with a standby: its replicas are led by real elections, and lose their processes, links and disks.
 
+In some runs the engine is restored or emptied, or one journal loses its last write, instead of whole disks.
+
 Clients send orders meanwhile. `OrderJudge` checks that no acknowledged order is lost, and that no place of the log has two contents.
 """
 
@@ -8,21 +10,25 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import replace
+from functools import partial
 from random import Random
 from typing import Final, NamedTuple
 
+from incumbent.engines.api import CellWrite
 from incumbent.engines.cluster.engine import ClusterEngine
-from incumbent.errors import Compacted, invariant
+from incumbent.errors import Compacted, InvalidInput, InvariantViolated, VersionConflict, invariant
 from incumbent.ids import NodeId
-from incumbent.leadership.connect import connect
+from incumbent.leadership.connect import Cluster, connect, context_of
 from incumbent.recipes.standby import Standby, StandbyClient
+from incumbent.recipes.standby.cell import CELL
+from incumbent.recipes.tasks import first_end
 from incumbent.sim.disk import SimDisk
 from incumbent.sim.network import MS
 from incumbent.sim.voter import SimVoter
 from incumbent.sim.whole.candidate import environment_of
-from incumbent.sim.whole.orders import OrderJudge, RecordedOrders
+from incumbent.sim.whole.orders import BAD_ORDER, OrderJudge, RecordedOrders
 from incumbent.sim.whole.process import Process
 from incumbent.sim.whole.standby_host import JournalStorage, SimStandbyHost
 from incumbent.sim.whole.streams import SimConnections
@@ -31,6 +37,7 @@ from incumbent.sim.whole.world import CANDIDATES, TTL_S, WholeWorld
 from incumbent.sim.world import WorldConfig
 
 NAME: Final = "orders"
+GROUP: Final = f"standby/{NAME}"
 PORT: Final = 8000
 CLIENTS: Final = 2
 SENDERS: Final = 2
@@ -38,6 +45,8 @@ SENDERS: Final = 2
 THINK_MAX_S: Final = 0.1
 LOSES_DISK: Final = 0.2
 """The share of crashes after which a replica's journal is gone, as far as the others have everything."""
+BAD_ORDERS: Final = 0.02
+TORN_RECORDS_MAX: Final = 8
 SLOW_FSYNC_NS: Final = 40 * MS
 POWER_CUTS: Final = 0.25
 """The share of crashes that take all replicas at once."""
@@ -62,6 +71,10 @@ class StandbyWorld(WholeWorld):
         self._disks = {name: SimDisk() for name in names}
         self._replicas: dict[NodeId, SimReplica] = {}  # the present process of each
         self._renewed: set[NodeId] = set()  # replicas that lost their disk, and may lack orders since
+        # One kind of loss in a run: together they can leave a decision that only an operator may make.
+        self._loses = self._random.choice(("disks", "cell", "last write")) if self._minimum > 1 else "disks"
+        self._backups: list[bytes | None] = [None]  # earlier values of the cell
+        self._must_restore = self._was_restored = False
         self._clients = [OrderClient(self, number) for number in range(CLIENTS)]
 
     # --- replicas
@@ -72,16 +85,38 @@ class StandbyWorld(WholeWorld):
         storage = JournalStorage(
             self._disks[name], self.kernel, lambda: self._journal_ns(voter), self.judge.stores
         )
+        if self._loses == "last write" and name == self.names[0]:
+            storage.tears = self._random.randint(1, TORN_RECORDS_MAX)
         machine = RecordedOrders(self.judge)
         world = environment_of(voter, self.kernel, random)
         async with connect(engine=engine, ttl=TTL_S, world=world) as cluster:
+            await self._restore_cell(cluster)
             standby = Standby(
                 cluster, NAME, node=name, listen=self.addresses[name], directory=name, machine=machine,
                 minimum=self._minimum, patience=self._patience_s, snapshot_every=self._snapshot_every,
                 host=SimStandbyHost(name, process, self.connections, storage),
             )  # fmt: skip
             self._replicas[name] = SimReplica(process, storage, machine, standby)
-            await standby.serve()
+            await first_end(standby.serve(), self._back_up_cell(cluster))
+
+    async def _back_up_cell(self, cluster: Cluster) -> None:
+        while self._loses == "cell" and not self._was_restored:
+            cell = await context_of(cluster).ask(partial(cluster.engine.read_cell, GROUP, CELL))
+            if cell.value not in self._backups:
+                self._backups.append(cell.value)
+            await asyncio.sleep(TTL_S / 2)
+        await asyncio.Event().wait()
+
+    async def _restore_cell(self, cluster: Cluster) -> None:
+        """After a power cut, and before any replica starts."""
+        ask, engine = context_of(cluster).ask, cluster.engine
+        while self._must_restore:
+            cell = await ask(partial(engine.read_cell, GROUP, CELL))
+            if self._must_restore:
+                write = CellWrite(CELL, self._random.choice(self._backups), cell.version)
+                with suppress(VersionConflict):
+                    await ask(partial(engine.write_cells, GROUP, [write], None))
+                    self._must_restore = False
 
     def _journal_ns(self, voter: WholeVoter) -> int:
         """The journal may lie on a slower disk than the voter's log. So a power cut finds more that was sent and not stored."""
@@ -98,6 +133,8 @@ class StandbyWorld(WholeWorld):
             self._disks[voter.me] = SimDisk()
             self._renewed.add(voter.me)
         elif self._random.random() < POWER_CUTS:
+            if self._loses == "cell" and self.judge.acknowledged and not self._was_restored:
+                self._must_restore = self._was_restored = True
             for name in tuple(self._replicas):
                 self.kernel.after(0, self._cut_power, self.voters[name])
 
@@ -115,6 +152,8 @@ class StandbyWorld(WholeWorld):
 
     def _may_lack(self, name: NodeId) -> bool:
         """Whether enough replicas have every order if this one loses its disk."""
+        if self._loses != "disks":
+            return False
         for one in tuple(self._renewed):
             if one in self._replicas and self._replicas[one].standby.is_in_sync:
                 self._renewed.remove(one)
@@ -182,6 +221,10 @@ class OrderClient:
 
     async def _send(self, sender: int) -> None:
         for count in itertools.count():
+            if self._random.random() < BAD_ORDERS:
+                with suppress(InvalidInput):
+                    await self._client.send(BAD_ORDER)
+                    raise InvariantViolated("log: an order that raised was acknowledged")
             order = b"%d.%d.%d" % (self._number, sender, count)
             (output,) = await self._client.send(order)
             self._judge.answered(order, output)

@@ -33,8 +33,13 @@ class JournalStorage:
         self._disk, self._kernel, self._fsync_ns, self._on_record = disk, kernel, fsync_ns, on_record
         self._writing: deque[Sequence[DurableRecord]] = deque()
         self._busy_ns = 0
+        self.torn_bytes = 0
+        self.tears = 0  # how many records the next load loses
 
     def load(self) -> Saved:
+        if self.tears:
+            self._tear(self.tears)
+            self.tears = 0
         return self._disk.saved()
 
     @property
@@ -56,12 +61,23 @@ class JournalStorage:
         """The process starts a write."""
         self._writing.append(records)
         self._busy_ns = max(self._busy_ns, self._kernel.now_ns) + self._fsync_ns()
-        self._kernel.after(self._busy_ns - self._kernel.now_ns, self._written, then)
+        self._kernel.after(self._busy_ns - self._kernel.now_ns, self._written, records, then)
 
-    def _written(self, then: Callable[[], None]) -> None:
-        if self._writing:
+    def _written(self, records: Sequence[DurableRecord], then: Callable[[], None]) -> None:
+        if self._writing and self._writing[0] is records:
             self._writing.popleft()
             then()
+
+    def _tear(self, records: int) -> None:
+        """Lose the last records, as a start does that finds the final write damaged."""
+        if last := sorted(self._disk.saved().entries)[-records:]:
+            self._disk.apply(DurableRecord(truncate_from=last[0]))
+            self.torn_bytes = 1
+
+    def erase(self) -> None:
+        """Leave an empty disk. A write in progress is lost."""
+        self._writing.clear()
+        vars(self._disk).update(vars(SimDisk()))
 
     def crash(self, *, kept: bool) -> None:
         """The process is dead. `kept`: the write under way has reached the disk."""
@@ -87,8 +103,15 @@ class SimStandbyHost(StandbyHost):
         assert self._storage is not None
         return Journal(self._storage, DiskExecutor(self._storage.write, self._process), beside=_at_once)
 
+    async def put_aside(self, directory: Path) -> None:  # noqa: ARG002
+        assert self._storage is not None
+        self._storage.erase()
+
     def listen(self, address: Address, make: Callable[[], FrameStream]) -> ReplicaListener:
         return self._connections.listen(self._process, address, make)
+
+    async def check_closed(self, stream: FrameStream, address: Address) -> None:
+        """The simulation has no TLS, and must not open a real socket to look for it."""
 
     async def dial(self, stream: FrameStream, address: Address) -> None:
         await self._connections.dial(self._process, self._home, stream, address)

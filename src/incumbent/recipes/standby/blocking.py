@@ -1,0 +1,67 @@
+"""The client of a standby for code that does not use asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Generator, Iterable
+from contextlib import ExitStack
+from typing import Self
+
+from incumbent.durations import Duration, seconds
+from incumbent.errors import EngineUnavailable, OutcomeUnknown
+from incumbent.leadership.blocking.portal import BlockingContext, Portal
+from incumbent.recipes.standby.client import StandbyClient, StandbyResponse
+from incumbent.recipes.standby.sequencer import StandbyOutput
+from incumbent.runtime.tls import TlsFiles
+
+
+class BlockingStandbyClient:
+    """A thread-safe `StandbyClient`, with the same arguments and errors. Use it in a ``with`` block."""
+
+    def __init__(
+        self,
+        name: str,
+        addresses: Iterable[str],
+        *,
+        tls: TlsFiles | None = None,
+        node_names: Iterable[str] = (),
+    ) -> None:
+        self._client = StandbyClient(name, addresses, tls=tls, node_names=node_names)
+        self._portal: Portal | None = None
+        self._stack = ExitStack()
+
+    def __enter__(self) -> Self:
+        with ExitStack() as stack:
+            portal = Portal()
+            stack.callback(portal.close)
+            stack.enter_context(BlockingContext(portal, lambda: self._client, of_one_thread=False))
+            self._portal, self._stack = portal, stack.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._portal = None
+        self._stack.close()
+
+    def send(self, order: bytes, *, timeout: Duration | None = None) -> tuple[bytes, ...]:
+        """See `StandbyClient.send`. Raises OutcomeUnknown after `timeout`: the command may still be applied."""
+        return self.request(order, timeout=timeout).outputs
+
+    def request(self, order: bytes, *, timeout: Duration | None = None) -> StandbyResponse:
+        """See `StandbyClient.request`, and `send` for the timeout."""
+        timeout_s = None if timeout is None else seconds("timeout", timeout)
+        try:
+            return self._open_portal().call(asyncio.wait_for(self._client.request(order), timeout_s))
+        except TimeoutError:
+            raise OutcomeUnknown(
+                f"no response within {timeout_s} s: the command may still be applied"
+            ) from None
+
+    def outputs(self, first: int = 0) -> Generator[StandbyOutput, None, None]:
+        """See `StandbyClient.outputs`. Raises EngineUnavailable when another thread closes the client."""
+        return self._open_portal().each(lambda: self._client.outputs(first))
+
+    def _open_portal(self) -> Portal:
+        portal = self._portal
+        if portal is None:
+            raise EngineUnavailable("this client is not open: use it inside its `with` block")
+        return portal

@@ -1,0 +1,51 @@
+"""What operators see of a standby: each replica's readiness and gauges, and the state in the engine."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from typing import ClassVar, NamedTuple
+
+from incumbent.engines.api import Engine
+from incumbent.recipes.standby.cell import CELL, FORCE_ADVICE, StandbyCell, decode_cell
+
+
+@dataclass(frozen=True, kw_only=True)
+class ReplicaStatus:
+    METRIC_PREFIX: ClassVar[str] = "incumbent_standby"
+
+    problem: str  # why the replica is not ready; "" if it is
+    active: bool = field(default=False, metadata={"help": "1 on the active replica"})
+    in_sync: int = field(default=0, metadata={"help": "Replicas in the in-sync set"})
+    minimum: int = field(default=0, metadata={"help": "In-sync replicas that a commit needs"})
+    committed: int = field(default=0, metadata={"help": "Committed records that this replica has"})
+    unapplied: int = field(default=0, metadata={"help": "Records received but not yet applied"})
+
+
+class StandbyStatus(NamedTuple):
+    in_sync: list[str]
+    minimum: int
+    blocked: str  # why no command can be committed, and what to do; "" if the engine shows no reason
+
+
+async def read_standby_status(
+    engine: Engine, election: str, candidates: Collection[str]
+) -> StandbyStatus | None:
+    """None if the election is not a standby's. `candidates`: the names of those that campaign in it."""
+    if not election.startswith("standby/"):
+        return None
+    value = (await engine.read_cell(election, CELL)).value
+    if value is None:
+        return None
+    cell = decode_cell(value)
+    in_sync = sorted(cell.in_sync.keys() & cell.members.keys())
+    return StandbyStatus(in_sync, cell.minimum, cell.problem or _shortage(cell, in_sync, candidates))
+
+
+def _shortage(cell: StandbyCell, in_sync: list[str], candidates: Collection[str]) -> str:
+    if not candidates:
+        complete = " or ".join(sorted(cell.members))
+        return f"no complete replica is running: start {complete} with its data. {FORCE_ADVICE}"
+    if len(in_sync) < cell.minimum:
+        return f"{len(in_sync)} of {cell.minimum} required replicas are in sync: start the others"
+    return ""
