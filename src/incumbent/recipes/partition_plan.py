@@ -25,6 +25,8 @@ from incumbent.recipes.partition_table import (
     PartitionGroup,
     PartitionNode,
     PartitionTable,
+    TableStamp,
+    is_void,
 )
 
 LEADERS_MOVED_MAX: Final = 16
@@ -81,6 +83,9 @@ class PartitionMember(msgspec.Struct, frozen=True, array_like=True):
     report: InSyncReport | None = None
     id: str = ""  # of its membership
     removes: tuple[str, ...] = ()  # nodes that never come back
+    stamp: TableStamp | None = None  # of a table that it acted on; None if it cannot compare copies
+    disputes: int = 0  # an epoch whose leader lacks records that this node knows to be committed
+    collected: int = 0  # the coordinator raises it when outlines arrive, which makes it plan again
 
 
 def plan_partitions(
@@ -244,6 +249,8 @@ class _Plan:
         if able:
             leader = min(able, key=lambda name: (name not in state.in_sync, self.members[name].drains))
             state = state.having(leader, self.members[leader].disk)
+        elif is_void(state):  # a comparison comes before force
+            leader = ""
         else:
             leader = next((name for name in here if self.members[name].unclean), "")
             if leader:

@@ -24,6 +24,8 @@ PARTITIONS_MAX: Final = 10_000_000
 PARTITION_NODES_MAX: Final = 64
 EXCEPTIONS_MAX: Final = 1000
 """Partitions whose state differs from their group's. Beyond it, a replica that leaves one in-sync set leaves those of the whole group."""
+UNKNOWN_DISK: Final = "?"
+"""In `eligible`: the replica's copy has to be compared with the others before it may lead."""
 _FORMAT: Final = 1
 _NO_STATE: Final = InSyncSet()
 
@@ -61,6 +63,21 @@ class PartitionGroup(msgspec.Struct, frozen=True, array_like=True):
     state: InSyncSet
 
 
+class TableStamp(msgspec.Struct, frozen=True, array_like=True, order=True):
+    """Identifies one table. A version alone does not: a restored engine may use it again."""
+
+    writer: str = ""  # "" if unknown
+    version: int = 0
+
+
+class TableSpan(msgspec.Struct, frozen=True, array_like=True):
+    """Consecutive versions that one coordinator wrote."""
+
+    writer: str
+    first: int
+    last: int
+
+
 class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
     """All partitions at one version. A higher version replaces a lower one, also after the engine was restored from a backup."""
 
@@ -71,17 +88,29 @@ class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
     groups: tuple[PartitionGroup, ...] = ()  # none until there are enough nodes
     exceptions: dict[int, InSyncSet] = {}
     moved: int = 0  # the version that last moved leaders between living nodes
+    # Only `PartitionLogs` sets these. A coordinator of release 0.2.0 ignores and drops them.
+    lineage: tuple[TableSpan, ...] = ()  # the tables that this one accounts for; it is the last itself
+    untracked: int = 0  # the versions up to here are older than the lineage
+    voided: int = 0  # the version that last voided all in-sync sets
+    problem: str = ""  # why a comparison of the copies finds no leader, and what to do
+
+    @property
+    def stamp(self) -> TableStamp:
+        return TableStamp(self.lineage[-1].writer if self.lineage else "", self.version)
+
+    def descends_from(self, stamp: TableStamp) -> bool:
+        """False if the engine has forgotten that table, or this one is older."""
+        if stamp.version <= (self.untracked if self.lineage else self.version):
+            return True
+        return any(
+            span.first <= stamp.version <= span.last and stamp.writer in ("", span.writer)
+            for span in reversed(self.lineage)
+        )
 
     @property
     def forced(self) -> int:
         """How often a replica that may lack acknowledged records was made the leader of a partition."""
-        apart = Counter(partition % len(self.groups) for partition in self.exceptions)
-        alike = sum(
-            (group.state.history - 1)
-            * (len(range(number, self.rules.partitions, len(self.groups))) - apart[number])
-            for number, group in enumerate(self.groups)
-        )
-        return alike + sum(state.history - 1 for state in self.exceptions.values())
+        return sum(count * (state.history - 1) for count, _, state in self.counted())
 
     def at(self, partition: int) -> InSyncSet:
         """Who leads the partition since which epoch, and who is in sync."""
@@ -94,8 +123,32 @@ class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
 
     def leads(self, node: str) -> bool:
         """Whether the node leads any partition."""
-        states = (*(group.state for group in self.groups), *self.exceptions.values())
-        return any(state.leader == node for state in states)
+        return any(state.leader == node for state in self.states())
+
+    def states(self) -> tuple[InSyncSet, ...]:
+        return *(group.state for group in self.groups), *self.exceptions.values()
+
+    def counted(self) -> Iterator[tuple[int, tuple[str, ...], InSyncSet]]:
+        """Partitions that are alike: how many they are, their replicas and their state."""
+        apart = Counter(partition % len(self.groups) for partition in self.exceptions)
+        for number, group in enumerate(self.groups):
+            if count := len(range(number, self.rules.partitions, len(self.groups))) - apart[number]:
+                yield count, group.replicas, group.state
+        for partition, state in self.exceptions.items():
+            yield 1, self.replicas(partition), state
+
+    def lagging(self, node: str, disk: str) -> int:
+        """In how many of the node's partitions this disk is not in sync."""
+        return sum(
+            count
+            for count, replicas, state in self.counted()
+            if node in replicas and state.in_sync.get(node) != disk
+        )
+
+
+def is_void(state: InSyncSet) -> bool:
+    """Whether the set was voided, and has not reached its minimum since."""
+    return UNKNOWN_DISK in state.eligible.values()
 
 
 @dataclass(frozen=True, slots=True)

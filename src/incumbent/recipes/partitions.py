@@ -17,9 +17,9 @@ What the program does, so that no acknowledged record is lost:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -106,7 +106,7 @@ class Partitions:
         self._said = PartitionMember(address, disk or "first", unclean)
         self._member: LastingMember | None = None
         self._changed = asyncio.Event()  # set and replaced with each table
-        self._heard = asyncio.Event()  # the program has been told of leaders that moved
+        self._unsaid = asyncio.Event()  # `_said` has changed
         self._one_report = asyncio.Lock()
 
     @property
@@ -125,7 +125,7 @@ class Partitions:
             await self._member.begin()
             tasks = [
                 asyncio.ensure_future(self._follow()),
-                asyncio.ensure_future(self._say_heard()),
+                asyncio.ensure_future(self._keep_saying()),
                 asyncio.ensure_future(self._report_idleness()),
                 asyncio.ensure_future(self._election.run(self._coordinate)),
             ]
@@ -152,8 +152,7 @@ class Partitions:
                     yield change
                 told, served = table, serves
             if table.moved > self._said.heard:
-                self._said = msgspec.structs.replace(self._said, heard=table.version)
-                self._heard.set()
+                self._say_soon(heard=table.version)
             await self._news(changed)
 
     def check(self, partition: int, epoch: int) -> None:
@@ -265,10 +264,15 @@ class Partitions:
     def _value(self) -> bytes:
         return member_value(self._node, msgspec.msgpack.encode(self._said))
 
-    async def _say_heard(self) -> None:
+    def _say_soon(self, **fields: Any) -> None:
+        said, self._said = self._said, msgspec.structs.replace(self._said, **fields)
+        if said != self._said:
+            self._unsaid.set()
+
+    async def _keep_saying(self) -> None:
         while True:
-            await self._heard.wait()
-            self._heard.clear()
+            await self._unsaid.wait()
+            self._unsaid.clear()
             await self._say()
 
     async def _report_idleness(self) -> None:
@@ -306,12 +310,17 @@ class Partitions:
             async for table in tables:
                 self._hear(table)
 
+    def _plan(
+        self, table: PartitionTable, members: Mapping[str, PartitionMember], token: int
+    ) -> PartitionTable | None:
+        return plan_partitions(table, members, token)
+
     async def _coordinate(self, term: Term) -> None:
         """Keep the table equal to the members, for as long as the term holds."""
 
         def planned(before: PartitionTable | None, roster: Roster) -> bytes | None:
             table = before or PartitionTable(rules=self.table.rules)
-            wanted = plan_partitions(table, _members(roster), term.token)
+            wanted = self._plan(table, _members(roster), term.token)
             if wanted is None:
                 return None
             if wanted.forced > table.forced:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import socket
 from contextlib import asynccontextmanager, suppress
@@ -32,6 +33,9 @@ class Lines:
             while not found.records and found.next > argument:  # an epoch began there
                 found = await self.led.read(argument := found.next)
             return json.dumps([[at, line.decode()] for at, line in found.records]).encode()
+        if verb == "truncate":
+            await self.led.truncate(argument)
+            return b"null"
         line = argument.encode()
         for at, there in self.led.appended_since(0):
             if there == line:
@@ -47,6 +51,7 @@ class Nodes:
         self.logs, self.tasks = {}, {}
 
     def start(self, name, directory=None, **options):
+        self.logs.pop(name, None)
         self.tasks[name] = asyncio.create_task(
             self._serve(name, directory or self.path / name, {**self.options, **options})
         )
@@ -63,6 +68,13 @@ class Nodes:
         task.cancel()
         with suppress(asyncio.CancelledError):
             await task
+
+    async def stop_all(self, order=None):
+        for name in order or tuple(self.tasks):
+            await self.stop(name)
+
+    def log(self, name, partition):
+        return self.logs[name]._journal[partition].log
 
     def table(self):
         found = [
@@ -87,10 +99,16 @@ class Nodes:
             table = self.table()
             if table is None or not table.groups:
                 return False
+            if any(name not in self.logs or not self._is_named(name) for name in self.tasks):
+                return False  # the table is about former processes
             states = [table.at(number) for number in range(table.rules.partitions)]
             return all(set(state.in_sync) == set(names) for state in states)
 
         await self.until(all_are)
+
+    def _is_named(self, name):
+        partitions = getattr(self.logs[name], "_partitions", None)
+        return partitions is not None and partitions._is_named()
 
     def client(self):
         return PartitionClient("lines", self.addresses.values(), tls=self.options.get("tls"))
@@ -108,12 +126,16 @@ async def running(path, names="abc", **options):
             await nodes.stop(name)
 
 
-async def append(client, partition, line, within_s=10):
+async def call(client, partition, verb, argument, within_s=30):
     async with asyncio.timeout(within_s):
-        return json.loads(await client.ask(partition, json.dumps(["append", line]).encode()))
+        return json.loads(await client.ask(partition, json.dumps([verb, argument]).encode()))
 
 
-async def read(client, partition, count, within_s=10):
+async def append(client, partition, line, within_s=30):
+    return await call(client, partition, "append", line, within_s)
+
+
+async def read(client, partition, count, within_s=30):
     """The first `count` lines: a new leader knows of them before it knows that they are committed."""
     found = []
     async with asyncio.timeout(within_s):
@@ -121,3 +143,35 @@ async def read(client, partition, count, within_s=10):
             request = json.dumps(["read", found[-1][0] + 1 if found else 0])
             found += json.loads(await client.ask(partition, request.encode()))
     return [line for _, line in found]
+
+
+async def fill(client, name, count=6):
+    for partition in range(count):
+        await append(client, partition, f"{name} {partition}")
+
+
+async def assert_lines(client, *names):
+    """All partitions begin with the lines that `fill` wrote."""
+    for partition in range(6):
+        found = await read(client, partition, len(names))
+        assert found[: len(names)] == [f"{name} {partition}" for name in names]
+
+
+def records_of(log):
+    found = {}
+    while log.start + len(found) < log.end:
+        run = log.read(log.start + len(found), 1000)
+        found |= {at: (run.epoch, payload) for at, payload in enumerate(run.payloads, run.base)}
+    return found
+
+
+def set_aside(directory):
+    paths = directory.glob("aside-records/*.jsonl")
+    lines = (line for path in paths for line in path.read_text().splitlines())
+    return sorted(base64.b64decode(json.loads(line)["record"]).decode() for line in lines)
+
+
+def damage(path, text):
+    content = path.read_bytes()
+    assert text in content
+    path.write_bytes(content.replace(text, b"#" * len(text)))

@@ -17,12 +17,7 @@ from incumbent.examples.message_log.producer import Producer
 from incumbent.recipes.partition_logs import PartitionClient, PartitionLogs
 from incumbent.recipes.partition_logs.frames import AskAgain, ClientAsks, PartitionAnswer, PartitionRequest
 from incumbent.recipes.partition_logs.leading import NodeStream
-from tests.recipes.partition_logs.nodes import TTL_S, Lines, append, read, running
-
-
-async def fill(client, name, count=6):
-    for partition in range(count):
-        await append(client, partition, f"{name} {partition}")
+from tests.recipes.partition_logs.nodes import TTL_S, Lines, append, fill, read, running, set_aside
 
 
 @pytest.mark.slow
@@ -59,7 +54,8 @@ async def test_a_machine_that_was_replaced_takes_nothing_from_the_new_one(is_cop
         await nodes.in_sync("a", "b", "c")
         disk, table = nodes.logs["a"]._journal.head.disk, nodes.table()
         if is_copy:
-            shutil.copytree(tmp_path / "a", tmp_path / "old")
+            async with nodes.logs["a"]._journal._checkpointing:
+                shutil.copytree(tmp_path / "a", tmp_path / "old")
         async with incumbent.connect(f"local://{tmp_path}/engine", ttl=TTL_S) as cluster:
             old = PartitionLogs(
                 cluster,
@@ -110,7 +106,7 @@ async def test_after_force_the_others_cut_what_the_new_history_lacks(tmp_path, c
         await nodes.stop("a")
         await nodes.stop("b")
         nodes.start("c")
-        await asyncio.sleep(1)
+        await nodes.in_sync()
         assert {nodes.table().at(number).leader for number in range(6)} <= {"", "a", "b"}
         await nodes.stop("c")
         with caplog.at_level(logging.WARNING):
@@ -123,6 +119,7 @@ async def test_after_force_the_others_cut_what_the_new_history_lacks(tmp_path, c
             await fill(client, "second")
             await nodes.in_sync("a", "b", "c")
         assert re.search(r"partition 0: [1-9]\d* records are dropped", caplog.text)
+        await nodes.until(lambda: set_aside(tmp_path / "a") == [f"lost {number}" for number in range(6)])
         await nodes.stop("c")
         assert await read(client, 0, 2) == ["first 0", "second 0"]
         assert client.table.at(0).history == 2
@@ -170,6 +167,7 @@ async def test_a_node_that_was_removed_is_replaced(tmp_path):
         await nodes.stop("c")
         nodes.start("d")
         await nodes.until(lambda: "d" in nodes.logs["a"]._partitions.table.nodes)
+        await nodes.until(lambda: not nodes.logs["a"]._partitions.table.nodes["c"].id)
         await nodes.logs["a"].remove("c")
         await nodes.in_sync("a", "b", "d")
         await nodes.stop("a")

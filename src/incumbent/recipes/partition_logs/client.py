@@ -13,10 +13,11 @@ from itertools import count
 from types import TracebackType
 from typing import Final, Self
 
-from incumbent.errors import InvalidInput, OutcomeUnknown, ProtocolViolation
+from incumbent.errors import Compacted, InvalidInput, OutcomeUnknown, ProtocolViolation
 from incumbent.recipes.connections.addresses import address_of
 from incumbent.recipes.partition_logs.following import REFUSED_S
 from incumbent.recipes.partition_logs.frames import (
+    BODY_BYTES_MAX,
     VERSION,
     AnswerFailed,
     AskAgain,
@@ -29,7 +30,7 @@ from incumbent.recipes.partition_logs.frames import (
     Unwelcome,
 )
 from incumbent.recipes.partition_logs.leading import NodeStream
-from incumbent.recipes.partition_table import PartitionTable, decode_partitions
+from incumbent.recipes.partition_table import PARTITIONS_MAX, PartitionTable, decode_partitions
 from incumbent.runtime.tls import Tls, TlsFiles, dial
 from incumbent.text import get_logger
 
@@ -93,6 +94,12 @@ class PartitionClient:
 
         Raises InvalidInput when the leader refuses it; OutcomeUnknown when the program there failed.
         """
+        if not isinstance(partition, int) or abs(partition) > PARTITIONS_MAX:
+            raise InvalidInput("partition", f"is {partition!r}", "pass the number of a partition")
+        if not isinstance(request, bytes | bytearray | memoryview):
+            raise InvalidInput("request", f"is {type(request).__name__}", "pass bytes")
+        if len(request) > BODY_BYTES_MAX:
+            raise InvalidInput("request", f"has {len(request)} bytes", f"send at most {BODY_BYTES_MAX}")
         number = next(self._numbers)
         asked = AskedRequest(partition, request, asyncio.get_running_loop().create_future())
         self._asked[number] = asked
@@ -156,9 +163,11 @@ class PartitionClient:
                     asyncio.get_running_loop().call_later(ASK_AGAIN_S, self._ask_again, number, asked.sent)
             case TableNews(encoded):
                 self._hear(decode_partitions(encoded))
-            case BodyRefused(number, field, problem, fix):
+            case BodyRefused(number, field, problem, fix, compacted):
                 if (answer := self._answer_to(number)) is not None:
-                    answer.set_exception(InvalidInput(field, problem, fix))
+                    answer.set_exception(
+                        Compacted(problem) if compacted else InvalidInput(field, problem, fix)
+                    )
             case AnswerFailed(number, problem):
                 if (answer := self._answer_to(number)) is not None:
                     answer.set_exception(OutcomeUnknown(f"the leader's program failed: {problem}"))

@@ -11,10 +11,15 @@ from incumbent.errors import ProtocolViolation, StaleToken, StateDiverged
 from incumbent.recipes.connections.addresses import address_of
 from incumbent.recipes.log.follower import LogFollower
 from incumbent.recipes.log.messages import LogCut, LogRecords
+from incumbent.recipes.partition_logs.comparing import CheckedPartitions
 from incumbent.recipes.partition_logs.frames import (
+    LEVEL,
     VERSION,
+    LinkProbe,
     LogFrame,
+    LogStart,
     NodeFollows,
+    OutlinesWanted,
     PartitionFrame,
     TableNews,
     Unwelcome,
@@ -22,7 +27,6 @@ from incumbent.recipes.partition_logs.frames import (
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import NodeStream
 from incumbent.recipes.partition_table import decode_partitions
-from incumbent.recipes.partitions import Partitions
 from incumbent.runtime.tls import Tls, dial
 from incumbent.text import get_logger
 
@@ -34,6 +38,8 @@ REFUSED_S: Final = 1.0
 DIAL_TIMEOUT_S: Final = 1.0
 LOOK_S: Final = 0.05
 """How often to look for nodes that are new in the table, and whether this one has joined anew."""
+UNWRITTEN_BYTES_MAX: Final = 8 << 20
+"""Received and not yet durable. Above it, this node stops reading from its leaders."""
 
 
 class FollowedPartitions:
@@ -43,7 +49,7 @@ class FollowedPartitions:
         self,
         name: str,
         node: str,
-        partitions: Partitions,
+        partitions: CheckedPartitions,
         journal: SharedJournal,
         changed: Callable[[int], None],
         tls: Tls | None,
@@ -55,19 +61,22 @@ class FollowedPartitions:
         self._changed = changed
         self._tls = tls
         self._leaders = dict[int, tuple[str, int]]()  # partition -> who leads it, in which epoch
+        self._histories = dict[int, int]()  # of those leaders
+        self._unwritten = 0  # bytes received since the journal last caught up
         self._followers = dict[int, LogFollower]()
         self._streams = dict[str, NodeStream]()  # to the nodes that lead
 
     # --- which partitions
 
-    def follow(self, number: int, leader: str, epoch: int) -> None:
+    def follow(self, number: int, leader: str, epoch: int, history: int = 1) -> None:
         """Copy the partition from this leader; "" for none."""
         if self._leaders.get(number) != (leader, epoch):
             self._leaders[number] = leader, epoch
+            self._histories[number] = history
             self._begin(number)
 
     def end(self, number: int) -> None:
-        """This node leads it."""
+        """Stop following."""
         self._leaders.pop(number, None)
         self._followers.pop(number, None)
 
@@ -78,8 +87,10 @@ class FollowedPartitions:
         stream, local = self._streams.get(leader), self._journal[number]
         if stream is None:
             return
+        was_forced = local.history < self._histories[number]
+        committed = 0 if was_forced else local.committed
         try:
-            follower = LogFollower(local.log, epoch=epoch, stored=local.stored, committed=local.committed)
+            follower = LogFollower(local.log, epoch=epoch, stored=local.stored, committed=committed)
         except StaleToken as error:  # the table is older than the log, after the engine was restored
             logger.warning("partition %d is not followed: %s", number, error)
             return
@@ -99,10 +110,16 @@ class FollowedPartitions:
                     self._take_records(stream, number, follower, message)
                 elif isinstance(message, LogCut):
                     self._cut(stream, number, follower, message)
+                elif isinstance(message, LogStart):
+                    self._move_start(number, follower, message)
                 else:
                     raise ProtocolViolation(f"{type(message).__name__} is not for a follower")
             case TableNews(encoded):
                 self._partitions.hear(decode_partitions(encoded))
+            case OutlinesWanted():
+                stream.send(self._partitions.outlines(frame))
+            case LinkProbe():
+                stream.send(frame)
             case Unwelcome(problem):
                 logger.warning("%s cannot follow: %s", self._node, problem)
                 stream.refusal = problem
@@ -113,24 +130,71 @@ class FollowedPartitions:
         self, stream: NodeStream, number: int, follower: LogFollower, records: LogRecords
     ) -> None:
         follower.take(records)
-        self._journal[number].committed = follower.committed
+        local = self._journal[number]
+        local.committed, local.history = max(follower.committed, local.log.start), self._histories[number]
         if records.payloads:
             self._changed(number)  # acknowledged once they are stored
+            self._unwritten += sum(map(len, records.payloads))
+            if self._unwritten > UNWRITTEN_BYTES_MAX:
+                stream.pause(reading=False)
         else:
             stream.send(LogFrame(number, follower.acknowledgement))
 
     def _cut(self, stream: NodeStream, number: int, follower: LogFollower, cut: LogCut) -> None:
-        end = follower.log.end
-        try:
-            follower.cut_by(cut)
-        except StateDiverged as error:
-            logger.error("partition %d is not followed any more: %s", number, error)
-            del self._followers[number]
-            return
-        dropped = end - follower.log.end
+        local = self._journal[number]
+        end, is_doubtful = local.log.end, self._is_doubtful(number)
+        floor = local.log.floor(cut.floor)
+        if floor is None or cut.end < local.log.start:  # the logs differ below what this node has kept
+            if follower.committed:
+                self._dispute(number, follower)
+                return
+            local.restart()
+        else:
+            try:
+                follower.cut_by(cut)
+            except StateDiverged:
+                self._dispute(number, follower)
+                return
+        local.sets_aside |= is_doubtful
+        local.committed, follower.stored = min(local.committed, local.log.end), local.stored
+        dropped = end - local.log.end
         logger.info("partition %d: %d records are dropped that its leader does not have", number, dropped)
         self._changed(number)
         stream.send(LogFrame(number, follower.position))
+
+    def _move_start(self, number: int, follower: LogFollower, start: LogStart) -> None:
+        local = self._journal[number]
+        if start.restarts:
+            if follower.committed > start.start:
+                self._dispute(number, follower)
+                return
+            local.sets_aside |= self._is_doubtful(number)
+            local.restart(start.start, start.start_epoch)
+            follower.stored = local.stored
+        elif start.start > local.log.end:
+            raise ProtocolViolation(f"a log that ends at {local.log.end} cannot start at {start.start}")
+        else:
+            local.log.forget(start.start)
+            local.committed = max(local.committed, start.start)
+        self._changed(number)
+
+    def _is_doubtful(self, number: int) -> bool:
+        return self._journal[number].is_doubtful(self._histories[number], self._partitions.table.voided)
+
+    def _dispute(self, number: int, follower: LogFollower) -> None:
+        leader, _ = self._leaders[number]
+        logger.error(
+            "partition %d: its leader %s lacks committed records, and is not followed", number, leader
+        )
+        del self._followers[number]
+        self._partitions.dispute(follower.epoch)
+
+    def all_stored(self) -> None:
+        """The journal has written everything that it had when its last write began."""
+        if self._unwritten > UNWRITTEN_BYTES_MAX:
+            for stream in self._streams.values():
+                stream.pause(reading=True)
+        self._unwritten = 0
 
     def stored(self, number: int) -> None:
         """This node's disk has more of it."""
@@ -166,7 +230,7 @@ class FollowedPartitions:
     async def _follow_node(self, name: str, member: str, stream: NodeStream) -> None:
         """Until the connection ends, or this node is another member: leaders report it by its id."""
         hello = NodeFollows(
-            VERSION, self._name, self._node, self._journal.head.disk, member, takes_tables=True
+            VERSION, self._name, self._node, self._journal.head.disk, member, takes_tables=True, level=LEVEL
         )
         stream.send(hello)
         self._streams[name] = stream

@@ -6,10 +6,16 @@ from typing import Final
 
 import msgspec
 
-from incumbent.recipes.connections.streams import FrameCodec
+from incumbent.recipes.connections.streams import MESSAGE_FRAME_BYTES_MAX, FrameCodec
 from incumbent.recipes.log.messages import LogAcknowledged, LogCut, LogPosition, LogRecords
+from incumbent.recipes.partition_logs.local import CopyOutline
 
 VERSION: Final = 1
+BODY_BYTES_MAX: Final = MESSAGE_FRAME_BYTES_MAX - 64
+"""Of a request or a response."""
+LEVEL: Final = 1
+"""A node closes the connection at a frame that it does not know, so followers announce what they know.
+Level 1, since release 0.3.0: LogStart, OutlinesWanted and LinkProbe."""
 
 
 class NodeFollows(msgspec.Struct, frozen=True, array_like=True, tag="node"):
@@ -21,6 +27,7 @@ class NodeFollows(msgspec.Struct, frozen=True, array_like=True, tag="node"):
     disk: str
     id: str  # of its membership: leaders report it by this
     takes_tables: bool = False  # earlier releases end the connection at a TableNews
+    level: int = 0
 
 
 class ClientAsks(msgspec.Struct, frozen=True, array_like=True, tag="client"):
@@ -36,11 +43,39 @@ class Unwelcome(msgspec.Struct, frozen=True, array_like=True, tag="unwelcome"):
     problem: str
 
 
+class LogStart(msgspec.Struct, frozen=True, array_like=True, tag="start", gc=False):
+    """From the leader: it has deleted the records below `start`, all of which were committed."""
+
+    epoch: int
+    start: int
+    start_epoch: int  # of the last deleted record
+    restarts: bool  # the follower's log does not reach `start`, and has to begin again there
+
+
 class LogFrame(msgspec.Struct, frozen=True, array_like=True, tag="log", gc=False):
     """A message of one partition's log."""
 
     partition: int
-    message: LogPosition | LogAcknowledged | LogCut | LogRecords
+    message: LogPosition | LogAcknowledged | LogCut | LogRecords | LogStart
+
+
+class OutlinesWanted(msgspec.Struct, frozen=True, array_like=True, tag="compare"):
+    """From the coordinator, about partitions without a leader."""
+
+    partitions: tuple[int, ...]
+
+
+class OutlinesFound(msgspec.Struct, frozen=True, array_like=True, tag="outlines"):
+    """The response to OutlinesWanted: see `recovery.DiskReport`."""
+
+    is_complete: bool
+    torn: tuple[str, ...]
+    nodes: tuple[str, ...]
+    copies: dict[int, tuple[int, CopyOutline]]
+
+
+class LinkProbe(msgspec.Struct, frozen=True, array_like=True, tag="probe"):
+    """Sent to followers regularly. They send it back."""
 
 
 class TableNews(msgspec.Struct, frozen=True, array_like=True, tag="table"):
@@ -74,6 +109,7 @@ class BodyRefused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
     field: str
     problem: str
     fix: str
+    compacted: bool = False  # clients of release 0.2.0 ignore it, and raise InvalidInput
 
 
 class AnswerFailed(msgspec.Struct, frozen=True, array_like=True, tag="failed"):
@@ -84,7 +120,7 @@ class AnswerFailed(msgspec.Struct, frozen=True, array_like=True, tag="failed"):
 
 
 PartitionFrame = (
-    NodeFollows | ClientAsks | Unwelcome | LogFrame | TableNews
+    NodeFollows | ClientAsks | Unwelcome | LogFrame | TableNews | OutlinesWanted | OutlinesFound | LinkProbe
     | PartitionRequest | PartitionAnswer | AskAgain | BodyRefused | AnswerFailed
 )  # fmt: skip
 CODEC: Final = FrameCodec[PartitionFrame](PartitionFrame)

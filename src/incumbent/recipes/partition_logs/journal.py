@@ -1,94 +1,102 @@
-"""The records of many logs on one disk: one sync makes durable what all of them got meanwhile.
+"""The records of many logs on one disk: one sync makes the changes of all of them durable.
 
-One thread writes. What is appended or cut meanwhile becomes durable with the next batch.
+One thread appends batches to the journal. Another one takes checkpoints: it applies the batches to the
+archive, after which they leave the journal and memory.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections import defaultdict
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
-from incumbent.consensus.api import DurableRecord, LogEntry
-from incumbent.errors import StorageFailed
-from incumbent.ids import ClusterName, Index, Term
-from incumbent.recipes.log.epochs import EpochLog
+from incumbent.consensus.api import DurableRecord, LogEntry, Membership, Snapshot
+from incumbent.errors import StorageCorrupt, StorageFailed
+from incumbent.ids import ClusterName, Index, NodeId, Term
 from incumbent.recipes.log.journal import PROCESSES_MAX, to_its_end
-from incumbent.recipes.log.messages import first_that_fit
+from incumbent.recipes.partition_logs.archive import RecordArchive
+from incumbent.recipes.partition_logs.local import CopyOutline, LocalLog, StoredPart
+from incumbent.recipes.partition_table import PartitionTable, TableStamp, is_void
 from incumbent.runtime.identity import open_identity
 from incumbent.runtime.storage.log import RaftLog
 from incumbent.runtime.threads import DaemonExecutor, in_thread
 
-BATCH_BYTES_MAX: Final = 64 << 20
+FORMAT: Final = 2
+BATCH_BYTES_MAX: Final = 4 << 20
 """Of payloads that one sync makes durable; one message more at most."""
-RECORDS_AT_ONCE_MAX: Final = 16 * 1024
+JOURNAL_SEGMENT_BYTES: Final = 8 << 20
+CHECKPOINT_BYTES: Final = 12 << 20
+"""Memory of written records that starts a checkpoint. Writes wait if the previous one is still running."""
+CHECKPOINT_S: Final = 5.0
+"""The longest pause between checkpoints, unless there is nothing to do."""
+RECORD_OVERHEAD_BYTES: Final = 56
+PART_OVERHEAD_BYTES: Final = 200
+_MEMBERSHIP: Final = Membership(frozenset({NodeId("journal")}))
 
 
-@dataclass(slots=True)
-class LocalLog:
-    """This node's copy of one partition."""
-
-    log: EpochLog = field(default_factory=EpochLog)
-    committed: int = 0  # as far as this process has heard
-    history: int = 0  # rises by force alone: acknowledged records may have been lost
-    written: int = 0  # the records below are durable, or on their way
-    durable: int = 0  # the records below were durable when the last write ended
-
-    @property
-    def stored(self) -> int:
-        """The records below are on the disk. A cut lowers it at once: what takes the place of old records is not stored yet."""
-        return min(self.durable, self.log.intact)
-
-    @property
-    def behind(self) -> bool:
-        return self.log.intact < self.written or self.written < self.log.end
-
-
-class StoredPart(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What one write changed in one log: its records from `base` on are these, all of one epoch."""
-
-    number: int  # of the partition
-    base: int
-    epoch: int
-    payloads: tuple[bytes, ...]
-
-
-class DiskHead(msgspec.Struct, frozen=True, array_like=True):
-    """What a disk knows of itself."""
+class DiskHead(msgspec.Struct, frozen=True):
+    """What a disk knows about itself. Release 0.2.0 stored the first two fields as an array. It rejects this
+    map, as it must: it would overlook the archive."""
 
     disk: str = ""  # names the copies on it, as leaders and the table do
     processes: tuple[str, ...] = ()  # that have opened it, the last one at the end
+    stamp: TableStamp = TableStamp()  # the newest table that this node acted on
+    nodes: tuple[str, ...] = ()  # that may hold copies
+    is_complete: bool = False  # it was in sync in all its partitions, and has lost nothing since
+    torn: tuple[str, ...] = ()  # its former names, under which it lost at most its last write
+    format: int = FORMAT
+
+    def after(self, table: PartitionTable, node: str) -> DiskHead:
+        """The head once the node acts on `table`."""
+        if not table.groups:
+            return self
+        if any(map(is_void, table.states())):
+            return msgspec.structs.replace(self, stamp=table.stamp)
+        is_complete = self.is_complete or not table.lagging(node, self.disk)
+        torn = () if is_complete else self.torn
+        return DiskHead(self.disk, self.processes, table.stamp, tuple(table.nodes), is_complete, torn)
+
+    def after_torn_write(self) -> DiskHead:
+        """An interrupted write looks like damage to an acknowledged one, so the disk leaves all in-sync sets."""
+        torn = (*self.torn[1 - PROCESSES_MAX :], self.disk)
+        return msgspec.structs.replace(self, disk=_new_id(), is_complete=False, torn=torn)
 
 
 class SharedJournal:
-    """Opened by `open`. You owe a `close`."""
+    """Opened by `open`. The caller must run `keep_archiving()`, and call `close()`."""
 
     def __init__(self, directory: Path, name: str, node: str) -> None:
-        """Blocking. Makes the directory where it is missing. Raises InvalidInput, IdentityMismatch, StorageCorrupt, StorageFailed."""
-        self._identity = open_identity(directory, ClusterName(f"partitions/{name}"), node)
-        self._storage = RaftLog(directory, self._identity.disk)
-        self._logs = defaultdict[int, LocalLog](LocalLog)
+        """Blocking. Creates the directory if it is missing.
+
+        Raises InvalidInput, IdentityMismatch, StorageCorrupt, StorageFailed.
+        """
+        self.has_backlog = False  # the last write could not take all changes
         self._changed = dict[int, None]()  # in the order in which they changed
-        self._writes = 0
-        try:
-            saved = self._storage.load()
-            head: DiskHead = (
-                DiskHead(_new_id()) if saved.hard_state is None else _decode(saved.hard_state, DiskHead)
-            )
-            for index in sorted(saved.entries):
-                self._replay(saved.entries[index].data or b"")
-                self._writes = index
-            self.head = DiskHead(head.disk, (*head.processes[1 - PROCESSES_MAX :], _new_id()))
-            self._storage.persist([self._saved_head()])
-        except BaseException:
-            self.close()
-            raise
-        self._thread = DaemonExecutor(1, "incumbent-journal")
+        self._writes = 0  # the index of the last durable one
+        self._pending = list[StoredPart]()  # durable, and in no checkpoint yet
+        self._pending_bytes = 0
+        self._checkpoint_due = asyncio.Event()
+        self._checkpointing = asyncio.Lock()
+        self._has_room = asyncio.Event()
+        self.read_error: Exception | None = None
+        with ExitStack() as stack:
+            identity = open_identity(directory, ClusterName(f"partitions/{name}"), node)
+            stack.callback(identity.close)
+            self._archive = RecordArchive(directory)
+            stack.callback(self._archive.close)
+            self._storage = RaftLog(directory, identity.disk, segment_bytes=JOURNAL_SEGMENT_BYTES)
+            stack.callback(self._storage.close)
+            self.head = self.durable_head = self._recover()  # the next write stores a new `head`
+            self.logs = {number: self._local(number, one) for number, one in self._archive.outlines().items()}
+            self._thread = stack.enter_context(DaemonExecutor(1, "incumbent-journal"))
+            self._archiver = stack.enter_context(DaemonExecutor(1, "incumbent-archive"))
+            self._opened = stack.pop_all()
 
     @classmethod
     async def open(cls, directory: Path, name: str, node: str) -> SharedJournal:
@@ -101,57 +109,170 @@ class SharedJournal:
             raise
         return opened[0]
 
+    def close(self) -> None:
+        """Let another process open the directory. Writes in progress are finished first."""
+        self._opened.close()
+
+    # --- reading
+
     def __getitem__(self, number: int) -> LocalLog:
         """The log of one partition; an empty one if there is none yet."""
-        return self._logs[number]
+        try:
+            return self.logs[number]
+        except KeyError:
+            return self.logs.setdefault(number, self._local(number, CopyOutline()))
+
+    def _local(self, number: int, outline: CopyOutline) -> LocalLog:
+        return LocalLog.of(outline, partial(self._read, number))
+
+    def _read(self, number: int, offset: int) -> Sequence[bytes]:
+        try:
+            return self._archive.read(number, offset)
+        except (StorageCorrupt, StorageFailed) as error:
+            self.read_error = error  # the reader may be user code that swallows it
+            self._checkpoint_due.set()
+            raise
 
     # --- writing
 
     @property
     def behind(self) -> bool:
-        """Whether any log has something that is not durable."""
-        return bool(self._changed)
+        """Whether the head or any log has changes that are not durable."""
+        return bool(self._changed) or self.head is not self.durable_head
 
     def changed(self, number: int) -> None:
-        """Call this after records were appended or cut."""
+        """Call this after records were appended, cut or deleted."""
         self._changed[number] = None
 
     async def write(self) -> list[int]:
-        """Make all logs durable as they are now, up to BATCH_BYTES_MAX. One call at a time. Returns those that were written.
+        """Make the head and all logs durable, up to BATCH_BYTES_MAX. One call at a time. Returns the
+        partitions that were written.
 
         Raises StorageFailed; nothing can be stored afterwards, and the process must not acknowledge anything.
         """
-        ends, parts, size = dict[int, int](), list[StoredPart](), 0
+        if self._pending_bytes >= CHECKPOINT_BYTES:
+            self._has_room.clear()
+            await self._has_room.wait()
+        ends, parts, size, head = dict[int, int](), list[StoredPart](), 0, self.head
         for number in tuple(self._changed):
-            local = self._logs[number]
-            while number in self._changed and size < BATCH_BYTES_MAX:
-                part = _next_part(number, local)
-                ends[number] = end = part.base + len(part.payloads)
-                parts.append(part)
-                size += sum(map(len, part.payloads))
-                local.durable = min(local.durable, part.base)
-                local.written = local.log.intact = end
-                if end == local.log.end:
-                    del self._changed[number]
+            if size >= BATCH_BYTES_MAX:
+                break
+            local = self.logs[number]
+            del self._changed[number]
+            while size < BATCH_BYTES_MAX and ends.get(number) != local.log.end:
+                parts.append(local.next_part(number))
+                size += _memory_of(parts[-1])
+                ends[number] = local.written
+            if local.written < local.log.end:
+                self.changed(number)  # behind the others, so that it cannot starve them
+        self.has_backlog = bool(self._changed)
+        await asyncio.wrap_future(self._thread.submit(self._persist, self._writes + 1, parts, head))
         self._writes += 1
-        await asyncio.wrap_future(self._thread.submit(self._persist, self._writes, parts))
+        self.durable_head = head
         for number, end in ends.items():
-            self._logs[number].durable = end
+            self.logs[number].durable = end
+        self._pending += parts
+        self._pending_bytes += size
+        if self._pending_bytes >= CHECKPOINT_BYTES or any(part.sets_aside for part in parts):
+            self._checkpoint_due.set()
         return list(ends)
 
-    def _persist(self, index: int, parts: list[StoredPart]) -> None:
+    def _persist(self, index: int, parts: list[StoredPart], head: DiskHead) -> None:
         entry = LogEntry(Index(index), Term(1), msgspec.msgpack.encode(parts))
-        self._storage.persist([DurableRecord(entries=(entry,))])
+        saved = None if head is self.durable_head else msgspec.msgpack.encode(head)
+        self._storage.persist([DurableRecord(hard_state=saved, entries=(entry,))])
 
-    def _replay(self, write: bytes) -> None:
-        parts: list[StoredPart] = _decode(write, list[StoredPart])
-        for part in parts:
-            local = self[part.number]
-            local.log.cut(part.base)
-            local.log.append(part.epoch, part.payloads)
-            local.written = local.durable = local.log.intact = local.log.end
+    # --- checkpoints
 
-    # --- the whole
+    async def keep_archiving(self) -> None:
+        """Take checkpoints until cancelled. Raises StorageCorrupt and StorageFailed, also those of reads."""
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CHECKPOINT_S):
+                    await self._checkpoint_due.wait()
+            self._checkpoint_due.clear()
+            if self.read_error is not None:
+                raise self.read_error
+            if self._writes > self._archive.index or self._archive.is_deleting:
+                await self.checkpoint()
+
+    async def checkpoint(self) -> None:
+        """Move all durable records to the archive."""
+        async with self._checkpointing:
+            parts, self._pending, self._pending_bytes = self._pending, [], 0
+            self._has_room.set()
+            touched = [self.logs[number] for number in {part.number for part in parts}]
+            for local in touched:
+                local.log.archiving = local.stored
+            await asyncio.wrap_future(self._archiver.submit(self._archive.store, self._writes, parts))
+            parts.clear()
+            for local in touched:
+                local.log.evict(local.log.archiving)
+            await asyncio.wrap_future(self._thread.submit(self._release))
+
+    def _release(self) -> None:
+        """Delete the writes that the archive has. An empty snapshot stands for them."""
+        if self._archive.index > (self._storage.snapshot.index if self._storage.snapshot else 0):
+            snapshot = Snapshot(Index(self._archive.index), Term(1), _MEMBERSHIP, b"")
+            self._storage.persist([DurableRecord(snapshot=snapshot)])
+            self._storage.delete_replaced()
+
+    async def first_retained(self, size: int | None, age_s: float | None) -> dict[int, int]:
+        """For each partition, the offset below which all records are beyond one of the limits."""
+        async with self._checkpointing:
+            found = await asyncio.wrap_future(
+                self._archiver.submit(self._archive.first_retained, size, age_s)
+            )
+        # From `cached` on, the archive may describe records that were replaced by newer ones.
+        return {number: min(offset, self.logs[number].log.cached) for number, offset in found.items()}
+
+    # --- starting
+
+    def _recover(self) -> DiskHead:
+        saved = self._storage.load(self._replay)
+        released = saved.snapshot.index if saved.snapshot else 0
+        self._writes = max(self._writes, released)
+        if not released <= self._archive.index <= self._writes:
+            raise StorageCorrupt(f"{self._archive.path} and the journal beside it do not match")
+        head = self._read_head(saved.hard_state)
+        head = msgspec.structs.replace(head, processes=(*head.processes[1 - PROCESSES_MAX :], _new_id()))
+        if self._storage.torn_bytes:
+            head = head.after_torn_write()
+        self._storage.persist([DurableRecord(hard_state=msgspec.msgpack.encode(head))])
+        self._archive_replayed()
+        self._release()
+        return head
+
+    def _read_head(self, saved: bytes | None) -> DiskHead:
+        if saved is None:
+            return DiskHead(_new_id())
+        found: DiskHead | tuple[str, tuple[str, ...]] = _decode(saved, DiskHead | tuple[str, tuple[str, ...]])
+        if isinstance(found, tuple):
+            self._archive_replayed()
+            epochs = (epoch for one in self._archive.outlines().values() for epoch, _ in one.epochs)
+            newest = max(epochs, default=0)
+            return DiskHead(*found, TableStamp("", newest), is_complete=newest > 0)
+        if found.format != FORMAT:
+            raise StorageFailed(f"the journal has format {found.format}: use the release that wrote it")
+        return found
+
+    def _replay(self, entry: LogEntry) -> None:
+        if entry.index > max(self._writes, self._archive.index) + 1:
+            raise StorageCorrupt(f"{self._archive.path} lacks records that the journal no longer has")
+        self._writes = entry.index
+        if entry.index > self._archive.index:
+            parts: list[StoredPart] = _decode(entry.data or b"", list[StoredPart])
+            self._pending += parts
+            self._pending_bytes += sum(map(_memory_of, parts))
+            if self._pending_bytes >= CHECKPOINT_BYTES:
+                self._archive_replayed()
+
+    def _archive_replayed(self) -> None:
+        if self._writes > self._archive.index:
+            self._archive.store(self._writes, self._pending)
+            self._pending, self._pending_bytes = [], 0
+
+    # --- the disk's identity
 
     @property
     def process(self) -> str:
@@ -159,25 +280,12 @@ class SharedJournal:
 
     async def lost_records(self) -> None:
         """The disk lacks records that it had, so it is another one from now on."""
-        self.head = DiskHead(_new_id(), self.head.processes)
-        await asyncio.wrap_future(self._thread.submit(self._storage.persist, [self._saved_head()]))
-
-    def _saved_head(self) -> DurableRecord:
-        return DurableRecord(hard_state=msgspec.msgpack.encode(self.head))
-
-    def close(self) -> None:
-        """Let another process open the directory. What is on its way is still written."""
-        if hasattr(self, "_thread"):
-            self._thread.shutdown()
-        self._storage.close()
-        self._identity.close()
+        self.head = msgspec.structs.replace(self.head, disk=_new_id(), is_complete=False, torn=())
+        await self.write()
 
 
-def _next_part(number: int, local: LocalLog) -> StoredPart:
-    """What of one log is not on its way yet, as far as one message goes."""
-    base = min(local.written, local.log.intact)
-    run = local.log.read(base, RECORDS_AT_ONCE_MAX)
-    return StoredPart(number, base, run.epoch, tuple(first_that_fit(run.payloads)))
+def _memory_of(part: StoredPart) -> int:
+    return PART_OVERHEAD_BYTES + RECORD_OVERHEAD_BYTES * len(part.payloads) + sum(map(len, part.payloads))
 
 
 def _decode(data: bytes, kind: Any) -> Any:

@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
+from incumbent.errors import StorageCorrupt, StorageFailed
 from incumbent.recipes.connections.streams import MessageStream
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.leader import LogLeader
 from incumbent.recipes.log.messages import LogAcknowledged, LogPosition
-from incumbent.recipes.partition_logs.frames import CODEC, LogFrame, NodeFollows, PartitionFrame
+from incumbent.recipes.partition_logs.frames import CODEC, LogFrame, LogStart, NodeFollows, PartitionFrame
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.led import OPENING, LedPartition
 from incumbent.text import get_logger
@@ -39,6 +41,14 @@ class NodeStream(MessageStream[PartitionFrame]):
         self.told = -1  # the version of the table that the other side has heard of here
         self.requests = 0  # in progress
         self.refusal = ""  # why the other side does not want this one
+        self.starts = dict[int, int]()
+        """By partition whose log was compared: the start that the follower was last sent."""
+        self.is_stranded = False  # a follower of release 0.2.0 that needs deleted records
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the other side is a follower that knows the frames of level 1."""
+        return self.follower is not None and self.follower.level >= 1
 
 
 class LedPartitions:
@@ -53,6 +63,7 @@ class LedPartitions:
         self._early = dict[tuple[int, str], LogPosition]()  # from followers that heard of an epoch first
         self._due = set[int]()  # partitions with something to send
         self._opened = set[int]()  # partitions whose first record waits
+        self._unstamped = set[int]()  # partitions whose commit point waits for the table's stamp
         self.asked = dict[int, Callable[[InSyncSet], InSyncSet]]()
         """What a report under way would change."""
 
@@ -72,6 +83,7 @@ class LedPartitions:
                 number, state.epoch, local.log.newest,
             )  # fmt: skip
             return
+        local.history = state.history
         leader = LogLeader(
             self._node, local.log, state, OPENING, stored=local.stored, committed=local.committed
         )
@@ -81,6 +93,7 @@ class LedPartitions:
         self._opened.add(number)
         for stream in self.followers.values():
             self._joined(leader, stream)
+            stream.starts.pop(number, None)
             early = self._early.pop((number, _name(stream)), None)
             if early is not None:
                 self.heard(stream, number, early)
@@ -99,7 +112,19 @@ class LedPartitions:
     def know(self, led: LedPartition, state: InSyncSet) -> None:
         asked = self.asked.get(led.number)
         led.leader.knows(state, intended=asked and asked(state))
-        led.commit()
+        self._commit(led)
+
+    def _commit(self, led: LedPartition) -> None:
+        """Acknowledge nothing under a table before its stamp is durable: a restored engine would go unnoticed."""
+        if self._journal.head is self._journal.durable_head:
+            led.commit()
+        else:
+            self._unstamped.add(led.number)
+
+    def head_stored(self) -> None:
+        waiting, self._unstamped = self._unstamped, set()
+        for number in waiting & self.led.keys():
+            self._commit(self.led[number])
 
     # --- followers
 
@@ -137,13 +162,16 @@ class LedPartitions:
                 return
             if led.epoch == message.epoch:
                 self._joined(led.leader, stream)
+                stream.starts.pop(number, None)
         if led is None:
             return
         cut = led.leader.heard(name, message)
         if cut is not None:
             stream.send(LogFrame(number, cut))
             return
-        led.commit()
+        if isinstance(message, LogPosition) and led.epoch == message.epoch:
+            stream.starts[number] = 0
+        self._commit(led)
         if number not in self._opened and (isinstance(message, LogPosition) or led.leader.has_more(name)):
             self._send_soon(number)
 
@@ -158,7 +186,7 @@ class LedPartitions:
         led = self.led.get(number)
         if led is not None:
             led.leader.disk_has(self._journal[number].stored)
-            led.commit()
+            self._commit(led)
 
     def _appended(self, number: int) -> None:
         self._opened.discard(number)
@@ -174,14 +202,32 @@ class LedPartitions:
         due, self._due = self._due, set()
         for number in due:
             led = self.led.get(number)
-            if led is None:
-                continue
-            sent, encoded = None, b""
-            for name, stream in self.followers.items():
-                while not stream.is_slow and (records := led.leader.next_records(name)) is not None:
-                    if records is not sent:  # as a rule all followers get the same
-                        sent, encoded = records, CODEC.encode(LogFrame(number, records))
-                    stream.send_encoded(encoded)
+            if led is not None:
+                with suppress(StorageCorrupt, StorageFailed):  # the journal reports it, and ends the node
+                    self._send_records(led)
+
+    def _send_records(self, led: LedPartition) -> None:
+        sent, encoded, start = None, b"", led.start
+        for name, stream in self.followers.items():
+            if start and stream.starts.get(led.number, start) < start and not stream.is_slow:
+                self._send_start(led, name, stream)
+            while not stream.is_slow and (records := led.leader.next_records(name)) is not None:
+                if records is not sent:  # as a rule all followers get the same
+                    sent, encoded = records, CODEC.encode(LogFrame(led.number, records))
+                stream.send_encoded(encoded)
+
+    def _send_start(self, led: LedPartition, name: str, stream: NodeStream) -> None:
+        log, restarts = led.leader.log, led.leader.needs_snapshot(name)
+        stream.starts[led.number] = log.start
+        if stream.is_current:
+            stream.send(LogFrame(led.number, LogStart(led.epoch, log.start, log.start_epoch, restarts)))
+            if restarts:
+                led.leader.installed(name, log.start)
+        elif restarts and not stream.is_stranded:
+            stream.is_stranded = True
+            logger.warning(
+                "%s needs records that were deleted, and cannot catch up until it is upgraded", name
+            )
 
 
 def _name(stream: NodeStream) -> str:

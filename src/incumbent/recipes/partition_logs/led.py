@@ -8,10 +8,10 @@ from heapq import heappop, heappush
 from itertools import count
 from typing import Final, NamedTuple, Protocol
 
-from incumbent.errors import InvalidInput, OutcomeUnknown
+from incumbent.errors import Compacted, InvalidInput, OutcomeUnknown
 from incumbent.recipes.log.leader import LogLeader
 from incumbent.recipes.log.messages import first_that_fit
-from incumbent.recipes.partition_logs.journal import LocalLog
+from incumbent.recipes.partition_logs.local import LocalLog
 
 OPENING: Final = b""
 """The first record of each epoch. It is the library's own, so a program's records are not empty."""
@@ -21,7 +21,7 @@ READ_WAIT_S: Final = 0.5
 
 
 class CommittedRecords(NamedTuple):
-    """`next`: the offset to read from afterwards. Offsets rise, with a gap where an epoch began."""
+    """`next`: the offset to read from afterwards. Offsets rise, with a gap where an epoch began or `truncate` was called."""
 
     records: list[tuple[int, bytes]]  # offset, record
     next: int
@@ -40,9 +40,15 @@ class LedPartition:
         self._local = local
         self._appended = appended
         self._over = False
+        self._truncated = 0  # the highest offset passed to `truncate`
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []  # a heap: until that end is committed
         self._order = count()
         self._moved: asyncio.Future[None] | None = None  # readers wait for the commit point
+
+    @property
+    def start(self) -> int:
+        """The offset of the oldest record that is kept. Retention and `truncate` raise it."""
+        return self._local.log.start
 
     @property
     def end(self) -> int:
@@ -71,6 +77,23 @@ class LedPartition:
         await self.until_committed(first + len(records))
         return first
 
+    async def truncate(self, offset: int) -> None:
+        """Delete the records below `offset`. Returns when that is durable on the in-sync replicas.
+
+        Raises InvalidInput if `offset` is beyond `end`; OutcomeUnknown if another epoch began meanwhile.
+        """
+        if not isinstance(offset, int) or not 0 <= offset <= self.end:
+            raise InvalidInput("offset", f"is {offset!r}", f"pass an integer from 0 to {self.end}")
+        await self.until_committed(offset)
+        self._check()
+        if offset > self._truncated:
+            self._truncated = offset
+            self.delete_below(offset)
+            # Every replica stores the new start no later than this record.
+            self.leader.append([OPENING])
+            self._appended(self.number)
+        await self.until_committed(self.end)
+
     async def until_committed(self, end: int) -> None:
         """Wait until all records below `end` are. Raises OutcomeUnknown when another epoch began before that."""
         self._check()
@@ -80,7 +103,10 @@ class LedPartition:
             await future
 
     async def read(self, offset: int, *, wait: float = READ_WAIT_S) -> CommittedRecords:
-        """Committed records from `offset` on. If there are none, wait this many seconds for the first one."""
+        """Committed records from `offset` on. If there are none, wait this many seconds for the first one.
+
+        Raises Compacted if `offset` is below `start`.
+        """
         if offset >= self.committed and wait:
             if self._moved is None:
                 self._moved = asyncio.get_running_loop().create_future()
@@ -88,14 +114,16 @@ class LedPartition:
         end = min(self.committed, offset + READ_MAX)
         if offset < 0 or offset >= end:
             return CommittedRecords([], offset)
+        if offset < self.start:
+            raise Compacted(f"partition {self.number} starts at offset {self.start}; {offset} was deleted")
         run = self._local.log.read(offset, end - offset)
         payloads = first_that_fit(run.payloads)
         found = [(at, payload) for at, payload in enumerate(payloads, offset) if payload != OPENING]
         return CommittedRecords(found, offset + len(payloads))
 
     def appended_since(self, offset: int) -> Iterator[tuple[int, bytes]]:
-        """All records from `offset` on, also those that are not committed yet: to see whether one is there already."""
-        while offset < self.end:
+        """All retained records from `offset` on, including uncommitted ones. Use it to detect duplicates."""
+        while (offset := max(offset, self.start)) < self.end:
             run = self._local.log.read(offset, READ_MAX)
             for payload in run.payloads:
                 if payload != OPENING:
@@ -103,6 +131,12 @@ class LedPartition:
                 offset += 1
 
     # --- for the node
+
+    def delete_below(self, offset: int) -> None:
+        """`offset` must be committed."""
+        if offset > self.start:
+            self._local.log.forget(offset)
+            self._appended(self.number)
 
     def commit(self) -> None:
         """The commit point may have moved."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections import defaultdict
 from collections.abc import Callable
 from contextlib import AsyncExitStack, aclosing
 from functools import partial
@@ -15,8 +14,6 @@ from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import (
     InvalidInput,
-    NotOwner,
-    OutcomeUnknown,
     ProtocolViolation,
     VersionConflict,
 )
@@ -25,27 +22,25 @@ from incumbent.recipes.connections.addresses import address_of, listen_address
 from incumbent.recipes.connections.listener import StreamListener
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.messages import LogAcknowledged, LogPosition
+from incumbent.recipes.partition_logs.answering import PartitionRequests
+from incumbent.recipes.partition_logs.comparing import CheckedPartitions
 from incumbent.recipes.partition_logs.following import FollowedPartitions
 from incumbent.recipes.partition_logs.frames import (
     VERSION,
-    AnswerFailed,
-    AskAgain,
-    BodyRefused,
     ClientAsks,
     LogFrame,
     NodeFollows,
-    PartitionAnswer,
+    OutlinesFound,
     PartitionFrame,
     PartitionRequest,
-    TableNews,
     Unwelcome,
 )
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import LedPartitions, NodeStream
 from incumbent.recipes.partition_logs.led import LedPartition, PartitionService
 from incumbent.recipes.partition_logs.reporting import FollowerReports
-from incumbent.recipes.partition_table import PartitionRules, encode_partitions
-from incumbent.recipes.partitions import Partitions
+from incumbent.recipes.partition_logs.retention import apply_retention, drop_moved_copies
+from incumbent.recipes.partition_table import PartitionRules
 from incumbent.recipes.tasks import first_end
 from incumbent.runtime.tls import Tls, TlsFiles
 from incumbent.text import get_logger
@@ -53,13 +48,8 @@ from incumbent.text import get_logger
 logger = get_logger("incumbent.partitions")
 
 PARTITION_LOGS_MAX: Final = 10_000
-REQUESTS_MAX: Final = 1024
-"""Requests of one client in progress, above which it is not read."""
 ROLES_S: Final = 0.003
 """How long a node takes new roles before others get their turn."""
-EARLY_S: Final = 1.0
-"""How long a request waits for an epoch that the client has heard of first; at most twice as long."""
-EARLY_MAX: Final = 10_000
 
 
 class PartitionLogs:
@@ -72,8 +62,8 @@ class PartitionLogs:
     - `patience`: how long a replica that is connected and silent may hold records back before the others go on without it.
     - `unclean`: this node may lead partitions although it may lack acknowledged records, when no replica has them all.
     - `tls`: certificates of one authority, on nodes and clients. Without it `listen` has to be a loopback address, or `insecure` True.
-
-    All records are kept, on the disk and in memory.
+    - `retention_bytes`, `retention_age`: delete a partition's oldest records once it holds more than this
+      size, or they are older than this. By default all records are kept. Use the same values on all nodes.
 
     Raises InvalidInput.
     """
@@ -94,7 +84,15 @@ class PartitionLogs:
         unclean: bool = False,
         tls: TlsFiles | None = None,
         insecure: bool = False,
+        retention_bytes: int | None = None,
+        retention_age: Duration | None = None,
     ) -> None:
+        if retention_bytes is not None and (type(retention_bytes) is not int or retention_bytes < 1):
+            raise InvalidInput(
+                "retention_bytes", f"is {retention_bytes!r}", "pass a positive integer, or None"
+            )
+        self._retention_bytes = retention_bytes
+        self._retention_s = None if retention_age is None else seconds("retention_age", retention_age)
         if partitions > PARTITION_LOGS_MAX:
             raise InvalidInput("partitions", f"is {partitions}", f"give at most {PARTITION_LOGS_MAX}")
         PartitionRules(partitions=partitions, replicas=replicas, minimum=minimum).check()
@@ -107,19 +105,12 @@ class PartitionLogs:
         self._patience_s = seconds("patience", patience)
         self._tls = None if tls is None else Tls(tls)
         self._make = partial(
-            Partitions, cluster, name, node=node, partitions=partitions, replicas=replicas, minimum=minimum,
-            address=address or listen, unclean=unclean,
+            CheckedPartitions, cluster, name, node=node, partitions=partitions, replicas=replicas,
+            minimum=minimum, address=address or listen, unclean=unclean,
         )  # fmt: skip
         self._due = asyncio.Event()  # the journal has something to write
-        self._clients = set[NodeStream]()
-        # by partition, each with the time of its arrival
-        self._early = defaultdict[int, list[tuple[NodeStream, PartitionRequest, float]]](list)
-        self._early_count = 0
-        self._early_timer: asyncio.TimerHandle | None = None  # one for all: a new leader has hundreds of them
-        self._told = 0  # the version of the table that clients have
-        self._answering = set[asyncio.Task[None]]()
-        self._begin: Callable[[LedPartition], PartitionService]
-        self._partitions: Partitions
+        self._requests: PartitionRequests
+        self._partitions: CheckedPartitions
         self._journal: SharedJournal
         self._led: LedPartitions
         self._followed: FollowedPartitions
@@ -130,13 +121,15 @@ class PartitionLogs:
 
         Raises what ends a node: StorageFailed, InvalidInput if the others have other rules.
         """
-        self._begin = begin
         async with AsyncExitStack() as stack:
             self._journal = await SharedJournal.open(self._directory, self._name, self._node)
             stack.callback(self._journal.close)
             registered = await self._recognise_disk()
-            self._partitions = self._make(disk=self._journal.head.disk)
+            self._partitions = self._make(
+                journal=self._journal, head_changed=self._due.set, freeze=self._freeze
+            )
             self._led = LedPartitions(self._node, self._journal, self._changed)
+            self._requests = PartitionRequests(self._node, self._partitions, self._led, self._journal, begin)
             reports = FollowerReports(self._node, self._partitions, self._led, self._patience_s)
             self._followed = FollowedPartitions(
                 self._name, self._node, self._partitions, self._journal, self._changed, self._tls
@@ -149,6 +142,10 @@ class PartitionLogs:
             await self._register_process(registered)
             await first_end(
                 self._write(),
+                self._journal.keep_archiving(),
+                apply_retention(self._journal, self._led, self._retention_bytes, self._retention_s),
+                drop_moved_copies(self._node, self._journal, self._partitions, self._dropped),
+                self._partitions.collect_outlines(self._led.followers),
                 self._take_changes(),
                 reports.report_followers(),
                 reports.leave_when_alone(),
@@ -185,8 +182,7 @@ class PartitionLogs:
                 raise InvalidInput("node", problem, "start this one again") from None
 
     def _end(self) -> None:
-        for task in self._answering:
-            task.cancel()
+        self._requests.cancel()
         for number in tuple(self._led.led):
             self._led.end(number)
 
@@ -195,6 +191,14 @@ class PartitionLogs:
     def _changed(self, number: int) -> None:
         self._journal.changed(number)
         self._due.set()
+
+    def _freeze(self, number: int) -> None:
+        self._led.end(number)
+        self._followed.end(number)
+
+    def _dropped(self, number: int) -> None:
+        self._freeze(number)
+        self._changed(number)
 
     async def _write(self) -> None:
         """What came in one turn of the event loop becomes durable together, whatever the number of partitions."""
@@ -205,6 +209,9 @@ class PartitionLogs:
                 for number in await self._journal.write():
                     self._led.stored(number)
                     self._followed.stored(number)
+                self._led.head_stored()
+                if not self._journal.has_backlog:
+                    self._followed.all_stored()
 
     async def _take_changes(self) -> None:
         loop = asyncio.get_running_loop()
@@ -214,29 +221,25 @@ class PartitionLogs:
                 if loop.time() > until:
                     await asyncio.sleep(0)
                     until = loop.time() + ROLES_S
-                if self._told != self._partitions.table.version:
-                    self._tell_clients()
+                self._requests.tell_clients()
                 has_copy = self._node in change.replicas or self._node in change.in_sync
                 for number in change.partitions:
                     self._take_role(number, change.state, leads=change.leads, has_copy=has_copy)
 
     def _take_role(self, number: int, state: InSyncSet, *, leads: bool, has_copy: bool) -> None:
-        local = self._journal[number]
-        if 0 < local.history < state.history:
+        if self._partitions.table.at(number).epoch != state.epoch:
+            self._freeze(number)  # a newer change follows, and the copy may have been compared or dropped
+            return
+        if state.leader and 0 < self._journal[number].history < state.history:
             logger.warning("partition %d: %s was forced to lead; records may be lost", number, state.leader)
-            local.committed = 0  # what is committed in the new history may end before
-        local.history = state.history
         if leads:
             self._followed.end(number)
             self._led.lead(number, state)
         elif state.leader != self._node:
             self._led.end(number)
-            self._followed.follow(number, state.leader if has_copy else "", state.epoch)
+            self._followed.follow(number, state.leader if has_copy else "", state.epoch, state.history)
         # else the table names an earlier process of this node, or the lease is over: a new epoch comes
-        early = self._early.pop(number, ())
-        self._early_count -= len(early)
-        for stream, request, _ in early:
-            self._request(stream, request)
+        self._requests.role_taken(number)
 
     # --- connections
 
@@ -254,89 +257,18 @@ class PartitionLogs:
                 if isinstance(frame, NodeFollows):
                     self._led.follower_joined(stream, frame)
                 else:
-                    self._clients.add(stream)
-                    self._tell(stream)
+                    self._requests.clients.add(stream)
+                    self._requests.tell(stream)
             case LogFrame(number, LogPosition() | LogAcknowledged() as message) if stream.follower:
                 self._led.heard(stream, number, message)
-            case PartitionRequest() if stream in self._clients:
-                self._request(stream, frame)
+            case OutlinesFound() if stream.follower:
+                self._partitions.take_outlines(stream.follower.id, frame)
+            case PartitionRequest() if stream in self._requests.clients:
+                self._requests.request(stream, frame)
             case _:
                 raise ProtocolViolation(f"{type(frame).__name__} is out of place")
 
     def _closed(self, stream: NodeStream) -> None:
         self._listener.ended(stream)
-        self._clients.discard(stream)
+        self._requests.clients.discard(stream)
         self._led.follower_left(stream)
-
-    # --- clients
-
-    def _tell_clients(self) -> None:
-        """At once, so that their requests are here when this node has taken its new roles."""
-        self._told = self._partitions.table.version
-        followers = self._led.hearing() if self._partitions.coordinates else ()
-        for stream in (*followers, *self._clients):
-            self._tell(stream)
-            stream.flush()
-
-    def _tell(self, stream: NodeStream) -> None:
-        table = self._partitions.table
-        if stream.told != table.version:
-            stream.told = table.version
-            stream.send(TableNews(encode_partitions(table)))
-
-    def _request(self, stream: NodeStream, request: PartitionRequest) -> None:
-        led = self._led.led.get(request.partition)
-        if led is not None and led.epoch == request.epoch:
-            stream.requests += 1
-            if stream.requests == REQUESTS_MAX:
-                stream.pause(reading=False)
-            task = asyncio.get_running_loop().create_task(self._answer(stream, led, request))
-            self._answering.add(task)
-            task.add_done_callback(self._answering.discard)
-            return
-        count = self._partitions.table.rules.partitions
-        if not 0 <= request.partition < count:
-            stream.send(BodyRefused(request.id, "partition", "is not there", f"give 0 to {count - 1}"))
-            return
-        state = self._partitions.table.at(request.partition)
-        is_early = request.epoch > state.epoch or (request.epoch, self._node) == (state.epoch, state.leader)
-        if is_early and self._early_count < EARLY_MAX:
-            loop = asyncio.get_running_loop()
-            self._early[request.partition].append((stream, request, loop.time()))
-            self._early_count += 1
-            if self._early_timer is None:
-                self._early_timer = loop.call_later(EARLY_S, self._give_up_early)
-            return
-        self._tell(stream)
-        stream.send(AskAgain(request.id))
-
-    def _give_up_early(self) -> None:
-        """Have clients ask again whose requests have waited long enough."""
-        loop, self._early_timer = asyncio.get_running_loop(), None
-        for waiting in self._early.values():
-            while waiting and loop.time() >= waiting[0][2] + EARLY_S:  # the oldest stands first
-                stream, request, _ = waiting.pop(0)
-                self._early_count -= 1
-                stream.send(AskAgain(request.id))
-        if self._early_count:
-            self._early_timer = loop.call_later(EARLY_S, self._give_up_early)
-
-    async def _answer(self, stream: NodeStream, led: LedPartition, request: PartitionRequest) -> None:
-        answer: PartitionFrame
-        try:
-            if led.service is None:
-                led.service = self._begin(led)
-            body = await led.service.answer(request.body)
-            self._partitions.check(led.number, led.epoch)  # the lease may have ended meanwhile
-            answer = PartitionAnswer(request.id, body)
-        except (NotOwner, OutcomeUnknown):
-            answer = AskAgain(request.id)
-        except InvalidInput as error:
-            answer = BodyRefused(request.id, error.field, error.problem, error.fix)
-        except Exception as error:
-            logger.exception("partition %d: the program that answers requests failed", led.number)
-            answer = AnswerFailed(request.id, repr(error)[:200])
-        stream.send(answer)
-        stream.requests -= 1
-        if stream.requests == REQUESTS_MAX // 2:
-            stream.pause(reading=True)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from incumbent.consensus.api import DurableRecord, Saved, Snapshot
+from incumbent.consensus.api import DurableRecord, LogEntry, Saved, Snapshot
 from incumbent.consensus.blob import ReceivedBytes, crc_of
 from incumbent.errors import StorageCorrupt, StorageFailed, invariant
 from incumbent.ids import DiskId, Index
@@ -42,7 +42,8 @@ def log_exists(data_dir: Path) -> bool:
 class RaftLog:
     """Locks its directory, so that a log is open only once."""
 
-    def __init__(self, data_dir: Path | str, disk: DiskId) -> None:
+    def __init__(self, data_dir: Path | str, disk: DiskId, *, segment_bytes: int | None = None) -> None:
+        self._segment_bytes = segment_bytes
         self._data_dir = Path(data_dir)
         self._directory = self._data_dir / DIRECTORY
         self._disk = disk
@@ -57,15 +58,18 @@ class RaftLog:
         """The newest durable snapshot. Its state is read from the disk when needed."""
         self.torn_bytes = 0  # removed while loading
 
-    def load(self) -> Saved:
+    def load(self, on_entry: Callable[[LogEntry], None] | None = None) -> Saved:
         """See ports.Storage. Call it once. Makes the log if there is none. After an error this object cannot store anything.
+
+        With `on_entry`, entries are passed to it in the order of writing and not kept in memory. That
+        includes those that were truncated or replaced by a snapshot later.
 
         Raises StorageCorrupt; IdentityMismatch if the log belongs to another disk; InvalidInput if it is in use, not a log, or of a later format;
         StorageFailed.
         """
         invariant(self._refusal == _NOT_LOADED, "a log is loaded once", refusal=self._refusal)
         try:
-            saved = self._load()
+            saved = self._load(RecoveredLog(on_entry=on_entry))
         except OSError as error:
             failed = self._fail("reading the log", error)
             self.close()
@@ -99,6 +103,13 @@ class RaftLog:
             return self._snapshots.write(index, chunks)
         except OSError as error:
             raise self._fail("writing a snapshot", error) from error
+
+    def delete_replaced(self) -> None:
+        """Delete all segments that the snapshot replaces now, not one per write. Raises StorageFailed."""
+        try:
+            self._forget(len(self._segments))
+        except OSError as error:
+            raise self._fail("deleting a segment", error) from error
 
     def close(self) -> None:
         """Close the files."""
@@ -141,7 +152,7 @@ class RaftLog:
         return SnapshotMeta(snapshot.index, snapshot.term, snapshot.membership, len(state), crc)
 
     def _append(self, batch: list[EncodedRecord]) -> None:
-        if not self._segments[-1].has_room(sum(encoded.size for encoded in batch)):
+        if not self._segments[-1].has_room(sum(encoded.size for encoded in batch), self._segment_bytes):
             self._roll()
         self._segments[-1].append(batch)
         for stored, _ in batch:
@@ -169,7 +180,7 @@ class RaftLog:
 
     # --- reading -----------------------------------------------------------------------------------------------------
 
-    def _load(self) -> Saved:
+    def _load(self, effect: RecoveredLog) -> Saved:
         self._directory.mkdir(mode=0o700, exist_ok=True)
         self._lock = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         files.lock_file(self._lock, self._directory)
@@ -182,7 +193,7 @@ class RaftLog:
         if not run:
             self._segments = [Segment.create(self._directory, 1, self._disk, None, StoredRecord(oldest=1))]
             return Saved()
-        effect = self._read(run)
+        self._read(run, effect)
         for path in before:
             invariant(int(path.stem) < effect.oldest, "a gap was refused")
             path.unlink()  # left by a crash during the deletion
@@ -194,8 +205,7 @@ class RaftLog:
             self._snapshots.keep_only(effect.meta.index)
         return Saved(effect.hard_state, effect.entries, self.snapshot)
 
-    def _read(self, run: list[Path]) -> RecoveredLog:
-        effect = RecoveredLog()
+    def _read(self, run: list[Path], effect: RecoveredLog) -> None:
         for path in run:
             segment, data = Segment.open(path, int(path.stem), self._disk)
             is_last = path == run[-1]
@@ -211,12 +221,12 @@ class RaftLog:
                 self._cut(segment, data)
             if not is_last and scanned.sealed:
                 segment.close()
+            del data, scanned  # before the next segment is read
         self._finish_rolling()
         if effect.oldest < int(run[0].stem):
             raise StorageCorrupt(
                 f"{self._directory}: the segments {effect.oldest} to {int(run[0].stem) - 1} are missing; {ADVICE}"
             )
-        return effect
 
     def _cut(self, segment: Segment, data: bytes) -> None:
         self.torn_bytes = segment.cut_torn_tail(data)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -20,6 +21,7 @@ class RecoveredLog:
     meta: SnapshotMeta | None = None
     oldest: int = 1
     entries: dict[Index, LogEntry] = field(default_factory=dict)
+    on_entry: Callable[[LogEntry], None] | None = None  # receives the entries instead of `entries`
 
     def take(self, stored: StoredRecord) -> None:
         if stored.hard_state is not None:
@@ -32,7 +34,10 @@ class RecoveredLog:
         if stored.truncate_from is not None:
             self._drop([index for index in self.entries if index >= stored.truncate_from])
         for entry in stored.entries:
-            self.entries[entry.index] = entry
+            if self.on_entry is None:
+                self.entries[entry.index] = entry
+            else:
+                self.on_entry(entry)
 
     def _drop(self, indexes: list[Index]) -> None:
         for index in indexes:

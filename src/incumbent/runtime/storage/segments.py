@@ -131,9 +131,9 @@ class Segment:
 
     # --- writing -----------------------------------------------------------------------------------------------------
 
-    def has_room(self, size: int) -> bool:
+    def has_room(self, size: int, limit: int | None = None) -> bool:
         """Whether a batch of `size` bytes fits. Every segment accepts at least one batch, however large."""
-        return self.at.offset + size <= SEGMENT_BYTES
+        return self.at.offset + size <= (limit or SEGMENT_BYTES)
 
     def append(self, batch: Sequence[EncodedRecord]) -> None:
         """Make a batch durable."""
