@@ -88,6 +88,20 @@ class PartitionMember(msgspec.Struct, frozen=True, array_like=True):
     collected: int = 0  # the coordinator raises it when outlines arrive, which makes it plan again
 
 
+class NodeRemoval(msgspec.Struct, frozen=True):
+    """The value of an operator's member, which requests what `PartitionMember.removes` does."""
+
+    removes: str
+
+
+def check_removal(table: PartitionTable, node: str) -> None:
+    """Raises InvalidInput if too few nodes would remain."""
+    nodes, replicas = table.nodes, table.rules.replicas
+    if node in nodes and len(nodes) <= replicas:
+        problem = f"{node} is one of {len(nodes)}, and each partition has {replicas} copies"
+        raise InvalidInput("node", problem, "start another node first")
+
+
 def plan_partitions(
     table: PartitionTable, members: Mapping[str, PartitionMember], token: int
 ) -> PartitionTable | None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import zlib
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -136,6 +136,26 @@ class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
                 yield count, group.replicas, group.state
         for partition, state in self.exceptions.items():
             yield 1, self.replicas(partition), state
+
+    @property
+    def blocked(self) -> int:
+        """How many partitions accept no writes."""
+        able = (count for count, _, one in self.counted() if one.leader and len(one.in_sync) >= one.minimum)
+        return self.rules.partitions - sum(able)
+
+    def why_blocked(self, up: Collection[str]) -> str:
+        """The reason and the remedy. `up`: the nodes that are running."""
+        if not self.groups:
+            return f"{len(up)} of at least {self.rules.replicas} nodes have joined; start the others"
+        if self.problem and up:
+            return self.problem
+        if down := sorted(name for name in self.nodes if name not in up):
+            remedy = f"start {', '.join(down)}"
+        elif all(state.leader for state in self.states()):
+            remedy = "if they do not catch up, check their disks and connections"
+        else:
+            remedy = "none is complete; to accept the loss of records, restart one with unclean=True"
+        return f"fewer than {self.rules.minimum} replicas are in sync: {remedy}"
 
     def lagging(self, node: str, disk: str) -> int:
         """In how many of the node's partitions this disk is not in sync."""

@@ -24,15 +24,19 @@ from typing import Any, Final
 import msgspec
 
 from incumbent.engines.api import Roster
-from incumbent.errors import InvalidInput, MemberGone, NotOwner
+from incumbent.errors import EngineError, InvalidInput, MemberGone, NotOwner
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.term import Term
+from incumbent.leadership.view import control
 from incumbent.leadership.view.member_value import member_value, read_member
+from incumbent.leadership.view.watch import read_within_ttl
 from incumbent.recipes.engine_needs import check_cell, check_guarantees, partitions_bytes
 from incumbent.recipes.lasting_member import LastingMember, membership_id
 from incumbent.recipes.partition_plan import (
     InSyncReport,
+    NodeRemoval,
     PartitionMember,
+    check_removal,
     plan_partitions,
     reported_partitions,
 )
@@ -54,6 +58,8 @@ PARTITIONS_CELL: Final = "partitions"
 NAME_BYTES_MAX: Final = 64
 LEASE_LOOKS: Final = 10
 """How often in a TTL `changes` looks whether the lease still holds."""
+DRAIN_POLL_S: Final = 1.0
+"""How often a node checks whether an operator has drained it."""
 
 
 class Partitions:
@@ -107,6 +113,7 @@ class Partitions:
         self._member: LastingMember | None = None
         self._changed = asyncio.Event()  # set and replaced with each table
         self._unsaid = asyncio.Event()  # `_said` has changed
+        self._drained_by = set[str]()
         self._one_report = asyncio.Lock()
 
     @property
@@ -119,6 +126,9 @@ class Partitions:
         """Be a node while the block runs, and the coordinator when elected. Raises InvalidInput if the others have other rules."""
         await self._agree()
         self._said = msgspec.structs.replace(self._said, drains=False, heard=0, report=None, removes=())
+        self._drained_by.clear()
+        await self._read_drained()
+        self._unsaid.clear()
         self._member = LastingMember(self._context, self._group, self._value())
         tasks = []
         try:
@@ -127,6 +137,8 @@ class Partitions:
                 asyncio.ensure_future(self._follow()),
                 asyncio.ensure_future(self._keep_saying()),
                 asyncio.ensure_future(self._report_idleness()),
+                asyncio.ensure_future(self._report_blocked_writes()),
+                asyncio.ensure_future(self._obey_operator()),
                 asyncio.ensure_future(self._election.run(self._coordinate)),
             ]
             yield
@@ -186,13 +198,13 @@ class Partitions:
     async def drain(self) -> None:
         """Give away all that others can lead, and return when this node leads nothing. It stays in sync, and gets nothing back before
         `lead_again`, or the next block of `join`. If others lack records, this waits for them: set a timeout."""
-        self._said = msgspec.structs.replace(self._said, drains=True)
+        self._set_drained("program", drains=True)
         await self._say()
         await self._until(lambda: not self.table.leads(self._node))
 
     async def lead_again(self) -> None:
         """Take back what this node gave away with `drain`, wherever it is in sync."""
-        self._said = msgspec.structs.replace(self._said, drains=False)
+        self._set_drained("program", drains=False)
         await self._say()
 
     async def remove(self, node: str) -> None:
@@ -202,10 +214,7 @@ class Partitions:
         Raises InvalidInput while the node lives, and while there are fewer than `replicas` others.
         """
         await self._until(lambda: self.table.version > 0)
-        nodes, replicas = self.table.nodes, self.table.rules.replicas
-        if node in nodes and len(nodes) <= replicas:
-            problem = f"{node} is one of {len(nodes)}, and each partition has {replicas} copies"
-            raise InvalidInput("node", problem, "start another node first")
+        check_removal(self.table, node)
         self._said = msgspec.structs.replace(self._said, removes=(*self._said.removes, node))
         try:
             await self._say()
@@ -275,6 +284,40 @@ class Partitions:
             self._unsaid.clear()
             await self._say()
 
+    def _set_drained(self, by: str, *, drains: bool) -> None:
+        self._drained_by = self._drained_by | {by} if drains else self._drained_by - {by}
+        self._say_soon(drains=bool(self._drained_by))
+
+    async def _obey_operator(self) -> None:
+        """Polls, because a watch would cost a read at every change of the table, during a failover."""
+        while True:
+            await asyncio.sleep(DRAIN_POLL_S)
+            await self._read_drained()
+
+    async def _read_drained(self) -> None:
+        engine, name = self._context.engine, self._election.name
+        with suppress(EngineError):  # the election reads the same cell, and reports errors
+            cell = await read_within_ttl(
+                self._context, name, lambda: engine.read_cell(name, control.CONTROL_CELL)
+            )
+            if cell is not None:
+                self._set_drained("operator", drains=self._node in control.read(cell).drained)
+
+    async def _report_blocked_writes(self) -> None:
+        """Log each reason once, when it has lasted for a TTL."""
+        why = logged = ""
+        while True:
+            await asyncio.sleep(self._context.ttl)
+            table = self.table
+            up = [name for name, one in table.nodes.items() if one.id]
+            before, why = why, table.why_blocked(up) if table.groups and table.blocked else ""
+            if why == before != logged:
+                logged = why
+                if why:
+                    logger.warning(
+                        "%s: writes are blocked in %d partitions: %s", self._election.name, table.blocked, why
+                    )
+
     async def _report_idleness(self) -> None:
         """Say once why this node leads nothing, when that lasts."""
         before = why = ""
@@ -288,8 +331,7 @@ class Partitions:
         if known is not None and self.id not in ("", known.id):
             return f"another process called {self._node} lives; give each node a name of its own"
         if self.table.version and not self.table.groups:
-            here = sum(bool(one.id) for one in self.table.nodes.values())
-            return f"{here} of at least {self.table.rules.replicas} nodes have joined; start the others"
+            return self.table.why_blocked([name for name, one in self.table.nodes.items() if one.id])
         return ""
 
     async def _agree(self) -> None:
@@ -320,7 +362,7 @@ class Partitions:
 
         def planned(before: PartitionTable | None, roster: Roster) -> bytes | None:
             table = before or PartitionTable(rules=self.table.rules)
-            wanted = self._plan(table, _members(roster), term.token)
+            wanted = self._plan(table, members_of(roster), term.token)
             if wanted is None:
                 return None
             if wanted.forced > table.forced:
@@ -338,15 +380,21 @@ class Partitions:
             self.coordinates = False
 
 
-def _members(roster: Roster) -> dict[str, PartitionMember]:
+def members_of(roster: Roster) -> dict[str, PartitionMember]:
     """What each node says. Of two processes of one node the later one counts if it has the former one's disk and address: the node was started
     again. Else it waits until the former one's session is over. It may be a machine that was replaced, and is switched on again."""
     members: dict[str, PartitionMember] = {}
+    removed = list[str]()
     for entry in roster.members:
         name, _, value = read_member(entry)
         with suppress(msgspec.MsgspecError):  # a member of another kind
-            said = msgspec.msgpack.decode(value, type=PartitionMember)
+            said = msgspec.msgpack.decode(value, type=PartitionMember | NodeRemoval)
+            if isinstance(said, NodeRemoval):
+                removed.append(said.removes)
+                continue
             former = members.get(name, said)
             if (former.disk, former.address) == (said.disk, said.address):
                 members[name] = msgspec.structs.replace(said, id=membership_id(entry.order, entry.id))
-    return members
+    return {
+        name: msgspec.structs.replace(one, removes=(*one.removes, *removed)) for name, one in members.items()
+    }

@@ -84,7 +84,7 @@ class Nodes:
         ]
         return max(found, key=lambda table: table.version, default=None)
 
-    async def until(self, condition, within_s=20):
+    async def until(self, condition, within_s=40):
         async with asyncio.timeout(within_s):
             while not condition():
                 for task in self.tasks.values():

@@ -9,7 +9,7 @@ import pytest
 
 from incumbent.errors import InvalidInput, OutcomeUnknown
 from incumbent.recipes.partition_logs import PartitionClient, PartitionLogs
-from tests.recipes.partition_logs.nodes import append, read, running
+from tests.recipes.partition_logs.nodes import Lines, append, read, running
 from tests.runtime.certificates import Authority
 
 
@@ -37,8 +37,8 @@ async def test_nodes_and_clients_speak_tls(tmp_path):
     async with running(tmp_path, tls=tls) as nodes, nodes.client() as client:
         await append(client, 0, "tea")
         async with PartitionClient("lines", nodes.addresses.values()) as stranger:
-            with pytest.raises(TimeoutError):
-                await append(stranger, 0, "milk", within_s=1)
+            with pytest.raises(InvalidInput, match="requires TLS"):
+                await append(stranger, 0, "milk")
         assert await read(client, 0, 1) == ["tea"]
 
 
@@ -54,9 +54,27 @@ async def test_what_is_wrong_is_said(tmp_path, caplog):
             with caplog.at_level(logging.CRITICAL), pytest.raises(OutcomeUnknown, match="program failed"):
                 await client.ask(0, b"no json")
         async with PartitionClient("other", nodes.addresses.values()) as stranger:
-            with pytest.raises(TimeoutError):
-                await append(stranger, 0, "tea", within_s=0.5)
+            with pytest.raises(InvalidInput, match="is not 'lines'"):
+                await append(stranger, 0, "tea")
+            with pytest.raises(InvalidInput, match="is not 'lines'"):
+                await stranger.partitions()
         assert "is not 'lines'" in caplog.text
+
+
+@pytest.mark.slow
+async def test_request_or_response_that_cannot_be_sent_raises(tmp_path, monkeypatch):
+    async def answer(_, request):
+        return {b"large": bytes(17 << 20), b"text": "text"}.get(request, request)
+
+    monkeypatch.setattr(Lines, "answer", answer)
+    async with running(tmp_path, "a", replicas=1, minimum=1) as nodes, nodes.client() as client:
+        for partition, request in ((0, bytes(17 << 20)), (0, "text"), ("0", b""), (1 << 70, b"")):
+            with pytest.raises(InvalidInput):
+                await client.ask(partition, request)
+        for request in (b"large", b"text"):
+            with pytest.raises(OutcomeUnknown, match="returned"):
+                await client.ask(0, request)
+        assert await client.ask(0, b"small") == b"small"
 
 
 @pytest.mark.parametrize(
@@ -67,6 +85,9 @@ async def test_what_is_wrong_is_said(tmp_path, caplog):
         ("address", {"address": "broker"}),
         ("partitions", {"partitions": 10_001}),
         ("partitions", {"partitions": 0}),
+        ("retention_bytes", {"retention_bytes": 0}),
+        ("retention_bytes", {"retention_bytes": "1GB"}),
+        ("retention_age", {"retention_age": "soon"}),
         ("minimum", {"minimum": 4}),
         ("patience", {"patience": -1}),
     ],

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+from contextlib import suppress
 
 import pytest
 
+from incumbent.engines.api import CellWrite
+from incumbent.errors import StorageCorrupt, VersionConflict
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from tests.recipes.partition_logs.nodes import (
     append,
@@ -149,3 +152,50 @@ async def test_node_that_cut_its_last_write_waits_for_the_others(tmp_path, torn)
         await nodes.in_sync("a", "b", "c")
         await assert_lines(client, "first")
         assert not nodes.table().forced
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [("records.sqlite", b"first 0"), ("log/0000000001.segment", b"INCLOG"), ("identity.json", b"cluster")],
+)
+async def test_damaged_journal_is_set_aside_and_copied_again(tmp_path, file, text):
+    """P60. Damage to an old record is found when it is read, and the client does not notice."""
+    async with running(tmp_path) as nodes, nodes.client() as client:
+        await fill(client, "first")
+        await nodes.in_sync("a", "b", "c")
+        await nodes.stop("a")
+        SharedJournal(tmp_path / "a", "lines", "a").close()  # archives all records
+        damage(tmp_path / "a" / file, text)
+        nodes.start("a")
+        for _ in range(2):
+            await nodes.in_sync("a", "b", "c")
+            await nodes.until(lambda: client.table.at(0).leader == "a" and 0 in nodes.logs["a"]._led.led)
+            await assert_lines(client, "first")
+        assert (tmp_path / "a" / "aside-1" / file).exists()
+
+
+async def test_only_copy_is_not_set_aside(tmp_path):
+    SharedJournal(tmp_path / "a", "lines", "a").close()
+    damage(tmp_path / "a" / "records.sqlite", b"SQLite format")
+    async with running(tmp_path, "a", replicas=1, minimum=1) as nodes:
+        with pytest.raises(StorageCorrupt):
+            await nodes.tasks.pop("a")
+
+
+async def test_table_is_deleted_while_the_nodes_run(tmp_path):
+    """P60."""
+    async with running(tmp_path) as nodes, nodes.client() as client:
+        await fill(client, "first")
+        await nodes.in_sync("a", "b", "c")
+        await nodes.stop("a")
+        await fill(client, "second")
+        await nodes.in_sync("b", "c")
+        engine = nodes.logs["b"]._cluster.engine
+        while (cell := await engine.read_cell("lines", "partitions")).value:
+            with suppress(VersionConflict):
+                await engine.write_cells("lines", [CellWrite("partitions", None, cell.version)], None)
+                break
+        nodes.start("a")
+        await nodes.until(lambda: nodes.table().voided)
+        await nodes.in_sync("a", "b", "c")
+        await assert_lines(client, "first", "second")

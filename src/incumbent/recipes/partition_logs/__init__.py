@@ -1,11 +1,23 @@
 """Partitions whose records this library copies: each is a replicated log, led by one of its in-sync replicas.
 
 `node`: one of the processes. `led`: what a program reads and appends in a partition that its node leads. `client`: asks the leaders.
-Inside: `leading` and `following` are the two roles of a node, `reporting` says who is in sync, `journal` keeps all records of a node, `frames` is what nodes and clients say.
+`blocking`: the client for threads. Internal modules:
+
+- roles: `leading`, `following`, `answering` (clients), `reporting` (in-sync sets), `health`, and their `frames`
+- storage: `local` (one copy), `journal` (recent writes), `archive` (older records), `retention`
+- when the engine and the disks disagree: `recovery` (the plan), `comparison` (one log), `comparing` (a node's part)
 """
 
 from incumbent.recipes.partition_logs.client import PartitionClient
 from incumbent.recipes.partition_logs.led import CommittedRecords, LedPartition, PartitionService
 from incumbent.recipes.partition_logs.node import PartitionLogs
+from incumbent.recipes.partition_logs.status import PartitionNodeStatus
 
-__all__ = ["CommittedRecords", "LedPartition", "PartitionClient", "PartitionLogs", "PartitionService"]
+__all__ = [
+    "CommittedRecords",
+    "LedPartition",
+    "PartitionClient",
+    "PartitionLogs",
+    "PartitionNodeStatus",
+    "PartitionService",
+]

@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import count
 from types import TracebackType
 from typing import Final, Self
 
 from incumbent.errors import Compacted, InvalidInput, OutcomeUnknown, ProtocolViolation
 from incumbent.recipes.connections.addresses import address_of
+from incumbent.recipes.connections.failures import ConnectFailures
+from incumbent.recipes.connections.security import ConnectionSecurity, TlsMismatch
 from incumbent.recipes.partition_logs.following import REFUSED_S
 from incumbent.recipes.partition_logs.frames import (
     BODY_BYTES_MAX,
@@ -31,10 +33,8 @@ from incumbent.recipes.partition_logs.frames import (
 )
 from incumbent.recipes.partition_logs.leading import NodeStream
 from incumbent.recipes.partition_table import PARTITIONS_MAX, PartitionTable, decode_partitions
-from incumbent.runtime.tls import Tls, TlsFiles, dial
-from incumbent.text import get_logger
-
-logger = get_logger("incumbent.partitions")
+from incumbent.runtime.frames import Address
+from incumbent.runtime.tls import TlsFiles
 
 CONNECT_RETRY_S: Final = 0.02
 CONNECT_TIMEOUT_S: Final = 1.0
@@ -47,24 +47,36 @@ class AskedRequest:
     body: bytes
     answer: asyncio.Future[bytes]
     sent: tuple[NodeStream, int] | None = None  # to whom, and in which epoch
+    was_sent: bool = False
 
 
 class PartitionClient:
-    """A client of the partitions called `name`. `addresses`: of one node or more; it hears of the others. Use it as a context manager."""
+    """A client of the partitions called `name`. Use it as an async context manager.
 
-    def __init__(self, name: str, addresses: Iterable[str], *, tls: TlsFiles | None = None) -> None:
+    `addresses` lists one or more nodes; the client learns of the others. With `node_names`, it only talks to
+    servers whose certificate has a DNS name that matches one of these patterns.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        addresses: Iterable[str],
+        *,
+        tls: TlsFiles | None = None,
+        node_names: Iterable[str] = (),
+    ) -> None:
         """Raises InvalidInput."""
         self.table = PartitionTable()
         """The newest that this client knows."""
         self._name = name
         self._first = tuple(addresses)
-        for address in self._first:
-            address_of("addresses", address)
-        self._tls = None if tls is None else Tls(tls)
+        self._failures = ConnectFailures(address_of("addresses", address) for address in self._first)
+        self._security = ConnectionSecurity(tls, node_names)
         self._connecting = dict[str, asyncio.Task[None]]()
         self._streams = dict[str, NodeStream]()
         self._asked = dict[int, AskedRequest]()  # in the order in which they were made
         self._numbers = count()
+        self._is_rejected = False
         self._news = asyncio.Event()  # set and replaced with each table
 
     async def __aenter__(self) -> Self:
@@ -78,13 +90,16 @@ class PartitionClient:
         for task in self._connecting.values():
             task.cancel()
         await asyncio.gather(*self._connecting.values(), return_exceptions=True)
+        self._connecting.clear()
         for asked in self._asked.values():
             if not asked.answer.done():
                 asked.answer.set_exception(OutcomeUnknown("the client was closed before the answer came"))
 
     async def partitions(self) -> int:
-        """How many there are. Waits until a node has said so."""
+        """How many there are. Waits until a node has said so. Raises InvalidInput like `ask`."""
         while not self.table.version:
+            if (error := self._permanent_error()) is not None:
+                raise error
             await self._news.wait()
         return self.table.rules.partitions
 
@@ -92,7 +107,8 @@ class PartitionClient:
         """The answer of the partition's leader. The request is sent until there is one, so more than one leader may do it: set a timeout, and
         let the request say what it appends. Those of one client reach a leader in the order in which they were made.
 
-        Raises InvalidInput when the leader refuses it; OutcomeUnknown when the program there failed.
+        Raises InvalidInput if the request is invalid or too large, or the nodes reject this client's name or
+        TLS settings; Compacted if it reads deleted records; OutcomeUnknown if the leader's program failed.
         """
         if not isinstance(partition, int) or abs(partition) > PARTITIONS_MAX:
             raise InvalidInput("partition", f"is {partition!r}", "pass the number of a partition")
@@ -100,6 +116,8 @@ class PartitionClient:
             raise InvalidInput("request", f"is {type(request).__name__}", "pass bytes")
         if len(request) > BODY_BYTES_MAX:
             raise InvalidInput("request", f"has {len(request)} bytes", f"send at most {BODY_BYTES_MAX}")
+        if self._is_rejected and (error := self._permanent_error()) is not None:
+            raise error
         number = next(self._numbers)
         asked = AskedRequest(partition, request, asyncio.get_running_loop().create_future())
         self._asked[number] = asked
@@ -117,7 +135,7 @@ class PartitionClient:
         leader = self.table.nodes.get(state.leader)
         stream = None if leader is None else self._streams.get(leader.address)
         if stream is not None and asked.sent != (stream, state.epoch):
-            asked.sent = stream, state.epoch
+            asked.sent, asked.was_sent = (stream, state.epoch), True
             stream.send(PartitionRequest(number, asked.partition, state.epoch, asked.body))
 
     def _send_all(self) -> None:
@@ -137,22 +155,45 @@ class PartitionClient:
             self._connecting[address] = asyncio.create_task(self._stay_connected(address))
 
     async def _stay_connected(self, address: str) -> None:
+        target = address_of("addresses", address)
         while True:
-            stream = NodeStream(self._take)
-            with suppress(OSError):
+            stream = NodeStream(partial(self._take, target))
+            try:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                    await dial(lambda made=stream: made, address_of("addresses", address), self._tls)  # type: ignore[misc]
-                stream.send(ClientAsks(VERSION, self._name))
-                self._streams[address] = stream
-                try:
-                    self._send_all()
-                    await stream.closed.wait()
-                finally:
-                    del self._streams[address]
-                    stream.close()
-            await asyncio.sleep(REFUSED_S if stream.refusal else CONNECT_RETRY_S)
+                    await self._security.dial(stream, target)
+                await self._use(address, stream)
+                await self._security.check_closed(stream, target)
+            except TlsMismatch as error:
+                self._failures.rejected(target, "tls", str(error))
+            except OSError:
+                self._failures.unreachable(target)
+            self._fail_if_rejected()
+            await asyncio.sleep(REFUSED_S if self._failures.is_rejected(target) else CONNECT_RETRY_S)
 
-    def _take(self, stream: NodeStream, frame: PartitionFrame) -> None:
+    async def _use(self, address: str, stream: NodeStream) -> None:
+        stream.send(ClientAsks(VERSION, self._name))
+        self._streams[address] = stream
+        try:
+            self._send_all()
+            await stream.closed.wait()
+        finally:
+            del self._streams[address]
+            stream.close()
+
+    def _permanent_error(self) -> InvalidInput | None:
+        """None while any node accepts this client, which may be one that it has learned of."""
+        return None if any(stream.told >= 0 for stream in self._streams.values()) else self._failures.error()
+
+    def _fail_if_rejected(self) -> None:
+        error = self._permanent_error()
+        self._is_rejected = error is not None
+        if error is not None:
+            for asked in self._asked.values():
+                if not asked.answer.done():
+                    asked.answer.set_exception(OutcomeUnknown(str(error)) if asked.was_sent else error)
+            self._wake()
+
+    def _take(self, target: Address, stream: NodeStream, frame: PartitionFrame) -> None:
         match frame:
             case PartitionAnswer(number, body):
                 if (answer := self._answer_to(number)) is not None:
@@ -162,7 +203,10 @@ class PartitionClient:
                 if asked is not None and asked.sent is not None and asked.sent[0] is stream:
                     asyncio.get_running_loop().call_later(ASK_AGAIN_S, self._ask_again, number, asked.sent)
             case TableNews(encoded):
-                self._hear(decode_partitions(encoded))
+                table = decode_partitions(encoded)
+                stream.told = table.version
+                self._failures.accepted(target)
+                self._hear(table)
             case BodyRefused(number, field, problem, fix, compacted):
                 if (answer := self._answer_to(number)) is not None:
                     answer.set_exception(
@@ -172,8 +216,7 @@ class PartitionClient:
                 if (answer := self._answer_to(number)) is not None:
                     answer.set_exception(OutcomeUnknown(f"the leader's program failed: {problem}"))
             case Unwelcome(problem):
-                logger.error("a node refuses this client: %s", problem)
-                stream.refusal = problem
+                self._failures.rejected(target, "name", problem)
             case _:
                 raise ProtocolViolation(f"{type(frame).__name__} is not for a client")
 
@@ -188,5 +231,8 @@ class PartitionClient:
         for node in table.nodes.values():
             self._connect(node.address)
         self._send_all()
+        self._wake()
+
+    def _wake(self) -> None:
         news, self._news = self._news, asyncio.Event()
         news.set()

@@ -51,6 +51,15 @@ class CheckedPartitions(Partitions):
         self._writer = ""
         self._planned_version = -1
 
+    @property
+    def is_named(self) -> bool:
+        """Whether the lease holds, and the table lists this process."""
+        return self._is_named()
+
+    def step_back(self, *, is_unable: bool) -> None:
+        """Lead only what nobody else can, regardless of `drain` and `lead_again`."""
+        self._set_drained("health", drains=is_unable)
+
     def dispute(self, epoch: int) -> None:
         """The leader of this epoch lacks committed records: have all copies compared."""
         self._say_soon(disputes=max(epoch, self._said.disputes))

@@ -9,6 +9,7 @@ from typing import Final
 
 from incumbent.errors import ProtocolViolation, StaleToken, StateDiverged
 from incumbent.recipes.connections.addresses import address_of
+from incumbent.recipes.connections.security import ConnectionSecurity, TlsMismatch
 from incumbent.recipes.log.follower import LogFollower
 from incumbent.recipes.log.messages import LogCut, LogRecords
 from incumbent.recipes.partition_logs.comparing import CheckedPartitions
@@ -27,7 +28,6 @@ from incumbent.recipes.partition_logs.frames import (
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import NodeStream
 from incumbent.recipes.partition_table import decode_partitions
-from incumbent.runtime.tls import Tls, dial
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
@@ -38,6 +38,8 @@ REFUSED_S: Final = 1.0
 DIAL_TIMEOUT_S: Final = 1.0
 LOOK_S: Final = 0.05
 """How often to look for nodes that are new in the table, and whether this one has joined anew."""
+QUIET_TTLS: Final = 2
+"""A connection that carries nothing for this long, not even probes, is replaced."""
 UNWRITTEN_BYTES_MAX: Final = 8 << 20
 """Received and not yet durable. Above it, this node stops reading from its leaders."""
 
@@ -52,14 +54,15 @@ class FollowedPartitions:
         partitions: CheckedPartitions,
         journal: SharedJournal,
         changed: Callable[[int], None],
-        tls: Tls | None,
+        security: ConnectionSecurity,
     ) -> None:
         self._name = name
         self._node = node
         self._partitions = partitions
         self._journal = journal
         self._changed = changed
-        self._tls = tls
+        self._security = security
+        self._probing = set[str]()  # the nodes that are known to send LinkProbe
         self._leaders = dict[int, tuple[str, int]]()  # partition -> who leads it, in which epoch
         self._histories = dict[int, int]()  # of those leaders
         self._unwritten = 0  # bytes received since the journal last caught up
@@ -119,9 +122,9 @@ class FollowedPartitions:
             case OutlinesWanted():
                 stream.send(self._partitions.outlines(frame))
             case LinkProbe():
+                self._probing.update(name for name, one in self._streams.items() if one is stream)
                 stream.send(frame)
             case Unwelcome(problem):
-                logger.warning("%s cannot follow: %s", self._node, problem)
                 stream.refusal = problem
             case _:
                 raise ProtocolViolation(f"{type(frame).__name__} is not for a follower")
@@ -216,15 +219,33 @@ class FollowedPartitions:
                     tasks.create_task(self._connect(name))
                 await asyncio.sleep(LOOK_S)
 
+    async def replace_quiet_connections(self, ttl_s: float) -> None:
+        """Until cancelled. TCP does not notice a proxy that accepts data and forwards nothing."""
+        while True:
+            await asyncio.sleep(QUIET_TTLS * ttl_s)
+            for name, stream in self._streams.items():
+                if stream.is_quiet and name in self._probing:
+                    stream.close()
+                stream.is_quiet = self._unwritten <= UNWRITTEN_BYTES_MAX
+
     async def _connect(self, name: str) -> None:
+        refusal = ""
         while True:  # also after the node was removed: its name may come back
             node, member = self._partitions.table.nodes.get(name), self._partitions.id
             stream = NodeStream(self._take)
             if node is not None and node.address and member:
-                with suppress(OSError):
+                address = address_of("address", node.address)
+                try:
                     async with asyncio.timeout(DIAL_TIMEOUT_S):
-                        await dial(lambda made=stream: made, address_of("address", node.address), self._tls)  # type: ignore[misc]
+                        await self._security.dial(stream, address)
                     await self._follow_node(name, member, stream)
+                    await self._security.check_closed(stream, address)
+                except OSError as error:
+                    if isinstance(error, TlsMismatch):
+                        stream.refusal = str(error)
+            if stream.refusal not in ("", refusal):
+                logger.warning("%s cannot follow %s: %s", self._node, name, stream.refusal)
+            refusal = stream.refusal
             await asyncio.sleep(REFUSED_S if stream.refusal else DIAL_RETRY_S)
 
     async def _follow_node(self, name: str, member: str, stream: NodeStream) -> None:

@@ -19,6 +19,7 @@ import msgspec
 from incumbent.consensus.api import DurableRecord, LogEntry, Membership, Snapshot
 from incumbent.errors import StorageCorrupt, StorageFailed
 from incumbent.ids import ClusterName, Index, NodeId, Term
+from incumbent.recipes.log.aside import open_or_put_aside
 from incumbent.recipes.log.journal import PROCESSES_MAX, to_its_end
 from incumbent.recipes.partition_logs.archive import RecordArchive
 from incumbent.recipes.partition_logs.local import CopyOutline, LocalLog, StoredPart
@@ -76,6 +77,7 @@ class SharedJournal:
 
         Raises InvalidInput, IdentityMismatch, StorageCorrupt, StorageFailed.
         """
+        self.writing_since: float | None = None  # by the event loop's clock
         self.has_backlog = False  # the last write could not take all changes
         self._changed = dict[int, None]()  # in the order in which they changed
         self._writes = 0  # the index of the last durable one
@@ -99,10 +101,16 @@ class SharedJournal:
             self._opened = stack.pop_all()
 
     @classmethod
-    async def open(cls, directory: Path, name: str, node: str) -> SharedJournal:
+    async def open(
+        cls, directory: Path, name: str, node: str, *, has_replicas: bool = False
+    ) -> SharedJournal:
+        """With `has_replicas`, a damaged journal is set aside and an empty one is opened."""
+        make = partial(cls, directory, name, node)
+        if has_replicas:
+            make = partial(open_or_put_aside, directory, make)
         opened: list[SharedJournal] = []
         try:
-            await to_its_end(in_thread(lambda: opened.append(cls(directory, name, node))))
+            await to_its_end(in_thread(lambda: opened.append(make())))
         except asyncio.CancelledError:
             for journal in opened:  # else nobody could open the directory again
                 journal.close()
@@ -150,6 +158,7 @@ class SharedJournal:
 
         Raises StorageFailed; nothing can be stored afterwards, and the process must not acknowledge anything.
         """
+        self.writing_since = asyncio.get_running_loop().time()
         if self._pending_bytes >= CHECKPOINT_BYTES:
             self._has_room.clear()
             await self._has_room.wait()
@@ -168,7 +177,7 @@ class SharedJournal:
         self.has_backlog = bool(self._changed)
         await asyncio.wrap_future(self._thread.submit(self._persist, self._writes + 1, parts, head))
         self._writes += 1
-        self.durable_head = head
+        self.durable_head, self.writing_since = head, None
         for number, end in ends.items():
             self.logs[number].durable = end
         self._pending += parts

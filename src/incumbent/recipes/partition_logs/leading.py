@@ -6,6 +6,7 @@ What comes in one turn of the event loop leaves together, whatever the number of
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
@@ -43,7 +44,13 @@ class NodeStream(MessageStream[PartitionFrame]):
         self.refusal = ""  # why the other side does not want this one
         self.starts = dict[int, int]()
         """By partition whose log was compared: the start that the follower was last sent."""
+        self.probed_at = -math.inf  # when a LinkProbe last arrived
+        self.is_quiet = False  # any data that arrives resets it
         self.is_stranded = False  # a follower of release 0.2.0 that needs deleted records
+
+    def data_received(self, data: bytes) -> None:
+        self.is_quiet = False
+        super().data_received(data)
 
     @property
     def is_current(self) -> bool:

@@ -39,6 +39,7 @@ class LedPartition:
         self.service: PartitionService | None = None  # made for the first request
         self._local = local
         self._appended = appended
+        self._opening = local.log.end - 1  # the offset of this epoch's first record
         self._over = False
         self._truncated = 0  # the highest offset passed to `truncate`
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []  # a heap: until that end is committed
@@ -131,6 +132,15 @@ class LedPartition:
                 offset += 1
 
     # --- for the node
+
+    def waits_for(self) -> list[str]:
+        """The in-sync followers that hold the commit point back. It cannot move before they have the opening."""
+        leader, reached = self.leader, max(self.leader.committed, self._opening)
+        return [
+            name
+            for name in leader.known.in_sync
+            if name != leader.name and leader.acknowledged(name) <= reached
+        ]
 
     def delete_below(self, offset: int) -> None:
         """`offset` must be committed."""

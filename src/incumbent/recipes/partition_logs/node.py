@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack, aclosing
 from functools import partial
 from pathlib import Path
@@ -14,13 +14,18 @@ from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import (
     InvalidInput,
+    MemberGone,
     ProtocolViolation,
+    StorageCorrupt,
     VersionConflict,
 )
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.recipes.connections.addresses import address_of, listen_address
+from incumbent.recipes.connections.addresses import advertised_address, listen_address
 from incumbent.recipes.connections.listener import StreamListener
+from incumbent.recipes.connections.security import ConnectionSecurity
+from incumbent.recipes.log.aside import put_aside
 from incumbent.recipes.log.insync import InSyncSet
+from incumbent.recipes.log.journal import to_its_end
 from incumbent.recipes.log.messages import LogAcknowledged, LogPosition
 from incumbent.recipes.partition_logs.answering import PartitionRequests
 from incumbent.recipes.partition_logs.comparing import CheckedPartitions
@@ -28,6 +33,7 @@ from incumbent.recipes.partition_logs.following import FollowedPartitions
 from incumbent.recipes.partition_logs.frames import (
     VERSION,
     ClientAsks,
+    LinkProbe,
     LogFrame,
     NodeFollows,
     OutlinesFound,
@@ -35,14 +41,17 @@ from incumbent.recipes.partition_logs.frames import (
     PartitionRequest,
     Unwelcome,
 )
+from incumbent.recipes.partition_logs.health import NodeHealth
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import LedPartitions, NodeStream
 from incumbent.recipes.partition_logs.led import LedPartition, PartitionService
 from incumbent.recipes.partition_logs.reporting import FollowerReports
 from incumbent.recipes.partition_logs.retention import apply_retention, drop_moved_copies
+from incumbent.recipes.partition_logs.status import PartitionNodeStatus
 from incumbent.recipes.partition_table import PartitionRules
 from incumbent.recipes.tasks import first_end
-from incumbent.runtime.tls import Tls, TlsFiles
+from incumbent.runtime.threads import in_thread
+from incumbent.runtime.tls import TlsFiles
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
@@ -62,6 +71,7 @@ class PartitionLogs:
     - `patience`: how long a replica that is connected and silent may hold records back before the others go on without it.
     - `unclean`: this node may lead partitions although it may lack acknowledged records, when no replica has them all.
     - `tls`: certificates of one authority, on nodes and clients. Without it `listen` has to be a loopback address, or `insecure` True.
+    - `node_names`: patterns for the DNS names in node certificates, unless `incumbent certificates` made them.
     - `retention_bytes`, `retention_age`: delete a partition's oldest records once it holds more than this
       size, or they are older than this. By default all records are kept. Use the same values on all nodes.
 
@@ -84,6 +94,7 @@ class PartitionLogs:
         unclean: bool = False,
         tls: TlsFiles | None = None,
         insecure: bool = False,
+        node_names: Iterable[str] = (),
         retention_bytes: int | None = None,
         retention_age: Duration | None = None,
     ) -> None:
@@ -97,16 +108,18 @@ class PartitionLogs:
             raise InvalidInput("partitions", f"is {partitions}", f"give at most {PARTITION_LOGS_MAX}")
         PartitionRules(partitions=partitions, replicas=replicas, minimum=minimum).check()
         self._address = listen_address(listen, is_secured=insecure or tls is not None)
-        address_of("address", address or listen)
+        address = advertised_address(address, listen)
         self._cluster = cluster
         self._name = name
         self._node = node
         self._directory = Path(directory)
         self._patience_s = seconds("patience", patience)
-        self._tls = None if tls is None else Tls(tls)
+        self._security = ConnectionSecurity(tls, node_names, is_node=True)
+        self._has_replicas = replicas > 1
+        self._health: NodeHealth | None = None  # while it serves
         self._make = partial(
             CheckedPartitions, cluster, name, node=node, partitions=partitions, replicas=replicas,
-            minimum=minimum, address=address or listen, unclean=unclean,
+            minimum=minimum, address=address, unclean=unclean,
         )  # fmt: skip
         self._due = asyncio.Event()  # the journal has something to write
         self._requests: PartitionRequests
@@ -119,10 +132,32 @@ class PartitionLogs:
     async def serve(self, begin: Callable[[LedPartition], PartitionService]) -> None:
         """Be a node until cancelled. `begin` makes what answers the clients of one partition, for one epoch that this node leads.
 
-        Raises what ends a node: StorageFailed, InvalidInput if the others have other rules.
+        Raises what ends a node: StorageFailed, InvalidInput if the others have other rules, StorageCorrupt if
+        the journal is damaged and `replicas` is 1.
         """
+        while True:
+            try:
+                return await self._serve(begin)
+            except StorageCorrupt as error:
+                if not self._has_replicas or self._health is None:
+                    raise
+                self._health = None
+                await to_its_end(in_thread(self._set_aside, error))
+            finally:
+                self._health = None
+
+    def _set_aside(self, damage: StorageCorrupt) -> None:
+        aside = put_aside(self._directory)
+        logger.warning(
+            "%s: the journal was moved to %s, and this node will copy from the leaders", damage, aside
+        )
+
+    async def _serve(self, begin: Callable[[LedPartition], PartitionService]) -> None:
+        ttl_s = context_of(self._cluster).ttl
         async with AsyncExitStack() as stack:
-            self._journal = await SharedJournal.open(self._directory, self._name, self._node)
+            self._journal = await SharedJournal.open(
+                self._directory, self._name, self._node, has_replicas=self._has_replicas
+            )
             stack.callback(self._journal.close)
             registered = await self._recognise_disk()
             self._partitions = self._make(
@@ -132,14 +167,22 @@ class PartitionLogs:
             self._requests = PartitionRequests(self._node, self._partitions, self._led, self._journal, begin)
             reports = FollowerReports(self._node, self._partitions, self._led, self._patience_s)
             self._followed = FollowedPartitions(
-                self._name, self._node, self._partitions, self._journal, self._changed, self._tls
+                self._name, self._node, self._partitions, self._journal, self._changed, self._security
             )
-            self._listener = StreamListener(self._address, self._tls, self._accept)
+            self._listener = StreamListener(self._address, self._security.tls, self._accept)
             stack.push_async_callback(self._listener.close)
             await stack.enter_async_context(self._partitions.join())
             stack.callback(self._end)
             await self._partitions.until_named()
             await self._register_process(registered)
+            self._health = NodeHealth(
+                self._node,
+                self._partitions,
+                self._led,
+                self._journal,
+                ttl_s=ttl_s,
+                patience_s=self._patience_s,
+            )
             await first_end(
                 self._write(),
                 self._journal.keep_archiving(),
@@ -148,13 +191,54 @@ class PartitionLogs:
                 self._partitions.collect_outlines(self._led.followers),
                 self._take_changes(),
                 reports.report_followers(),
-                reports.leave_when_alone(),
+                self._health.run(),
+                self._followed.replace_quiet_connections(ttl_s),
                 self._followed.run(),
             )
 
     async def remove(self, node: str) -> None:
         """Give up a node that never comes back: see `Partitions.remove`. While `serve` runs."""
         await self._partitions.remove(node)
+
+    async def drain(self) -> None:
+        """Hand all partitions over to other in-sync replicas, and return when this node leads none. It keeps
+        its copies. This waits while no other replica is in sync, so set a timeout."""
+        await self._serving().drain()
+
+    async def lead_again(self) -> None:
+        """Undo `drain`."""
+        await self._serving().lead_again()
+
+    def _serving(self) -> CheckedPartitions:
+        if self._health is None:
+            raise MemberGone(f"{self._node} has not joined; call this while `serve` runs")
+        return self._partitions
+
+    def status(self) -> PartitionNodeStatus:
+        """A snapshot, taken without I/O. Call it on the node's event loop."""
+        if self._health is None or not self._partitions.is_named:
+            return PartitionNodeStatus(problem="it has not joined, or has lost its lease")
+        table = self._partitions.table
+        out_of_sync = table.lagging(self._node, self._journal.head.disk)
+        problem = f"it is not in sync in {out_of_sync} partitions" if out_of_sync else ""
+        if not table.groups:
+            problem = f"fewer than {table.rules.replicas} nodes have joined"
+        lags = (
+            led.committed - max(led.start, led.leader.acknowledged(name))
+            for number, led in self._led.led.items()
+            for name in table.replicas(number)
+            if name != self._node
+        )
+        return PartitionNodeStatus(
+            problem=self._health.problem or problem,
+            led=len(self._led.led),
+            out_of_sync=out_of_sync,
+            blocked=table.blocked,
+            under_replicated=sum(
+                count for count, names, one in table.counted() if names - one.in_sync.keys()
+            ),
+            lag_records=max([0, *lags]),
+        )
 
     async def _recognise_disk(self) -> Cell:
         """The engine remembers the last process of each node. A disk that does not know that process is empty, or a copy from before: it is a
@@ -249,8 +333,11 @@ class PartitionLogs:
     def _take(self, stream: NodeStream, frame: PartitionFrame) -> None:
         match frame:
             case NodeFollows(version, name) | ClientAsks(version, name):
+                problem = self._security.not_a_node(stream) if isinstance(frame, NodeFollows) else ""
                 if version != VERSION or name != self._name:
-                    stream.send(Unwelcome(f"{name!r}, version {version}, is not {self._name!r}, {VERSION}"))
+                    problem = f"{name!r}, version {version}, is not {self._name!r}, {VERSION}"
+                if problem:
+                    stream.send(Unwelcome(problem))
                     stream.close()
                     return
                 self._listener.introduced(stream)
@@ -261,6 +348,8 @@ class PartitionLogs:
                     self._requests.tell(stream)
             case LogFrame(number, LogPosition() | LogAcknowledged() as message) if stream.follower:
                 self._led.heard(stream, number, message)
+            case LinkProbe() if stream.follower:
+                stream.probed_at = asyncio.get_running_loop().time()
             case OutlinesFound() if stream.follower:
                 self._partitions.take_outlines(stream.follower.id, frame)
             case PartitionRequest() if stream in self._requests.clients:

@@ -1,10 +1,9 @@
-"""What this node reports of the followers of its partitions: which are in sync, and that nobody reaches it."""
+"""What this node reports of the followers of its partitions: which are in sync."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from contextlib import suppress
 from typing import Final
 
 from incumbent.recipes.log.insync import InSyncSet
@@ -80,8 +79,7 @@ class FollowerReports:
         if held != (led.epoch, leader.committed):
             self._held[led.number] = (led.epoch, leader.committed), now
             return []
-        others = [name for name in known.in_sync if name != self._node]
-        behind = [name for name in others if leader.acknowledged(name) <= leader.committed]
+        behind = led.waits_for()
         if now - since < self._patience_s:
             behind = [name for name in behind if name not in self._led.followers]
         return behind[:1] if now - since >= min(self._patience_s, DISCONNECTED_S) else []
@@ -107,26 +105,3 @@ class FollowerReports:
             led, state = self._led.led.get(number), self._partitions.table.at(number)
             if led is not None and led.epoch == state.epoch:
                 self._led.know(led, state)
-
-    async def leave_when_alone(self) -> None:
-        """Give away what this node leads while too few others reach it: it could commit nothing, and yet keeps its lease. Until cancelled."""
-        loop = asyncio.get_running_loop()
-        connected_at, drained = loop.time(), False
-        while True:
-            await asyncio.sleep(SETS_LOOK_S)
-            if not self._is_alone():
-                connected_at = loop.time()
-                if drained:
-                    drained = False
-                    await self._partitions.lead_again()
-            elif not drained and loop.time() - connected_at > self._patience_s:
-                logger.warning("%s gives away what it leads: the other nodes do not reach it", self._node)
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(self._patience_s):
-                        await self._partitions.drain()
-                drained = True
-
-    def _is_alone(self) -> bool:
-        table = self._partitions.table
-        others = sum(bool(one.id) for name, one in table.nodes.items() if name != self._node)
-        return len(self._led.followers) < table.rules.minimum - 1 <= others

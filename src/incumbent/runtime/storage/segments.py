@@ -61,6 +61,10 @@ class ScannedSegment:
     sealed: bool
 
 
+class SegmentUnreadable(InvalidInput, StorageCorrupt):
+    """A file that is named like a segment does not begin like one: it is foreign, or damaged."""
+
+
 def path_of(directory: Path, number: int) -> Path:
     return directory / f"{number:010d}{SUFFIX}"
 
@@ -241,9 +245,13 @@ class Segment:
 def _check_header(path: Path, number: int, disk: DiskId, data: bytes) -> tuple[bytes, SegmentCursor]:
     header = data[: _HEADER.size]
     if len(data) < HEADER_BYTES or header[:6] != _MAGIC[:6]:
-        raise InvalidInput("data_dir", f"{path} is not a Raft log", "use a directory of this node")
+        raise SegmentUnreadable("data_dir", f"{path} is not a Raft log", "use a directory of this node")
     magic, version, says, owner, salt, batch, term, index, chain, crc = _HEADER.unpack(header)
     if magic != _MAGIC or version != _FORMAT:
+        # Another format changes both fields alike, and may keep its checksum elsewhere.
+        is_intact = int.from_bytes(magic[6:]) == version > 0 or zlib.crc32(header[:-4]) == crc
+        if not is_intact:
+            raise SegmentUnreadable("data_dir", f"{path} has a damaged header", ADVICE)
         raise InvalidInput("data_dir", f"{path} has another format", "use the release that wrote it")
     if zlib.crc32(header[:-4]) != crc or says != number:
         raise StorageCorrupt(f"{path}: the file's header is damaged; {ADVICE}")

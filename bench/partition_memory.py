@@ -1,0 +1,86 @@
+"""Peak memory of partition log nodes as records accumulate, after a restart, and while copying everything.
+
+Three brokers keep all records, of 200 bytes each. The times are those of each step.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import Any, Final
+
+sys.path.insert(0, str(Path(__file__).parent.parent))
+
+from bench.busy_partitions import BROKERS, BusyBrokers, settled
+from bench.report import case, parser, show
+
+from incumbent.examples.message_log.broker import HEAD
+from incumbent.examples.message_log.producer import Producer
+from incumbent.recipes.partition_logs import PartitionClient
+
+BATCH: Final = [b"x" * (200 - HEAD.size)] * 250
+
+
+class MeasuredBrokers(BusyBrokers):
+    def peak_mib(self, name: str) -> int:
+        status = Path(f"/proc/{self._running[name].pid}/status").read_text()
+        return int(status.partition("VmHWM:")[2].split()[0]) // 1024
+
+
+async def write(producer: Producer, partitions: int, records: int) -> None:
+    batches = iter(range(records // len(BATCH)))
+
+    async def produce(partition: int) -> None:
+        for _ in batches:
+            await producer.send_to(partition, BATCH)
+
+    await asyncio.gather(*map(produce, range(partitions)))
+
+
+async def measure(directory: Path, partitions: int, totals: list[int]) -> list[dict[str, Any]]:
+    brokers, cases = MeasuredBrokers(f"local://{directory}/engine", directory, partitions), []
+
+    def note(step: str, began: float, names: str) -> None:
+        peak = max(map(brokers.peak_mib, names))
+        cases.append(case(f"{step}: peak {peak} MiB", [1000 * (time.monotonic() - began)], peak_mib=peak))
+
+    try:
+        for name in BROKERS:
+            await brokers.begin(name)
+        async with PartitionClient("busy", brokers.addresses.values()) as client:
+            await settled(client, partitions)
+            for written, total in zip([0, *totals], totals, strict=False):
+                began = time.monotonic()
+                await write(Producer(client), partitions, total - written)
+                note(f"writing up to {total:,} records", began, BROKERS)
+                for step, measured in (("restarting with", "a"), ("copying", BROKERS)):
+                    await brokers.kill("a")
+                    while client.table.nodes["a"].id:  # noqa: ASYNC110  - the table of a client has no event
+                        await asyncio.sleep(0.02)
+                    if step == "copying":
+                        shutil.rmtree(directory / "a")
+                    began = time.monotonic()
+                    await brokers.begin("a")
+                    await settled(client, partitions)
+                    note(f"{step} {total:,} records", began, measured)
+    finally:
+        await brokers.end()
+    return cases
+
+
+def main() -> None:
+    arguments = parser(__doc__)
+    arguments.add_argument("--partitions", type=int, default=12)
+    arguments.add_argument("--records", type=int, nargs="+", default=[1_000_000, 10_000_000])
+    options = arguments.parse_args()
+    with tempfile.TemporaryDirectory() as directory:
+        cases = asyncio.run(measure(Path(directory), options.partitions, sorted(options.records)))
+    show("partition_memory", cases, as_json=options.json)
+
+
+if __name__ == "__main__":
+    main()

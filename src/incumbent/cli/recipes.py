@@ -1,0 +1,83 @@
+"""What the command line shows and changes if an election coordinates partitions or a cache."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from dataclasses import asdict
+from typing import Any, NamedTuple
+
+from incumbent.errors import InvalidInput
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.election import Election
+from incumbent.leadership.results import Outcome, ResultCode
+from incumbent.recipes.cache_ring import SLOTS_CELL
+from incumbent.recipes.partition_admin import read_overview, remove_node
+from incumbent.recipes.slots import decode_slots
+
+DRAINED_POLL_S = 0.1
+
+
+class RecipeStatus(NamedTuple):
+    data: dict[str, Any]  # additional keys for --json
+    lines: list[str]
+    blocked: str = ""  # why writes are blocked; also the last of `lines`
+
+
+async def recipe_status(election: Election) -> RecipeStatus:
+    """Empty for a plain election."""
+    return await _partitions(election) or await _slots(election) or RecipeStatus({}, [])
+
+
+async def until_drained(election: Election, outcome: Outcome, node: str, timeout_s: float) -> Outcome:
+    """Return `outcome` once the node leads no partition."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            while (found := await read_overview(_context(election), election.name)) and any(
+                one.leader == node for one in found.sets
+            ):
+                await asyncio.sleep(DRAINED_POLL_S)
+    except TimeoutError:
+        return Outcome(code=ResultCode.NOT_YET, candidate=node)
+    return outcome
+
+
+async def remove(election: Election, node: str, timeout_s: float) -> Outcome:
+    try:
+        async with asyncio.timeout(timeout_s):
+            existed = await remove_node(_context(election), election.name, node)
+    except TimeoutError:
+        return Outcome(code=ResultCode.NOT_YET, candidate=node)
+    return Outcome(code=ResultCode.DONE if existed else ResultCode.ALREADY, candidate=node)
+
+
+async def _partitions(election: Election) -> RecipeStatus | None:
+    found = await read_overview(_context(election), election.name)
+    if found is None:
+        return None
+    nodes = ", ".join(name if is_up else f"{name} (down)" for name, is_up in found.nodes.items())
+    lines = [f"{found.count} partitions on {nodes}; a write needs {found.minimum} in sync"]
+    for one in found.sets:
+        replicas, in_sync = ",".join(one.replicas), ",".join(one.in_sync) or "none"
+        lines.append(f"{one.count:7}  leader {one.leader or 'none'}  replicas {replicas}  in sync {in_sync}")
+    blocked = f"writes are blocked in {found.blocked} partitions: {found.problem}" if found.blocked else ""
+    return RecipeStatus({"partitions": asdict(found)}, [*lines, blocked] if blocked else lines, blocked)
+
+
+async def _slots(election: Election) -> RecipeStatus | None:
+    cell = await _context(election).engine.read_cell(election.name, SLOTS_CELL)
+    if cell.value is None:
+        return None
+    try:
+        view = decode_slots(cell.value)
+    except InvalidInput:  # a program may use a cell of this name for something else
+        return None
+    owned = Counter(view.nodes[one.node].name for one in view.owners if one.node in view.nodes)
+    moving = sum(bool(one.next) for one in view.owners)
+    lines = [f"{len(view.owners)} slots, {moving} moving"]
+    lines += [f"{count:7}  {name}" for name, count in sorted(owned.items())]
+    return RecipeStatus({"slots": {"owned": dict(owned), "moving": moving}}, lines)
+
+
+def _context(election: Election) -> ClientContext:
+    return election._context  # noqa: SLF001  - not public, because it exposes the engine's internals

@@ -1,0 +1,65 @@
+"""The client of partition logs for programs without asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Self, TypeVar
+
+from incumbent.durations import Duration, seconds
+from incumbent.errors import InvalidInput, OutcomeUnknown
+from incumbent.leadership.blocking.portal import Portal
+from incumbent.recipes.partition_logs import client
+from incumbent.runtime.tls import TlsFiles
+
+T = TypeVar("T")
+
+
+class PartitionClient:
+    """See `incumbent.recipes.partition_logs.PartitionClient`. Use it as a context manager. Thread-safe."""
+
+    def __init__(
+        self,
+        name: str,
+        addresses: Iterable[str],
+        *,
+        tls: TlsFiles | None = None,
+        node_names: Iterable[str] = (),
+    ) -> None:
+        self._inner = client.PartitionClient(name, addresses, tls=tls, node_names=node_names)
+        self._portal: Portal | None = None
+
+    def __enter__(self) -> Self:
+        self._portal = Portal()
+        self._portal.call(self._inner.__aenter__())
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        portal, self._portal = self._portal, None
+        if portal is not None and not portal.forked:
+            try:
+                portal.call(self._inner.__aexit__(None, None, None))
+            finally:
+                portal.close()
+
+    def partitions(self, *, timeout: Duration | None = None) -> int:
+        """The number of partitions. Raises TimeoutError if no node responds in time."""
+        return self._call(self._inner.partitions, timeout)
+
+    def ask(self, partition: int, request: bytes, *, timeout: Duration | None = None) -> bytes:
+        """The leader's response. Raises OutcomeUnknown after `timeout`: the request may have been executed."""
+        try:
+            return self._call(lambda: self._inner.ask(partition, request), timeout)
+        except TimeoutError as error:
+            raise OutcomeUnknown(f"partition {partition} did not respond in time") from error
+
+    def _call(self, work: Callable[[], Awaitable[T]], timeout: Duration | None) -> T:
+        portal, timeout_s = self._portal, None if timeout is None else seconds("timeout", timeout)
+        if portal is None:
+            raise InvalidInput("client", "is not open", "use it inside its `with` block")
+
+        async def limited() -> T:
+            async with asyncio.timeout(timeout_s):
+                return await work()
+
+        return portal.call(limited())
