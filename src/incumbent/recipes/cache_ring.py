@@ -31,6 +31,7 @@ from incumbent.recipes.lasting_member import LastingMember, membership_id
 from incumbent.recipes.planned_cell import PlannedCell
 from incumbent.recipes.slots import (
     SLOT_NODES_MAX,
+    SLOTS,
     WEIGHT_MAX,
     SlotNode,
     SlotView,
@@ -131,6 +132,13 @@ class CacheRing:
         if self.view.serves(slot, self._here):
             return ServedSlot(self, key, slot, self.view.owners[slot].epoch)
         raise self.refusal(key)
+
+    def epoch_of(self, slot: int) -> int | None:
+        """The epoch in which this node serves the slot now, or None. For programs that map keys to slots
+        themselves. Raises InvalidInput."""
+        if not 0 <= slot < SLOTS:
+            raise InvalidInput("slot", f"is {slot}", f"pass 0 to {SLOTS - 1}")
+        return self.view.owners[slot].epoch if self.view.serves(slot, self._here) else None
 
     def refusal(self, key: bytes, *, behind: bool = False) -> NotOwner:
         """The error that tells a client where to ask, with the view of this node."""
