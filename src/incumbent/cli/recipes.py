@@ -33,7 +33,7 @@ async def until_drained(election: Election, outcome: Outcome, node: str, timeout
     """Return `outcome` once the node leads no partition."""
     try:
         async with asyncio.timeout(timeout_s):
-            while (found := await read_overview(_context(election), election.name)) and any(
+            while (found := await read_overview(_context(election), election.name)) and any(  # noqa: ASYNC110
                 one.leader == node for one in found.sets
             ):
                 await asyncio.sleep(DRAINED_POLL_S)

@@ -1,4 +1,4 @@
-"""Faults of replication and of the commit rule."""
+"""Faults of replication and of the commit rule, in Raft and in partition logs."""
 
 from __future__ import annotations
 
@@ -9,6 +9,10 @@ from tests.mutants.mutant import TOLD, Mutant, suite
 REPLICATION: Final = "consensus/raft/replication.py"
 LOG: Final = "consensus/log.py"
 PAPER: Final = "tests/consensus/test_paper_replication.py"
+SIMULATED: Final = suite("tests/recipes/partition_logs/test_recovery_simulated.py")
+RECOVERY: Final = suite("tests/recipes/partition_logs/test_recovery.py")
+HEALTH: Final = suite("tests/recipes/partition_logs/test_health.py")
+ARCHIVE: Final = suite("tests/recipes/partition_logs/test_archive.py")
 
 LOGS: Final[tuple[Mutant, ...]] = (
     Mutant(
@@ -87,5 +91,89 @@ LOGS: Final[tuple[Mutant, ...]] = (
         "        return truncate_from, entries",
         "        return None, entries",
         promises=("P51",),
+    ),
+    Mutant(
+        "a table that the engine has forgotten goes unnoticed",
+        "recipes/partition_logs/recovery.py",
+        "if foreign or _is_doubted",
+        "if _is_doubted",
+        (SIMULATED,),
+    ),
+    Mutant(
+        "in-sync sets are trusted in a new incarnation of the engine",
+        "recipes/partition_logs/recovery.py",
+        "    return was_restored and all(",
+        "    return False and all(",
+        (SIMULATED,),
+    ),
+    Mutant(
+        "a missing node is assumed to hold no records",
+        "recipes/partition_logs/recovery.py",
+        " - len(self.missing)",
+        "",
+        (SIMULATED,),
+    ),
+    Mutant(
+        "a replaced disk is assumed to have held no records",
+        "recipes/partition_logs/recovery.py",
+        " - len(self.incomplete)",
+        "",
+        (RECOVERY,),
+    ),
+    Mutant(
+        "a torn log leads before the other replicas are back",
+        "recipes/partition_logs/journal.py",
+        "        if self._storage.torn_bytes:",
+        "        if False:",
+        (RECOVERY,),
+    ),
+    Mutant(
+        "a node that gets a partition back keeps its acknowledgements",
+        "recipes/partition_logs/recovery.py",
+        "    if not moved:",
+        "    if True:",
+        (SIMULATED,),
+    ),
+    Mutant(
+        "only records that are known to be committed are compared",
+        "recipes/partition_logs/comparison.py",
+        "if end > one.committed and not is_only_opening:",
+        "if False:",
+        (SIMULATED,),
+    ),
+    Mutant(
+        "records are acknowledged before the table's stamp is durable",
+        "recipes/partition_logs/leading.py",
+        "if self._journal.head is self._journal.durable_head:",
+        "if True:",
+        (HEALTH,),
+    ),
+    Mutant(
+        "records that may have been acknowledged are cut without a copy",
+        "recipes/partition_logs/following.py",
+        "        local.sets_aside |= is_doubtful\n",
+        "",
+        (RECOVERY,),
+    ),
+    Mutant(
+        "a checkpoint evicts records that replaced the ones it stored",
+        "recipes/partition_logs/local.py",
+        "        self.archiving = min(self.archiving, end)\n",
+        "",
+        (ARCHIVE,),
+    ),
+    Mutant(
+        "archived records are served without their checksum",
+        "recipes/partition_logs/archive.py",
+        " and crc == _crc(fields, data)",
+        "",
+        (ARCHIVE,),
+    ),
+    Mutant(
+        "a copy is dropped before its new replicas are in sync",
+        "recipes/partition_logs/retention.py",
+        " and all(name in in_sync for name in table.replicas(number))",
+        "",
+        (SIMULATED,),
     ),
 )
