@@ -15,7 +15,7 @@ from collections import Counter
 from pathlib import Path
 from random import Random
 
-from incumbent.examples.message_log.__main__ import BROKERS, until_calm
+from incumbent.examples.message_log.__main__ import BROKERS, RECOVERY_S_MAX, until_calm
 from incumbent.examples.message_log.judge import judge
 from incumbent.examples.message_log.load import Load
 from incumbent.recipes.partition_logs import PartitionClient
@@ -23,6 +23,7 @@ from tests.servers.spaces import apart
 from tests.torture.chunks import parts
 from tests.torture.engines.ensembles import MEMBERS
 from tests.torture.engines.faults import Verb
+from tests.torture.partitions import data_faults
 from tests.torture.partitions.servers import SERVERS
 
 PORT = 7001
@@ -31,6 +32,8 @@ PAUSE_S = 0.2
 LASTS_S = (0.2, 5.0)
 """The brokers' TTL is within."""
 BETWEEN_S = (0.3, 3.0)
+ROUND_S = 30.0
+"""Of other faults, before each one that destroys data."""
 AT_ONCE_MAX = 2
 OF_BROKERS = (Verb.KILL, Verb.STOP, Verb.CUT, Verb.MUTE)
 OF_SERVERS = (Verb.KILL, Verb.STOP, Verb.CUT)
@@ -41,16 +44,16 @@ class Brokers:
     """Each on a host of its own."""
 
     def __init__(self, url, directory, spaces):
-        self._url, self._directory, self._spaces = url, directory, spaces
+        self.url, self.directory, self._spaces = url, directory, spaces
         self.addresses = {name: f"{spaces.addresses[name]}:{PORT}" for name in BROKERS}
         self.processes = {}
 
     def start(self, name):
         command = [
             *self._spaces.inside(name), sys.executable, "-m", "incumbent.examples.processes", str(os.getpid()),
-            "tests.torture.partitions.broker", self._url, name, self.addresses[name], str(self._directory / name),
+            "tests.torture.partitions.broker", self.url, name, self.addresses[name], str(self.directory / name),
         ]  # fmt: skip
-        with (self._directory / f"{name}.log").open("ab") as log:
+        with (self.directory / f"{name}.log").open("ab") as log:
             self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
 
     def kill(self, name):
@@ -89,6 +92,27 @@ class Run:
         self.broken = []
         self.pause_s = 0.0  # the longest in which a partition took nothing
         self._busy = set()
+
+    async def rounds_until(self, end_s, client):
+        while time.monotonic() < end_s and not self.broken:
+            backup, fault = client.table, "the last fault"
+            await self.faults_until(min(end_s, time.monotonic() + ROUND_S))
+            await asyncio.to_thread(self.world.wait)
+            try:
+                await self._until_writing(client)
+                fault = self.random.choice(data_faults.DATA_FAULTS)
+                self.faults[fault] += 1
+                await data_faults.strike(fault, self.brokers, client, backup, self.random.choice(BROKERS))
+            except TimeoutError:
+                self.broken.append(f"after {fault} not all brokers came in sync: {client.table.problem}")
+
+    async def _until_writing(self, client):
+        """Without a new write the client's table may be from before the last fault."""
+        began = time.monotonic()
+        async with asyncio.timeout(RECOVERY_S_MAX):
+            while any(at < began for _, at in self.load.accepted.values()):
+                await asyncio.sleep(0.05)
+        await until_calm(client)
 
     async def faults_until(self, end_s):
         running = set()
@@ -164,12 +188,7 @@ async def run(engine, directory, seconds, seed):
                 watching = asyncio.create_task(torment.watch())
                 began = time.monotonic()
                 try:
-                    await torment.faults_until(began + seconds)
-                    await asyncio.to_thread(world.wait)
-                    try:
-                        await until_calm(client)
-                    except TimeoutError:
-                        torment.broken.append("after the last fault not all brokers came in sync")
+                    await torment.rounds_until(began + seconds, client)
                 finally:
                     watching.cancel()
                     await load.end()
