@@ -141,6 +141,8 @@ class Partitions:
                 asyncio.ensure_future(self._obey_operator()),
                 asyncio.ensure_future(self._election.run(self._coordinate)),
             ]
+            for task in tasks:
+                task.add_done_callback(self._log_failure)
             yield
         finally:
             for task in tasks:
@@ -237,6 +239,12 @@ class Partitions:
         return self._cell.values()
 
     # --- what runs meanwhile
+
+    def _log_failure(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            logger.error(
+                "%s: a task of %s failed; restart the node: %r", self._election.name, self._node, error
+            )
 
     def _is_named(self) -> bool:
         """Whether the table means this process, and not an earlier one of this node; and the lease holds."""
@@ -387,11 +395,10 @@ def members_of(roster: Roster) -> dict[str, PartitionMember]:
     removed = list[str]()
     for entry in roster.members:
         name, _, value = read_member(entry)
+        with suppress(msgspec.MsgspecError):
+            removed.append(msgspec.msgpack.decode(value, type=NodeRemoval).removes)
         with suppress(msgspec.MsgspecError):  # a member of another kind
-            said = msgspec.msgpack.decode(value, type=PartitionMember | NodeRemoval)
-            if isinstance(said, NodeRemoval):
-                removed.append(said.removes)
-                continue
+            said = msgspec.msgpack.decode(value, type=PartitionMember)
             former = members.get(name, said)
             if (former.disk, former.address) == (said.disk, said.address):
                 members[name] = msgspec.structs.replace(said, id=membership_id(entry.order, entry.id))

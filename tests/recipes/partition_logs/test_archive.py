@@ -102,7 +102,7 @@ async def test_memory_is_bounded_while_writing_and_after_a_restart(tmp_path, mon
         archiving.cancel()
         assert size_of(tmp_path / "log") < 40_000
     with opened(tmp_path) as journal:
-        assert len(records_of(journal[0].log)) == 600
+        assert len(journal[0].log.read(0, 1000).payloads) == 600
         assert not journal[0].log.in_memory
 
 

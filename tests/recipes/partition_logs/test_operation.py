@@ -46,6 +46,7 @@ async def test_readiness_and_metrics(tmp_path, monkeypatch, caplog):
             response = connection.getresponse()
             return response.status, response.read().decode()
 
+    (tmp_path / "a" / "lost+found").mkdir(parents=True)  # as on a mount point
     async with running(tmp_path, "a") as nodes, nodes.client() as client:
         await nodes.until(lambda: "a" in nodes.logs)
         with StatusServer(recipes.pages(nodes.logs["a"]), ("127.0.0.1", 0)) as server:

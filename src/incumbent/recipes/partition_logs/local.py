@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from incumbent.recipes.log.epochs import EpochLog, RecordRun
-from incumbent.recipes.log.messages import first_that_fit
+from incumbent.recipes.log.messages import MESSAGE_BYTES_MAX, first_that_fit
 
 RECORDS_AT_ONCE_MAX: Final = 16 * 1024
 
@@ -79,8 +79,15 @@ class ArchivedLog(EpochLog):
         count, at = min(count_max, end - offset), offset - self.cached
         if at >= 0:
             return RecordRun(epoch, offset, self._payloads[at : at + count])
-        # From `cached` on, the archive may still hold records that were cut.
-        return RecordRun(epoch, offset, self._fetch(offset)[: min(count, -at)])
+        found, size = list[bytes](), 0
+        archived = min(count, -at)  # from `cached` on, the archive may still hold records that were cut
+        while len(found) < archived:
+            if size >= MESSAGE_BYTES_MAX:
+                return RecordRun(epoch, offset, found)
+            chunk = self._fetch(offset + len(found))[: archived - len(found)]
+            found += chunk
+            size += sum(map(len, chunk))
+        return RecordRun(epoch, offset, found + self._payloads[: count - archived])
 
     def cut(self, end: int) -> None:
         del self._payloads[max(0, end - self.cached) :]
