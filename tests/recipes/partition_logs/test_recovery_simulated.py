@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
-from itertools import count
+from itertools import count, cycle, permutations, product
 from random import Random
 
 import pytest
@@ -18,7 +18,7 @@ from incumbent.recipes.partition_logs.local import CopyOutline
 from incumbent.recipes.partition_logs.recovery import DiskReport, plan_with_disks, to_compare
 from incumbent.recipes.partition_logs.retention import has_moved
 from incumbent.recipes.partition_plan import InSyncReport, PartitionMember
-from incumbent.recipes.partition_table import PartitionRules, PartitionTable
+from incumbent.recipes.partition_table import PartitionRules, PartitionTable, TableStamp
 
 PARTITIONS = range(4)
 SEEDS = 60
@@ -224,3 +224,31 @@ def test_change_of_replicas_begins_an_epoch():
     assert "d" in world.table.replicas(0)
     assert world.table.at(0).leader == before.leader
     assert world.table.at(0).epoch > before.epoch
+
+
+@pytest.mark.slow
+def test_many_partitions_with_different_winners_recover_within_the_size_of_a_table(monkeypatch):
+    monkeypatch.undo()
+    rng, numbers = Random(0), range(3000)
+    longest = [rng.choice("abc") for _ in numbers]
+    members = {
+        name: PartitionMember("", name, heard=1 << 50, id=name, stamp=TableStamp("lost", 5)) for name in "abc"
+    }
+    table = plan_with_disks(
+        PartitionTable(rules=PartitionRules(partitions=len(numbers))), members, 1, "w", {}
+    )
+    reports = {name: DiskReport(is_complete=True) for name in members}
+    for name, number in product(members, numbers):
+        reports[name].copies[number] = (
+            table.version,
+            CopyOutline(0, 0, ((5, 0),), 2 + (longest[number] == name)),
+        )
+    for step, (leader, follower) in zip(range(1, 300), cycle(permutations("abc", 2))):
+        report = InSyncReport(step, follower, True, table.version, tuple(range(len(table.groups))))
+        members[leader] = replace(members[leader], report=report)
+        waiting, table = list(to_compare(table)), plan_with_disks(table, members, 1, "w", reports)
+        assert all(table.at(number).leader in ("", longest[number]) for number in waiting)
+        assert len(table.exceptions) <= recovery.EXCEPTIONS_MAX
+        if not table.blocked:
+            break
+    assert not table.blocked

@@ -110,7 +110,7 @@ class PartitionClient:
         Raises InvalidInput if the request is invalid or too large, or the nodes reject this client's name or
         TLS settings; Compacted if it reads deleted records; OutcomeUnknown if the leader's program failed.
         """
-        if not isinstance(partition, int) or abs(partition) > PARTITIONS_MAX:
+        if not issubclass(type(partition), int) or abs(partition) > PARTITIONS_MAX:
             raise InvalidInput("partition", f"is {partition!r}", "pass the number of a partition")
         if not isinstance(request, bytes | bytearray | memoryview):
             raise InvalidInput("request", f"is {type(request).__name__}", "pass bytes")

@@ -83,7 +83,7 @@ class LedPartition:
 
         Raises InvalidInput if `offset` is beyond `end`; OutcomeUnknown if another epoch began meanwhile.
         """
-        if not isinstance(offset, int) or not 0 <= offset <= self.end:
+        if type(offset) is not int or not 0 <= offset <= self.end:
             raise InvalidInput("offset", f"is {offset!r}", f"pass an integer from 0 to {self.end}")
         await self.until_committed(offset)
         self._check()

@@ -19,12 +19,18 @@ from typing import Final
 from msgspec.structs import replace
 
 from incumbent.ids import split_token
-from incumbent.recipes import partition_plan
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.partition_logs.comparison import complete_copies
 from incumbent.recipes.partition_logs.local import CopyOutline
 from incumbent.recipes.partition_plan import PartitionMember, plan_partitions
-from incumbent.recipes.partition_table import UNKNOWN_DISK, PartitionGroup, PartitionTable, TableSpan, is_void
+from incumbent.recipes.partition_table import (
+    EXCEPTIONS_MAX,
+    UNKNOWN_DISK,
+    PartitionGroup,
+    PartitionTable,
+    TableSpan,
+    is_void,
+)
 
 LINEAGE_MAX: Final = 64
 """Spans that a table lists. Stamps older than all of them are trusted."""
@@ -142,7 +148,7 @@ class _Comparison:
             shared = max(states.values(), key=lambda state: leaders[state.leader])
             apart = {number: state for number, state in exceptions.items() if number not in every}
             apart |= {number: state for number, state in states.items() if state != shared}
-            if len(apart) <= partition_plan.EXCEPTIONS_MAX:  # else later, when other exceptions have ended
+            if len(apart) <= EXCEPTIONS_MAX:  # else later, when other exceptions have ended
                 groups[group], exceptions = replace(groups[group], state=shared), apart
         return replace(table, groups=tuple(groups), exceptions=exceptions, problem=self.problem)
 
