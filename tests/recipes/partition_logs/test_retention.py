@@ -5,17 +5,19 @@ from __future__ import annotations
 import pytest
 
 from incumbent.errors import Compacted, InvalidInput
-from incumbent.recipes.partition_logs import archive, journal, retention
+from incumbent.recipes.partition_logs import archive, following, journal, leading, retention
 from tests.recipes.partition_logs.nodes import append, assert_lines, call, fill, records_of, running
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)
-def _frequent_passes(monkeypatch):
+def _small_limits(monkeypatch):
     monkeypatch.setattr(journal, "CHECKPOINT_S", 0.05)
     monkeypatch.setattr(retention, "RETENTION_S", 0.05)
     monkeypatch.setattr(archive, "CHUNK_RECORDS_MAX", 1)
+    monkeypatch.setattr(leading, "SENT_AT_ONCE_BYTES_MAX", 1)
+    monkeypatch.setattr(following, "UNWRITTEN_BYTES_MAX", 1)
 
 
 async def test_truncation_survives_restarts_and_reaches_a_replica_that_was_away(tmp_path):

@@ -23,6 +23,8 @@ from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
 
+SENT_AT_ONCE_BYTES_MAX: Final = 4 << 20
+"""In one turn of the event loop, so that a follower that copies old records does not delay the lease."""
 OPENING_S: Final = 0.004
 """How long the first record of an epoch waits for a client's, to be written and sent with it."""
 
@@ -68,7 +70,8 @@ class LedPartitions:
         self._changed = changed
         self.followers = dict[str, NodeStream]()
         self._early = dict[tuple[int, str], LogPosition]()  # from followers that heard of an epoch first
-        self._due = set[int]()  # partitions with something to send
+        self._due = dict[int, None]()  # partitions with something to send, in order
+        self._sent_bytes = 0  # in this turn
         self._opened = set[int]()  # partitions whose first record waits
         self._unstamped = set[int]()  # partitions whose commit point waits for the table's stamp
         self.asked = dict[int, Callable[[InSyncSet], InSyncSet]]()
@@ -203,15 +206,20 @@ class LedPartitions:
     def _send_soon(self, number: int) -> None:
         if not self._due:
             asyncio.get_running_loop().call_soon(self._send)
-        self._due.add(number)
+        self._due[number] = None
 
     def _send(self) -> None:
-        due, self._due = self._due, set()
-        for number in due:
+        self._sent_bytes = 0
+        for number in tuple(self._due):
+            if self._sent_bytes > SENT_AT_ONCE_BYTES_MAX:
+                break
+            del self._due[number]
             led = self.led.get(number)
             if led is not None:
                 with suppress(StorageCorrupt, StorageFailed):  # the journal reports it, and ends the node
                     self._send_records(led)
+        if self._due:
+            asyncio.get_running_loop().call_soon(self._send)
 
     def _send_records(self, led: LedPartition) -> None:
         sent, encoded, start = None, b"", led.start
@@ -222,6 +230,10 @@ class LedPartitions:
                 if records is not sent:  # as a rule all followers get the same
                     sent, encoded = records, CODEC.encode(LogFrame(led.number, records))
                 stream.send_encoded(encoded)
+                self._sent_bytes += len(encoded)
+                if self._sent_bytes > SENT_AT_ONCE_BYTES_MAX:
+                    self._due[led.number] = None
+                    break
 
     def _send_start(self, led: LedPartition, name: str, stream: NodeStream) -> None:
         log, restarts = led.leader.log, led.leader.needs_snapshot(name)
