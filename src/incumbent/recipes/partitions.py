@@ -138,6 +138,7 @@ class Partitions:
                 asyncio.ensure_future(self._keep_saying()),
                 asyncio.ensure_future(self._report_idleness()),
                 asyncio.ensure_future(self._report_blocked_writes()),
+                asyncio.ensure_future(self._repair_value()),
                 asyncio.ensure_future(self._obey_operator()),
                 asyncio.ensure_future(self._election.run(self._coordinate)),
             ]
@@ -291,6 +292,16 @@ class Partitions:
             await self._unsaid.wait()
             self._unsaid.clear()
             await self._say()
+
+    async def _repair_value(self) -> None:
+        """An update that timed out may still arrive after a later one, and would hide a report permanently."""
+        context = self._context
+        while True:
+            await asyncio.sleep(context.ttl)
+            roster = await read_within_ttl(context, self._group, lambda: context.engine.roster(self._group))
+            for entry in roster.members if roster else ():
+                if membership_id(entry.order, entry.id) == self.id and entry.value != self._value():
+                    self._unsaid.set()
 
     def _set_drained(self, by: str, *, drains: bool) -> None:
         self._drained_by = self._drained_by | {by} if drains else self._drained_by - {by}

@@ -7,9 +7,11 @@ import json
 from contextlib import closing
 from http.client import HTTPConnection
 
+import msgspec
 import pytest
 
 from incumbent.errors import InvalidInput, OutcomeUnknown
+from incumbent.leadership.view.member_value import member_value
 from incumbent.recipes.partition_logs import blocking
 from incumbent.server import recipes
 from incumbent.server.http import StatusServer
@@ -91,3 +93,15 @@ async def test_blocking_client_across_a_failover(tmp_path):
                 await ask("blocked", timeout="100ms")
         with pytest.raises(InvalidInput, match="not open"):
             await ask("closed")
+
+
+async def test_member_value_that_a_late_update_overwrote_is_repaired(tmp_path):
+    async with running(tmp_path) as nodes:
+        await nodes.in_sync("a", "b", "c")
+        node = nodes.logs["a"]._partitions
+        late = member_value("a", msgspec.msgpack.encode(msgspec.structs.replace(node._said, heard=-1)))
+        engine = nodes.logs["a"]._cluster.engine
+        await engine.update(node._member._member, late)
+        async with asyncio.timeout(30):
+            while late in [one.value for one in (await engine.roster("membership/lines")).members]:
+                await asyncio.sleep(0.1)

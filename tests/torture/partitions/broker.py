@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import sys
 
 import incumbent
@@ -20,4 +21,5 @@ async def main(url, node, listen, directory):
 
 
 if __name__ == "__main__":
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s", force=True)
     asyncio.run(main(*sys.argv[1:]))

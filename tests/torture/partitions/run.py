@@ -104,7 +104,7 @@ class Run:
                 self.faults[fault] += 1
                 await data_faults.strike(fault, self.brokers, client, backup, self.random.choice(BROKERS))
             except TimeoutError:
-                self.broken.append(f"after {fault} not all brokers came in sync: {client.table.problem}")
+                self.broken.append(f"after {fault} not all brokers came in sync: {client.table}")
 
     async def _until_writing(self, client):
         """Without a new write the client's table may be from before the last fault."""

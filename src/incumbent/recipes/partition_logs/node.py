@@ -318,7 +318,7 @@ class PartitionLogs:
             logger.warning("partition %d: %s was forced to lead; records may be lost", number, state.leader)
         if leads:
             self._followed.end(number)
-            self._led.lead(number, state)
+            self._led.lead(number, self._partitions.table.at(number))  # its in-sync set may be newer
         elif state.leader != self._node:
             self._led.end(number)
             self._followed.follow(number, state.leader if has_copy else "", state.epoch, state.history)

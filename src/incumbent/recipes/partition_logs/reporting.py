@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Iterable
 from typing import Final
 
 from incumbent.recipes.log.insync import InSyncSet
@@ -34,8 +35,14 @@ class FollowerReports:
 
     async def report_followers(self) -> None:
         """Report those that have caught up, and those that hold records back for too long. Until cancelled."""
+        seen = self._partitions.table
         while True:
             await asyncio.sleep(SETS_LOOK_S)
+            if (
+                seen is not self._partitions.table
+            ):  # `changes` may skip a set that was changed and changed back
+                seen = self._partitions.table
+                self._refresh(self._led.led)
             for follower, in_sync in self._to_report():
                 # Looked at again: while the report before was decided, another epoch may have begun.
                 numbers = self._to_report().get((follower, in_sync), [])
@@ -102,6 +109,10 @@ class FollowerReports:
         await self._partitions.report(follower, in_sync=in_sync, epoch=table.version, partitions=numbers)
         for number in numbers:
             self._led.asked.pop(number, None)
+        self._refresh(numbers)
+
+    def _refresh(self, numbers: Iterable[int]) -> None:
+        for number in numbers:
             led, state = self._led.led.get(number), self._partitions.table.at(number)
             if led is not None and led.epoch == state.epoch:
                 self._led.know(led, state)
