@@ -6,12 +6,16 @@ import os
 import signal
 import socket
 import subprocess
+import sys
+import time
 from pathlib import Path
 
 import pytest
 
 from incumbent.run.tree import children
 from tests.run.hosts import candidates, environment, hosts_in, until, until_written, watchdog_of
+from tests.servers.postgres import postgres
+from tests.servers.redis import redis
 
 pytestmark = pytest.mark.slow
 
@@ -89,3 +93,35 @@ def test_service_is_ready_while_its_engine_is_down(hosts, closed_port):
         manager.settimeout(30)
         hosts.start("true", options=("--restart",), env=environment(NOTIFY_SOCKET=str(hosts.path("notify"))))
         assert manager.recv(4096) == b"READY=1\nSTATUS=waiting for the engine"
+
+
+@pytest.mark.long
+@pytest.mark.timing
+def test_timed_out_wait_reports_the_engines_error(hosts):
+    """Whether the engine failed during the wait or before it."""
+    options = ("--wait", "10", "--quiet", "--restart")
+    with redis(hosts.directory) as server:
+        hosts.url = f"{server.url()}?accept=advisory"
+        _, waiting = start_standby(hosts, "true", options=options)
+        server.kill()
+        connecting = hosts.start("true", options=options, stderr=subprocess.PIPE)
+        for process in (waiting, connecting):
+            errors = process.communicate(timeout=60)[1].decode()
+            assert process.returncode == 75
+            assert "not elected within 10 s: EngineUnavailable: " in errors
+
+
+@pytest.mark.long
+@pytest.mark.timing
+def test_short_wait_outlasts_a_dead_holder_on_postgresql(hosts):
+    holder = (
+        "import os, sys, incumbent\n"
+        "with incumbent.blocking.connect(sys.argv[1], ttl=6, guardian=False) as cluster:\n"
+        "    with cluster.election('e', fenced=True).campaign():\n"
+        "        os._exit(0)"
+    )
+    with postgres() as server:
+        hosts.url = server.url()
+        subprocess.run([sys.executable, "-c", holder, hosts.url], check=True)
+        time.sleep(6.5)
+        assert hosts.run("echo", "ran", options=("--wait", "6"))[:2] == (0, "ran\n")

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.run.hosts import Hosts, as_a_service, candidates, environment, hosts_in, until
+from tests.run.hosts import Hosts, as_a_service, candidates, hosts_in, until
 
 pytestmark = pytest.mark.slow
 
@@ -33,7 +33,7 @@ class Screen:
         self.shown = ""
         self.process = hosts.start(
             *command, stdin=terminal, stdout=terminal, stderr=terminal,
-            preexec_fn=take_terminal, options=options, env=environment(PYTHONUNBUFFERED=""),
+            preexec_fn=take_terminal, options=options,
         )  # fmt: skip
         os.close(terminal)
 

@@ -7,7 +7,7 @@ import errno
 import os
 import signal
 import time
-from contextlib import AsyncExitStack
+from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
 from functools import partial
 from http import HTTPStatus
 from typing import Final
@@ -16,10 +16,12 @@ from incumbent.errors import EngineUnavailable, LeadershipLost
 from incumbent.leadership.campaign.candidate import BehindAnother
 from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.campaign.run import WaitingWork
+from incumbent.leadership.campaign.wait_limit import WaitLimit
 from incumbent.leadership.connect import Cluster, connect_supervisor, context_of
-from incumbent.leadership.election import RELEASE_DELAY_S, Election
+from incumbent.leadership.election import Election
 from incumbent.leadership.session.lease import RELEASED
 from incumbent.leadership.supervision.options import PROBE_PARTS
+from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.term import Term
 from incumbent.recipes.schedule import wall_s
 from incumbent.run import signals
@@ -41,6 +43,8 @@ logger = get_logger("incumbent.run")
 
 ANSWER_S_MAX: Final = 10.0
 """With --wait 0: how long an engine may take to say whether another candidate leads."""
+ONCE_PER_ANSWER_S_MAX: Final = 30.0
+"""Longer, because giving up loses a whole period, and hosts are busiest when cron fires."""
 SUSPENDS_WITHIN_S: Final = 5.0
 STAND_AGAIN_S: Final = 1.0
 HEALTH_LIMIT: Final = 0.9
@@ -88,20 +92,19 @@ class Supervisor:
         self._restarts = options.restart
         self._no_restart_until = 0.0  # COMMAND's exit until then is its response to a stop signal
         self._had_terminal = has_terminal()
+        self._connecting = RetryReport(None)
+        self._cluster: Cluster | None = None
         self._started = wall_s()
         self._once_per: OncePer | None = None
 
     async def run(self) -> int:
         become_subreaper()
         signals.watch(self._on_signal)
-        self._leading = asyncio.create_task(self._lead())
         alive = asyncio.create_task(self._manager.keep_alive())
-        if self._options.wait is not None:
-            # Some engines reveal a dead leader only to a client that watches it for a whole lease.
-            limit_s = self._options.wait or ANSWER_S_MAX + self._options.ttl + RELEASE_DELAY_S
-            asyncio.get_running_loop().call_later(limit_s, self._on_waited, limit_s)
         try:
-            return await self._leading
+            with self._wait_limit():
+                self._leading = asyncio.create_task(self._lead())
+                return await self._leading
         except asyncio.CancelledError:
             if self._gave_up is None:
                 raise
@@ -164,13 +167,26 @@ class Supervisor:
         elif time.monotonic() < until:
             asyncio.get_running_loop().call_later(LOOK_EVERY_S, self._follow_suspension, tree, number, until)
 
+    # --- giving up ----------------------------------------------------------------------------------------
+
+    def _wait_limit(self) -> AbstractContextManager[None]:
+        options = self._options
+        if options.wait is None:
+            return nullcontext()
+        limit_s = options.wait or (ANSWER_S_MAX if options.once_per is None else ONCE_PER_ANSWER_S_MAX)
+        return WaitLimit(limit_s, partial(self._on_waited, limit_s))
+
     def _on_waited(self, limit_s: float) -> None:
-        if not self._began and self._gave_up is None:
-            if self._ready:
-                logger.info("not elected within %g s", limit_s)
-            else:
-                logger.error("not elected within %g s: the engine has not answered yet", limit_s)
-            self._give_up(EXIT_NOT_LEADING)
+        if self._began or self._gave_up is not None:
+            return
+        error = self._connecting.error if self._cluster is None else self._cluster.last_error
+        if error is not None:
+            logger.error("not elected within %g s: %s", limit_s, in_words(error))
+        elif not self._ready:
+            logger.error("not elected within %g s: the engine has not answered yet", limit_s)
+        else:
+            logger.info("not elected within %g s", limit_s)
+        self._give_up(EXIT_NOT_LEADING)
 
     def _give_up(self, code: int) -> None:
         """Leave the election. COMMAND does not run."""
@@ -195,7 +211,7 @@ class Supervisor:
                 )
             stack.callback(self._close_tree)
             await self._prepare()
-            cluster = await self._connected(stack)
+            cluster = self._cluster = await self._connected(stack)
             election = self._election(cluster, await self._prepared_health(stack))
             if options.once_per is not None:
                 self._once_per = OncePer(
@@ -229,8 +245,10 @@ class Supervisor:
                 self._options.url, ttl=self._options.ttl, trees=self._launcher.proofs
             )
             try:
-                return await stack.enter_async_context(connecting)
+                with self._connecting.request():
+                    return await stack.enter_async_context(connecting)
             except EngineUnavailable as error:
+                self._connecting.note(error)
                 if not self._restarts:
                     raise
                 logger.warning("%s; trying again", error)
