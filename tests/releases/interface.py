@@ -9,6 +9,7 @@ import argparse
 import json
 import os
 from contextlib import suppress
+from importlib import import_module
 from importlib.util import find_spec
 from operator import attrgetter
 from pathlib import Path
@@ -17,7 +18,7 @@ from unittest import mock
 from incumbent import cli
 from incumbent.cli.options import OPTIONS
 from incumbent.cli.settings import settings
-from incumbent.engines import registry
+from incumbent.engines import etcd, kubernetes, registry
 from incumbent.engines.url import EngineUrl
 from incumbent.errors import InvalidInput
 from tests.releases.processes import free_address
@@ -33,7 +34,15 @@ SETTING_FIELDS = {
 
 async def interface(directory):
     with mock.patch.dict(os.environ, clear=True):
-        return dict([*_commands(), *_variables(), *_settings(Path(directory)), *await _urls(directory)])
+        return dict(
+            [
+                *_commands(),
+                *_variables(),
+                *_settings(Path(directory)),
+                *await _urls(directory),
+                *await _url_defaults(directory),
+            ]
+        )
 
 
 def differences(recorded, current):
@@ -134,4 +143,23 @@ async def _urls(directory):
             with suppress(_Intercepted):
                 await registry.connect(url)
             facts += [(f"{name} URL accepts {option}", True) for option in check.call_args.args[0]]
+    return facts
+
+
+async def _url_defaults(directory):
+    """The default durations. Defaults that locate data, such as the schema, are covered by stored fixtures."""
+    facts, seconds = [], EngineUrl.seconds
+
+    def spy(url, option, default):
+        facts.append((f"{url.scheme} URL default of {option}", default))
+        return seconds(url, option, default)
+
+    with mock.patch.object(EngineUrl, "seconds", spy):
+        await (await registry.connect(f"local://{directory}/local")).close()
+        etcd.parse("etcd://host")
+        with suppress(InvalidInput):  # the options are parsed before the file is read
+            kubernetes.parse(f"kubernetes://default?kubeconfig={directory}/missing")
+        for engine, url in (("postgres", "postgresql://host/app"), ("redis", "redis://host?accept=advisory")):
+            module = import_module(f"incumbent.engines.{engine}.settings")
+            (getattr(module, f"{engine.title()}Settings", None) or module.Settings).parse(url)
     return facts

@@ -97,13 +97,18 @@ class Facts(dict):
 
 async def elections(directory):
     facts, url, board, http = Facts(), f"local://{directory}/elections", Board(), free_address()
+    events = []
+
+    def listener(event):
+        board(event)
+        events.append(event.kind)
 
     async def run(label, *arguments):
         await facts.command(label, label.split()[0], url, "jobs", *arguments, *TIMEOUT)
 
     async def candidate(name):
         async with incumbent.connect(url, ttl=30, guardian=False) as cluster:
-            own = cluster.election("jobs", candidate=name, fenced=True, listener=board)
+            own = cluster.election("jobs", candidate=name, fenced=True, listener=listener)
             while True:
                 with suppress(incumbent.LeadershipLost):
                     async with own.campaign(b"value") as term:
@@ -111,8 +116,9 @@ async def elections(directory):
 
     async def settled(terms, candidates):
         history = await election.operations.history()
-        ended = len(history) >= terms and all(record.ended_ms for record in history[:-1])
-        return ended and len(await election.candidates()) == candidates
+        ended = len(history) >= terms and all(record.gap_ms is not None for record in history[1:])
+        delivered = events.count("elected") >= terms and events.count("ended") >= terms - 1
+        return ended and delivered and len(await election.candidates()) == candidates
 
     async with AsyncExitStack() as stack:
         stack.enter_context(StatusServer(pages(board), ("127.0.0.1", int(http.partition(":")[2]))))

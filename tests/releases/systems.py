@@ -157,6 +157,14 @@ async def run_apscheduler(directory, jobs):
 
 
 async def run_celery(directory, tasks):
+    return await _run_beat(directory, tasks, incumbent_election="beat")
+
+
+async def run_celery_in_default_election(directory, tasks):
+    return await _run_beat(directory, tasks)
+
+
+async def _run_beat(directory, tasks, **settings):
     """Like `run_apscheduler`. The tasks look overdue to a beat that does not know of an earlier run."""
     from celery import Celery
 
@@ -166,11 +174,11 @@ async def run_celery(directory, tasks):
     entry = {"schedule": timedelta(days=40 * 365), "last_run_at": datetime(1971, 1, 1, tzinfo=UTC)}
     app.conf.update(
         incumbent_url=engine(directory),
-        incumbent_election="beat",
         incumbent_scheduler="celery.beat:Scheduler",
         incumbent_ttl=10,
         beat_schedule={task: entry | {"task": task} for task in tasks},
         result_expires=None,
+        **settings,
     )
 
     def beat():

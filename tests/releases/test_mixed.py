@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
+from incumbent.recipes.standby import StandbyClient
 from tests.releases import systems, workloads
 from tests.releases.outputs import TIMEOUT, command
 from tests.releases.processes import free_address, until, voter, worker
@@ -89,6 +90,32 @@ async def test_voters_are_upgraded_one_by_one(protocol, version, tmp_path):
     assert [record.token for record in history] == tokens == sorted(set(tokens))
 
 
+async def activate(directory, call, node):
+    """A handover is rejected until the replica is in sync."""
+
+    async def is_active():
+        await command("handover", systems.engine(directory), "standby/text", "--to", node, *TIMEOUT)
+        return await call(systems.is_active, node)
+
+    await until(is_active)
+
+
+@pytest.mark.parametrize("version", releases("0.2.0"))
+@pytest.mark.parametrize("first", ["old", "new"])
+async def test_empty_standby_takes_over_state_and_sessions_from_another_release(version, first, tmp_path):
+    addresses = [free_address() for _ in "abc"]
+    async with worker(released_env(version)) as old, worker() as new:
+        existing, joining = (old, new) if first == "old" else (new, old)
+        await existing(systems.start_standby, tmp_path, "a", addresses[0])
+        await existing(systems.start_standby, tmp_path, "b", addresses[1])
+        async with StandbyClient("text", addresses) as client:
+            for _ in range(30):  # several snapshots
+                await client.send(b"x")
+            await joining(systems.start_standby, tmp_path, "c", addresses[2])
+            await activate(tmp_path, joining, "c")
+            assert await client.send(b"y") == (b"x" * 30 + b"y",)
+
+
 @pytest.mark.parametrize("version", releases("0.2.0"))
 async def test_standby_replicates_between_releases_in_both_directions(version, tmp_path):
     addresses, text = [free_address(), free_address()], "!"
@@ -98,9 +125,7 @@ async def test_standby_replicates_between_releases_in_both_directions(version, t
             await call(systems.start_standby, tmp_path, node, address)
         await systems.send(addresses, text)
         for node in "aba":
-            if not await calls[node](systems.is_active, node):
-                await command("handover", systems.engine(tmp_path), "standby/text", "--to", node, *TIMEOUT)
-                await until(lambda node=node: calls[node](systems.is_active, node))
+            await activate(tmp_path, calls[node], node)
             for client in (old, new):
                 text += "abcdef"
                 assert await client(systems.send, addresses, "abcdef") == text
@@ -144,7 +169,7 @@ async def test_cache_nodes_split_keys_and_clients_read_either_view(version, firs
 
 
 @pytest.mark.parametrize("version", releases("0.2.0"))
-@pytest.mark.parametrize("run", [systems.run_apscheduler, systems.run_celery])
+@pytest.mark.parametrize("run", [systems.run_apscheduler, systems.run_celery_in_default_election])
 async def test_schedulers_of_two_releases_take_turns_without_repeating(version, run, tmp_path):
     async with worker(released_env(version)) as old, worker() as new:
         for call, jobs in ((old, "a"), (new, "ab"), (old, "abc"), (new, "abcd")):
