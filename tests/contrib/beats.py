@@ -2,7 +2,6 @@
 
 import asyncio
 import shelve
-import threading
 import time
 from contextlib import contextmanager
 from types import SimpleNamespace
@@ -14,6 +13,7 @@ from celery.beat import PersistentScheduler
 
 from incumbent.contrib import celery as adapter
 from incumbent.contrib import job_leader
+from incumbent.contrib.tick_record import TickCell
 from incumbent.leadership import election
 from incumbent.leadership.support.environment import Backoff
 from tests.contrib.differential import until
@@ -99,14 +99,20 @@ class Beats:
 
     def run_without_engine(self):
         """Tick during an outage that the leader only notices when its write gets no response."""
-        # Simulated time has passed since the last tick, so let the leader's background save catch up.
-        until(lambda: not any(b._leader.leads and b._leader._record.unsaved for b in self.running))
-        expiry = threading.Timer(0.01, self.engine.pass_time, [2 * TTL_S])
-        with self.engine.cut_off():
-            expiry.start()
+        write = TickCell.write
+
+        def expire_and_write(cell, value):
+            self.engine.pass_time(2 * TTL_S)
+            return write(cell, value)
+
+        for beat in self.running:
+            if term := beat._leader.term:
+                beat._leader._flush(term)  # simulated time has passed, so the background save would have run
+        with pytest.MonkeyPatch.context() as patch, self.engine.cut_off():
+            patch.setattr(TickCell, "write", expire_and_write)
             for beat in self.running:
                 drain(beat)
-            expiry.join()
+            self.engine.pass_time(2 * TTL_S)
 
 
 @pytest.fixture

@@ -177,8 +177,10 @@ def rows(beats):
 
 
 def test_one_off_task_stays_due_during_an_outage(beats, rows):
-    beats.clock.shift(60)
+    beats.clock.shift(10)
     rows.get(name="often").delete()
+    beats.run()
+    beats.clock.shift(50)
     beats.run_without_engine()
     assert beats.sent == []
     assert beats.run(10) == ["once"]

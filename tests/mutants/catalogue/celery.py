@@ -51,7 +51,7 @@ CELERY: Final[tuple[Mutant, ...]] = (
         ADAPTER,
         "if row.one_off and unsaved and",
         "if row.one_off and",
-        DIFFERENTIAL,
+        SCHEDULES,
     ),
     Mutant(
         "a one-off task is sent again if its run was not saved",
