@@ -21,12 +21,14 @@ from bench.nodes import running
 from bench.report import case, parser, show
 from bench.rivals.sentinel import sentinels
 
+import incumbent
 from incumbent.examples.matching_engine.__main__ import Replicas, any_order, run
 from incumbent.examples.matching_engine.judge import judge
 from incumbent.recipes.standby import StandbyClient
 
 CLIENTS: Final = 4
 IN_FLIGHT: Final = 256  # of each client
+BATCH: Final = 1000
 SECONDS: Final = 5.0
 
 
@@ -74,6 +76,34 @@ async def throughput(url: str, directory: Path, names: str) -> dict[str, Any]:
         await replicas.end()
 
 
+async def large_book(orders: int) -> list[dict[str, Any]]:
+    """Fill the book with resting orders, restart a follower, and count the changes of leader."""
+    with tempfile.TemporaryDirectory() as directory:
+        url, times_ms = f"local://{directory}/engine", []
+        replicas = Replicas(url, Path(directory), "ab")
+        try:
+            for name in "ab":
+                await replicas.begin(name)
+            async with incumbent.connect(url) as cluster, replicas.client() as client:
+                election = cluster.election("standby/AAPL")
+                await client.send(b"cancel nothing")
+                first = await election.leader()
+                assert isinstance(first, incumbent.Leader)
+                for start in range(0, orders, BATCH):
+                    began = time.monotonic()
+                    batch = (b"limit o%d buy 1 %d" % (n, 1 + n % 1000) for n in range(start, start + BATCH))
+                    await asyncio.gather(*map(client.send, batch))
+                    times_ms.append((time.monotonic() - began) * 1000)
+                follower = "b" if first.candidate == "a" else "a"
+                await replicas.kill(follower)
+                await replicas.begin(follower)
+                await client.send(b"cancel nothing")  # needs the follower, which loads its snapshot first
+                failovers = sum(term.token > first.token for term in await election.operations.history())
+        finally:
+            await replicas.end()
+    return [case(f"{BATCH} orders, up to {orders:,} resting ({failovers} failovers)", times_ms, failovers=failovers)]
+
+
 async def measure(kills: int) -> list[dict[str, Any]]:
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory)
@@ -96,8 +126,10 @@ async def measure(kills: int) -> list[dict[str, Any]]:
 def main() -> None:
     arguments = parser(__doc__)
     arguments.add_argument("--kills", type=int, default=20)
+    arguments.add_argument("--resting", type=int, help="measure snapshots of a book this large instead")
     options = arguments.parse_args()
-    show("standby", asyncio.run(measure(options.kills)), as_json=options.json)
+    cases = large_book(options.resting) if options.resting else measure(options.kills)
+    show("standby", asyncio.run(cases), as_json=options.json)
 
 
 if __name__ == "__main__":

@@ -26,7 +26,7 @@ WITHIN_S = 30
 
 class StandbyListener:
     codec = standby_frames.CODEC
-    running = staticmethod(replicas.running)
+    running = staticmethod(replicas.steady)
 
     async def request(self, addresses, body=b"1", **options):
         async with asyncio.timeout(WITHIN_S), StandbyClient("total", addresses, **options) as client:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 import sys
 import tempfile
 import time
@@ -21,6 +22,9 @@ from typing import Any, Final
 
 import incumbent
 from incumbent.errors import EngineUnavailable
+from incumbent.engines.api import CellWrite
+from incumbent.leadership.connect import context_of
+from incumbent.recipes.standby.cell import CELL, decode_cell
 from incumbent.examples.cache import __main__ as cache
 from incumbent.examples.matching_engine import __main__ as exchange
 from incumbent.examples.matching_engine.judge import judge as judge_market
@@ -36,6 +40,8 @@ NODES: Final = "abcd"
 TTL_S: Final = 2.0  # as in the examples
 FAULT_S: Final = 4.0
 """What one of the exchange takes, about, with the second before it."""
+LOSES_DATA: Final = 0.25
+"""The share of the exchange's faults in which a journal or the engine loses data."""
 STUCK_S: Final = 180.0
 """Beyond the time of the run: then it does not recover."""
 
@@ -121,6 +127,49 @@ async def ring(around: Surroundings, directory: Path, seconds: float) -> tuple[i
     return len(run.traffic.history), run.judge()
 
 
+async def lose_data(around: Surroundings, replicas: exchange.Replicas, home: Path, market: exchange.Market) -> None:
+    """The replica with the directory `home`, or the engine, loses data while all replicas are in sync."""
+    name, group = home.name, "standby/AAPL"
+    kind = around.rng.choice(("disk replaced", "journal damaged", "cell restored", "cell deleted"))
+    around.faults[kind] += 1
+    sys.stderr.write(f"{time.strftime('%H:%M:%S')} {name} {kind}\n")
+    await until_up(around.url)
+    async with incumbent.connect(around.url) as cluster:
+        ask, engine = context_of(cluster).ask, cluster.engine
+
+        async def until_in_sync(former_process: str = "") -> bytes | None:
+            while True:
+                value = (await ask(lambda: engine.read_cell(group, CELL))).value
+                in_sync = decode_cell(value).in_sync
+                if len(in_sync) == len(exchange.REPLICAS) and in_sync[name] != former_process:
+                    return value
+                await asyncio.sleep(0.1)
+
+        backup = await until_in_sync()
+        await replicas.kill(name)
+        stopped = [name]
+        if kind == "disk replaced":
+            shutil.rmtree(home)
+        elif kind == "journal damaged":
+            segment = max((home / "log").glob("*.segment"))
+            data = bytearray(segment.read_bytes())
+            data[around.rng.randrange(len(data.rstrip(b"\0")))] ^= 0xFF
+            segment.write_bytes(data)
+        else:
+            await asyncio.sleep(1)
+            await market.next_answer()  # which the killed replica lacks
+            stopped += [other for other in exchange.REPLICAS if other != name]
+            for other in stopped[1:]:
+                await replicas.kill(other)
+            write = CellWrite(CELL, backup if kind == "cell restored" else None, None)
+            await ask(lambda: engine.write_cells(group, [write], None))
+        for one in stopped:  # the stale replica first
+            await replicas.begin(one)
+            await replicas.until_up(one)
+        await market.next_answer()
+        await until_in_sync(decode_cell(backup).in_sync[name])
+
+
 async def standby(around: Surroundings, directory: Path, seconds: float) -> tuple[int, list[str]]:
     """The exchange: how many orders there were, and what was wrong."""
     replicas = exchange.Replicas(around.url, directory, hosts=around.hosts)
@@ -132,7 +181,10 @@ async def standby(around: Surroundings, directory: Path, seconds: float) -> tupl
         name = around.rng.choice(exchange.REPLICAS)
         if around.rng.random() < 0.6:
             name = await exchange.active_of(replicas, client)
-        await around.hurt(replicas, name, replicas.begin)
+        if around.rng.random() < LOSES_DATA:
+            await lose_data(around, replicas, directory / name, market)
+        else:
+            await around.hurt(replicas, name, replicas.begin)
         await market.next_answer()
         await replicas.until_up(name)
 

@@ -106,3 +106,13 @@ async def running(path, names="abc", *, kind=Replicas, **options):
     finally:
         for name in tuple(replicas.tasks):
             await replicas.stop(name)
+
+
+class Steady(Replicas):
+    def connect(self, name):
+        return incumbent.connect(f"local://{self.path}/engine", ttl=30)
+
+
+def steady(path, names="abc", **options):
+    """Like `running`, with timeouts so long that a busy machine changes neither leader nor in-sync set."""
+    return running(path, names, **{"kind": Steady, "patience": 15} | options)

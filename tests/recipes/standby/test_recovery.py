@@ -13,7 +13,7 @@ from incumbent.recipes.standby import standby
 from incumbent.recipes.standby.cell import CELL
 from incumbent.recipes.standby.status import read_standby_status
 from tests.engines.stranger import StrangerEngine, StrangerStore
-from tests.recipes.standby.replicas import running
+from tests.recipes.standby.replicas import steady
 from tests.recipes.standby.test_faults import OnStranger
 
 pytestmark = pytest.mark.slow
@@ -38,7 +38,7 @@ async def restore_with_stale(replicas, stale):
     assert await replicas.send(b"10") == 11
     await replicas.stop_all()
     await restore(replicas, backup)
-    replicas.start(stale)
+    replicas.start(stale, patience=0.2)
     await replicas.until(lambda: replicas.active == stale)
 
 
@@ -61,7 +61,7 @@ def tear(directory, command):
 @pytest.mark.parametrize(("stale", "minimum", "every"), [("a", 2, 1000), ("c", 2, 3), ("a", 1, 1000)])
 async def test_restored_engine_loses_nothing(tmp_path, stale, minimum, every, caplog):
     """P60 P69."""
-    async with running(tmp_path, "", minimum=minimum, snapshot_every=every) as replicas:
+    async with steady(tmp_path, "", minimum=minimum, snapshot_every=every) as replicas:
         await replicas.start_in_order("abc")
         await restore_with_stale(replicas, stale)
         for name in set("abc") - {stale}:
@@ -74,7 +74,7 @@ async def test_restored_engine_loses_nothing(tmp_path, stale, minimum, every, ca
 
 async def test_follower_stores_evidence_of_a_smaller_set_before_it_acknowledges(tmp_path):
     """P60: even if it never reads that version of the cell."""
-    async with running(tmp_path, "", minimum=2) as replicas:
+    async with steady(tmp_path, "", minimum=2) as replicas:
         await replicas.start_in_order("abc")
         replicas.standbys["b"]._heard = lambda *_, **__: None
         await restore_with_stale(replicas, "c")
@@ -87,7 +87,7 @@ async def test_follower_stores_evidence_of_a_smaller_set_before_it_acknowledges(
 @pytest.mark.parametrize("loses_disk", [False, True])
 async def test_emptied_engine_loses_nothing(tmp_path, loses_disk):
     """P60."""
-    async with running(tmp_path, "", minimum=2) as replicas:
+    async with steady(tmp_path, "", minimum=2) as replicas:
         await replicas.start_in_order("abc")
         await replicas.send(b"7")
         await replicas.stop_all()
@@ -103,7 +103,7 @@ async def test_emptied_engine_loses_nothing(tmp_path, loses_disk):
 
 
 async def test_cell_restored_under_running_replicas_loses_nothing(tmp_path):
-    async with running(tmp_path, "", minimum=2) as replicas:
+    async with steady(tmp_path, "", minimum=2) as replicas:
         await replicas.start_in_order("abc")
         backup = await back_up(replicas)
         await replicas.stop("c")
@@ -115,7 +115,7 @@ async def test_cell_restored_under_running_replicas_loses_nothing(tmp_path):
 
 
 async def test_reused_tokens_block_leadership_until_the_engine_is_bumped(tmp_path, caplog):
-    async with running(tmp_path, "", kind=OnStranger) as replicas:
+    async with steady(tmp_path, "", kind=OnStranger) as replicas:
         replicas.store.revision = 10_000
         replicas.start("a")
         await replicas.send(b"7")
@@ -132,7 +132,7 @@ async def test_reused_tokens_block_leadership_until_the_engine_is_bumped(tmp_pat
 @pytest.mark.parametrize("name_reused", [False, True])
 async def test_diverged_logs_wait_for_an_operator(tmp_path, name_reused, caplog):
     """P69."""
-    async with running(tmp_path, "") as replicas:
+    async with steady(tmp_path, "") as replicas:
         if name_reused:
             replicas.start("b")
             await replicas.send(b"11")
@@ -160,7 +160,7 @@ async def test_diverged_logs_wait_for_an_operator(tmp_path, name_reused, caplog)
 
 async def test_replica_with_damaged_last_write_does_not_lead(tmp_path, caplog):
     """P60."""
-    async with running(tmp_path, "", minimum=2) as replicas:
+    async with steady(tmp_path, "", minimum=2) as replicas:
         await replicas.start_in_order("ab")
         await replicas.send(b"314159")
         await replicas.stop_all()
@@ -177,7 +177,7 @@ async def test_replica_with_damaged_last_write_does_not_lead(tmp_path, caplog):
 
 @pytest.mark.parametrize("names", ["a", "abc"])
 async def test_power_failure_that_tears_every_journal_needs_no_operator(tmp_path, names):
-    async with running(tmp_path, "", minimum=len(names)) as replicas:
+    async with steady(tmp_path, "", minimum=len(names)) as replicas:
         await replicas.start_in_order(names)
         await replicas.send(b"7")
         await replicas.stop_all()
@@ -201,7 +201,7 @@ async def test_damaged_journal_is_set_aside_inside_the_directory(tmp_path, damag
     home = tmp_path / "a"
     (home / "lost+found").mkdir(parents=True)  # as on a mount point
     inode = home.stat().st_ino
-    async with running(tmp_path, "", minimum=2, snapshot_every=4) as replicas:
+    async with steady(tmp_path, "", minimum=2, snapshot_every=4) as replicas:
         await replicas.start_in_order("ab")
         await replicas.send(b"314159")
         await replicas.send(b"1")
@@ -219,7 +219,7 @@ async def test_damaged_journal_is_set_aside_inside_the_directory(tmp_path, damag
 async def test_journal_older_than_the_lineage_is_set_aside(tmp_path, monkeypatch):
     for module in (lineage, standby):
         monkeypatch.setattr(module, "TERMS_MAX", 2)
-    async with running(tmp_path, "") as replicas:
+    async with steady(tmp_path, "") as replicas:
         await replicas.start_in_order("ab")
         await replicas.stop("b")
         for _ in range(2):

@@ -10,7 +10,7 @@ import pytest
 from incumbent.errors import InvalidInput
 from incumbent.recipes.log import leader
 from incumbent.recipes.standby import rejections
-from tests.recipes.standby.replicas import Total, running
+from tests.recipes.standby.replicas import Total, steady
 
 pytestmark = pytest.mark.slow
 
@@ -27,7 +27,7 @@ class Unlucky(Total):
 
 @pytest.mark.parametrize(("names", "every"), [("a", 1000), ("abc", 1000), ("abc", 3)])
 async def test_rejected_commands_leave_no_trace(tmp_path, names, every):
-    async with running(tmp_path, "", snapshot_every=every) as replicas, replicas.client() as client:
+    async with steady(tmp_path, "", snapshot_every=every) as replicas, replicas.client() as client:
         await replicas.start_in_order(names, Unlucky)
         sent = asyncio.gather(
             *map(client.send, (b"1", b"13", b"1", b"14", b"13", b"1")), return_exceptions=True
@@ -49,7 +49,7 @@ async def test_rejected_commands_leave_no_trace(tmp_path, names, every):
 @pytest.mark.parametrize("faulty", ["a", "b"], ids=["leader", "follower"])
 async def test_replica_that_fails_alone_stops(tmp_path, faulty):
     """P69."""
-    async with running(tmp_path, "", minimum=2) as replicas:
+    async with steady(tmp_path, "", minimum=2) as replicas:
         for name in "abc":
             await replicas.start_in_order(name, Unlucky if name == faulty else Total)
         assert await replicas.send(b"13") == 13
@@ -68,7 +68,7 @@ async def test_new_replica_with_corrected_code_skips_rejected_command(tmp_path, 
             applied.append(order)
             return super().apply(order, at_ms)
 
-    async with running(tmp_path, "") as replicas:
+    async with steady(tmp_path, "") as replicas:
         replicas.start("a", Unlucky())
         with pytest.raises(InvalidInput):
             await replicas.send(b"13")
@@ -81,7 +81,7 @@ async def test_new_replica_with_corrected_code_skips_rejected_command(tmp_path, 
 async def test_successor_alone_does_not_reject_what_may_be_acknowledged(tmp_path, monkeypatch, caplog):
     """P60."""
     monkeypatch.setattr(rejections, "CONFIRM_S", 1000)
-    async with running(tmp_path, "", patience=20) as replicas:
+    async with steady(tmp_path, "") as replicas:
         await replicas.start_in_order("a")
         await replicas.start_in_order("b", Unlucky)
         assert await replicas.send(b"13") == 13
@@ -95,7 +95,7 @@ async def test_successor_alone_does_not_reject_what_may_be_acknowledged(tmp_path
 
 async def test_faulty_release_does_not_reject_old_commands_on_replay(tmp_path):
     """P60."""
-    async with running(tmp_path, "a") as replicas:
+    async with steady(tmp_path, "a") as replicas:
         await replicas.send(b"13")
         await replicas.until(lambda: replicas.standbys["a"]._state._confirmed > 2)
         await replicas.stop("a")

@@ -12,7 +12,7 @@ import pytest
 from incumbent.errors import Compacted, EngineUnavailable, InvalidInput, OutcomeUnknown
 from incumbent.recipes.standby import BlockingStandbyClient, sequencer
 from incumbent.recipes.standby.host import StandbyHost
-from tests.recipes.standby.replicas import Total, running
+from tests.recipes.standby.replicas import Total, steady
 
 pytestmark = pytest.mark.slow
 
@@ -37,7 +37,7 @@ async def test_dump_and_load_leave_the_event_loop_free(tmp_path):
             self.wait("load")
             super().load(saved)
 
-    async with running(tmp_path, "", snapshot_every=10) as replicas, replicas.client() as client:
+    async with steady(tmp_path, "", snapshot_every=10) as replicas, replicas.client() as client:
         replicas.start("a", Waiting())
         await asyncio.gather(*(client.send(b"1") for _ in range(35)))
         await replicas.until(lambda: replicas.standbys["a"]._state._former_end)
@@ -49,7 +49,7 @@ async def test_dump_and_load_leave_the_event_loop_free(tmp_path):
 
 
 async def test_slow_snapshot_file_does_not_delay_commits(tmp_path):
-    async with running(tmp_path, "a", snapshot_every=5) as replicas:
+    async with steady(tmp_path, "a", snapshot_every=5) as replicas:
         await replicas.in_sync("a")
         storage, done = replicas.standbys["a"]._state.journal._storage, threading.Event()
         write = storage.write_snapshot
@@ -68,7 +68,7 @@ async def test_machine_that_is_bound_to_its_thread_still_works(tmp_path, caplog)
             database.execute("select 1")
             return super().dump()
 
-    async with running(tmp_path, "", snapshot_every=2) as replicas:
+    async with steady(tmp_path, "", snapshot_every=2) as replicas:
         replicas.start("a", Bound())
         assert await replicas.send(b"1") == 1
     database.close()
@@ -78,7 +78,7 @@ async def test_machine_that_is_bound_to_its_thread_still_works(tmp_path, caplog)
 async def test_replay_window_survives_restart_and_late_subscriber_catches_up(tmp_path, monkeypatch):
     """P70."""
     monkeypatch.setattr(sequencer, "OUTPUTS_KEPT_MAX", 20)
-    async with running(tmp_path, "a", snapshot_every=10) as replicas, replicas.client() as client:
+    async with steady(tmp_path, "a", snapshot_every=10) as replicas, replicas.client() as client:
         await asyncio.gather(*(client.send(b"1") for _ in range(50)))
         await replicas.until(lambda: replicas.standbys["a"]._state._former_end == 50)
         await replicas.stop("a")
@@ -102,7 +102,7 @@ async def test_followers_connect_to_the_advertised_address(tmp_path):
             dialled.add(address)
             await super().dial(stream, replicas.standbys["a"].address)
 
-    async with running(tmp_path, "", minimum=2) as replicas:
+    async with steady(tmp_path, "", minimum=2) as replicas:
         replicas.start("a", address="a.invalid:7001")
         await replicas.in_sync("a")
         replicas.start("b", host=PortMapping())
@@ -114,7 +114,7 @@ async def test_followers_connect_to_the_advertised_address(tmp_path):
 
 
 async def test_blocking_client_works_from_threads_across_a_failover(tmp_path):
-    async with running(tmp_path, "") as replicas:
+    async with steady(tmp_path, "") as replicas:
         with BlockingStandbyClient("total", replicas.addresses.values()) as client:
             with pytest.raises(OutcomeUnknown, match="may still be applied"):
                 client.send(b"1", timeout=0.05)
