@@ -14,7 +14,7 @@ from incumbent.cli import main
 from incumbent.cli.arguments import ELECTION_VERBS
 from tests.runtime.ports import free_addresses
 
-NEEDS_CANDIDATE = {"drain", "undrain", "anoint", "evict"}
+NEEDS_CANDIDATE = {"drain", "undrain", "remove", "anoint", "evict"}
 ENGINE_COMMANDS = {
     "doctor": ["doctor", "{url}"],
     "engine bump": ["engine", "bump", "{url}"],

@@ -340,6 +340,7 @@ CHANGE: Final = (
     _verb("resume", "end a pause"),
     _verb("drain", "keep a candidate from leading; if it leads, it stops", _with_candidate, "host-1"),
     _verb("undrain", "allow a drained candidate to lead again", _with_candidate, "host-1"),
+    _verb("remove", "give the partitions of a stopped node to the others", _with_candidate, "host-1"),
     _verb("anoint", "make a candidate the leader now", _with_candidate, "host-2"),
     _verb("evict", "remove a candidate", _with_force, "host-1 --reason maintenance"),
     _verb("resign", "ask the leader to stop leading"),

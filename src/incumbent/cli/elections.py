@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from incumbent.cli.options import find_url
+from incumbent.cli.recipes import recipe_status, remove, until_drained
 from incumbent.engines import registry
 from incumbent.engines.api import Engine
 from incumbent.engines.examination import Severity
@@ -83,7 +84,9 @@ async def _status(election: Election, _: argparse.Namespace) -> CommandOutput:
         "control": _control(present.control),
     }
     who = list(map(_line, present.candidates)) or ["no candidate stands"]
-    return CommandOutput(data, [*leader.lines, *_said(present.control), *who])
+    recipe = await recipe_status(election)
+    lines = [*leader.lines, *_said(present.control), *who, *recipe.lines]
+    return CommandOutput(data | recipe.data, lines, EXIT_NOT_SO if recipe.blocked else 0)
 
 
 async def _who_leads(election: Election, _: argparse.Namespace) -> CommandOutput:
@@ -119,6 +122,8 @@ async def _why(election: Election, said: argparse.Namespace) -> CommandOutput:
     statements = await election.operations.why()
     if not any(s.code in (StatementCode.LEADS, StatementCode.STARTING) for s in statements):
         statements = (*statements, *await _engines_word(find_url(said.url)))
+    if blocked := (await recipe_status(election)).blocked:
+        statements = (*statements, Statement(StatementCode.BLOCKED, blocked))
     return _statements(statements)
 
 
@@ -154,7 +159,12 @@ async def _resume(election: Election, _: argparse.Namespace) -> CommandOutput:
 
 
 async def _drain(election: Election, said: argparse.Namespace) -> CommandOutput:
-    return _outcome(await election.operations.drain(said.candidate))
+    outcome = await election.operations.drain(said.candidate)
+    return _outcome(await until_drained(election, outcome, said.candidate, said.timeout))
+
+
+async def _remove(election: Election, said: argparse.Namespace) -> CommandOutput:
+    return _outcome(await remove(election, said.candidate, said.timeout))
 
 
 async def _undrain(election: Election, said: argparse.Namespace) -> CommandOutput:
@@ -188,6 +198,7 @@ VERBS: Final[Mapping[str, Verb]] = {
     "resume": _resume,
     "drain": _drain,
     "undrain": _undrain,
+    "remove": _remove,
     "anoint": _anoint,
     "evict": _evict,
     "resign": _resign,

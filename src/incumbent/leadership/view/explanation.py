@@ -27,6 +27,7 @@ class StatementCode(StrEnum):
     NAMED = "named"  # the candidate that was named to lead next
     NEXT = "next"  # the candidate that would lead next
     ENGINE = "engine"  # what the engine reports of itself
+    BLOCKED = "blocked"  # the replicas that this election coordinates accept no writes
     LAST = "last"  # how the last leadership ended
 
 
