@@ -101,6 +101,8 @@ async def test_who_was_connected_sees_a_restored_etcd_and_leads_nothing_until_a_
 
             with pytest.raises(IncarnationChanged, match="restored or replaced"):
                 await engine.renew(session)
+            with pytest.raises(IncarnationChanged):  # also when an earlier request noticed the restore
+                await engine.renew(session)
             with pytest.raises((IncarnationChanged, MemberGone)):
                 await engine.claim(member)
             with pytest.raises(IncarnationChanged):

@@ -176,7 +176,11 @@ class EtcdEngine:
     async def renew(self, session: Session) -> None:
         """Raises IncarnationChanged when the incarnation was raised since the session was opened, or must be raised now."""
         mark = self._history.mark()
-        opened, incarnation = await self._extend(self._reference(session.ref).lease, session.ttl)
+        try:
+            opened, incarnation = await self._extend(self._reference(session.ref).lease, session.ttl)
+        except SessionGone:
+            self._history.check()  # another request may have noticed the restore that took the session
+            raise
         self._see_incarnation(mark, incarnation)
         if raised_since(incarnation, opened) or self._history.is_over(opened):
             raise IncarnationChanged(
