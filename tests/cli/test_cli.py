@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from incumbent import __version__
 from incumbent.cli import build_parser, cluster, elections, main, without_program
 from incumbent.cli.arguments import ELECTION_VERBS, GROUPS
 
@@ -207,8 +208,8 @@ def test_help_shows_every_command_in_its_group(capsys: pytest.CaptureFixture[str
 def test_the_version_stands_in_one_place(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         main(["--version"])
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    assert capsys.readouterr().out == f"incumbent {project['version']}\n"
+    assert "version" not in tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert capsys.readouterr().out == f"incumbent {__version__}\n"
 
 
 @pytest.mark.slow
