@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import asyncio
 import json
 import os
 import sys
@@ -17,6 +16,7 @@ from incumbent.cli.demo.view import SilentView, TerminalView
 from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import connect
 from incumbent.runtime.clock import BoottimeClock
+from incumbent.runtime.interrupt import run_interruptibly
 
 
 def demo(arguments: argparse.Namespace) -> int:
@@ -36,7 +36,7 @@ def demo(arguments: argparse.Namespace) -> int:
     if not arguments.json and not BoottimeClock.counts_suspend:
         print(BoottimeClock().describe())
     try:
-        report = asyncio.run(run_demo(rounds=arguments.rounds, seed=seed, keep=directory, view=view))
+        report = run_interruptibly(run_demo(rounds=arguments.rounds, seed=seed, keep=directory, view=view))
     except DemoFailed as error:
         print(f"incumbent: the demo failed: {error}", file=sys.stderr)
         return 1
@@ -49,7 +49,7 @@ def _example(arguments: argparse.Namespace) -> int:
         if getattr(arguments, flag):
             raise InvalidInput(f"--{flag}", "is for elections only", "leave it out")
     if arguments.url is not None:
-        asyncio.run(_reach(arguments.url))  # processes that cannot reach it would only be waited for
+        run_interruptibly(_reach(arguments.url))  # processes that cannot reach it would only be waited for
     given = {flag: getattr(arguments, flag) for flag in ("rounds", "url", "seed")}
     options = [f"--{flag}={value}" for flag, value in given.items() if value is not None]
     code: int = import_module(EXAMPLES[arguments.system]).main(options)

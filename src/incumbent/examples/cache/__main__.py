@@ -24,6 +24,7 @@ from incumbent.examples.cache.traffic import CacheTraffic
 from incumbent.examples.processes import POLL_S, ExampleProcesses
 from incumbent.recipes.cache_ring import CacheRing
 from incumbent.recipes.slots import SLOTS, SlotView
+from incumbent.runtime.interrupt import run_interruptibly
 
 NODES: Final = "abc"
 SPARE: Final = "d"
@@ -143,7 +144,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
         url = options.url or f"local://{directory}/engine"
-        run = asyncio.run(demonstrate(url, Path(directory), options.rounds, options.seed))
+        run = run_interruptibly(demonstrate(url, Path(directory), options.rounds, options.seed))
         wrong = run.judge()
     print(f"{len(run.traffic.history):,} requests of {CLIENTS} clients")
     print(

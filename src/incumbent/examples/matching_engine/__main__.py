@@ -20,6 +20,7 @@ from random import Random
 from incumbent.examples.matching_engine.judge import Market, judge
 from incumbent.examples.processes import POLL_S, ExampleProcesses
 from incumbent.recipes.standby import StandbyClient
+from incumbent.runtime.interrupt import run_interruptibly
 
 REPLICAS = "abc"
 TRADERS = "stuv"
@@ -150,7 +151,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     print(f"{'':<11}{'no answer for':>15}{'orders':>12}")
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
         url = options.url or f"local://{directory}/engine"
-        market = asyncio.run(run(url, Path(directory), options.kills, options.seconds, options.seed))
+        market = run_interruptibly(run(url, Path(directory), options.kills, options.seconds, options.seed))
     wrong = judge(market)
     print(f"\n{market.data().picture()}\n\n{len(market.answers):,} orders, {len(market.feed):,} outputs")
     print(

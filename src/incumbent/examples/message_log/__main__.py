@@ -24,6 +24,7 @@ from incumbent.examples.message_log.relays import Relays
 from incumbent.examples.message_log.requests import TOPICS
 from incumbent.examples.processes import ExampleProcesses
 from incumbent.recipes.partition_logs import PartitionClient
+from incumbent.runtime.interrupt import run_interruptibly
 
 BROKERS: Final = "abc"
 REPLICAS: Final = 3
@@ -151,7 +152,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     with tempfile.TemporaryDirectory() as directory:
         url = options.url or f"local://{directory}/engine"
-        verdict = asyncio.run(run(url, Path(directory), options.rounds, options.seed))
+        verdict = run_interruptibly(run(url, Path(directory), options.rounds, options.seed))
     letters = ", ".join(f"{letter}: a broker was {fault}" for fault, letter in FAULTS.items())
     print(f"each partition's leader over time; .: it accepted nothing; {letters}\n")
     print(f"{verdict.acknowledged:,} messages acknowledged, {verdict.read:,} read")
