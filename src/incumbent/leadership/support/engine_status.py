@@ -28,6 +28,8 @@ QUIET_S: Final = 30.0
 """An error that no call has met for this time is over, and starts anew when it returns."""
 SILENT_S: Final = 0.5
 """A request without a response for this long explains a timeout."""
+MANY_ACTIONS: Final = 64
+"""With more in progress, waits that end together share one search for an error, to avoid quadratic time."""
 ELECTIONS_MAX: Final = 16_384
 """Elections that are remembered as accepted. In a forgotten one a refusal ends the campaign."""
 ERRORS_MAX: Final = 64
@@ -53,6 +55,7 @@ class EngineStatus:
         self._retrying: dict[RetryReport, None] = {}
         self._abandoned: BaseException | None = None  # of an action that never succeeded
         self._reported = ("", 0.0)  # the last report of a wait, and its time
+        self._searched_s = -SILENT_S
 
     @property
     def last_error(self) -> BaseException | None:
@@ -71,7 +74,10 @@ class EngineStatus:
 
     def gave_up(self, about: str) -> None:
         """Log `last_error` for a wait that ended without a result. Repeats are logged every LASTING_S."""
-        detail, now_s = self.detail, self.now_s()
+        now_s = self.now_s()
+        if len(self._retrying) > MANY_ACTIONS and now_s - self._searched_s < SILENT_S:
+            return
+        detail, self._searched_s = self.detail, now_s
         kind, reported_s = self._reported
         if detail and (_kind(detail) != kind or now_s - reported_s >= LASTING_S):
             self._reported = (_kind(detail), now_s)
