@@ -11,7 +11,7 @@ PARALLEL := -n 4 --dist loadfile
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help setup servers demo test test-long test-versions check fix interop bench mutants soak torture explore lock clean
+.PHONY: help setup servers demo test test-long test-versions check fix interop bench mutants schedules soak torture explore lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -56,10 +56,14 @@ fix: setup  ## format the code, and fix what the linter can
 	$(BIN)/ruff format .
 
 bench: setup  ## run every benchmark
-	@for name in check failover failover_holder handover idle import_time protocols restart run scale simulator throughput engines; do $(BIN)/python bench/$$name.py --json || exit 1; done
+	@for name in check failover failover_holder handover idle import_time protocols restart run scale scheduled_jobs simulator throughput engines; do $(BIN)/python bench/$$name.py --json || exit 1; done
 
 mutants: setup  ## plant every fault of the catalogue in a copy, and check that a test finds it; resumes
 	$(BIN)/python -m tests.mutants
+
+schedules: servers  ## compare 1,000 schedules with the plain schedulers, and fire 100 cron periods on each engine
+	INCUMBENT_TEST_SCHEDULES=1000 $(PYTEST) -n 2 tests/contrib/differential
+	INCUMBENT_TEST_PERIODS=100 $(PYTEST) -n 3 -rP tests/run/test_crontab.py
 
 soak: setup  ## run 100,000 seeds of the simulator; resumes
 	$(BIN)/python -m incumbent.sim.soak $(ARGS)

@@ -101,7 +101,11 @@ async def large_book(orders: int) -> list[dict[str, Any]]:
                 failovers = sum(term.token > first.token for term in await election.operations.history())
         finally:
             await replicas.end()
-    return [case(f"{BATCH} orders, up to {orders:,} resting ({failovers} failovers)", times_ms, failovers=failovers)]
+    return [
+        case(
+            f"{BATCH} orders, up to {orders:,} resting ({failovers} failovers)", times_ms, failovers=failovers
+        )
+    ]
 
 
 async def measure(kills: int) -> list[dict[str, Any]]:

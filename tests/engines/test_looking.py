@@ -180,6 +180,7 @@ async def run(*words: str) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize("engine", STORES)
+@pytest.mark.long
 async def test_looking_changes_nothing(engine: str, tmp_path: Path) -> None:
     """Where nobody ever led, and where somebody did."""
     changed = list[str]()

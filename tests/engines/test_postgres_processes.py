@@ -147,4 +147,5 @@ def waiting(url: str, members: int) -> bool:
     plain, _, options = url.partition("?")
     schema = dict(option.split("=") for option in options.split("&"))["schema"]
     with psycopg.connect(plain, autocommit=True) as connection:
-        return connection.execute(f"SELECT count(*) FROM {schema}.member".encode()).fetchone() == (members,)
+        query = f"SELECT count(*) FROM {schema}.member WHERE team <> ''"  # not the sessions' timestamps
+        return connection.execute(query.encode()).fetchone() == (members,)

@@ -100,6 +100,7 @@ class Cut:
 
 
 @pytest.mark.parametrize("silence_s", [TTL_S * 0.2, TTL_S * 0.8])
+@pytest.mark.long
 async def test_a_renewal_counts_from_its_call_whatever_happens_to_the_follower(
     tmp_path: Path, silence_s: float
 ) -> None:
@@ -116,6 +117,7 @@ async def test_a_renewal_counts_from_its_call_whatever_happens_to_the_follower(
         await cut.close()
 
 
+@pytest.mark.long
 async def test_a_write_alone_would_be_no_renewal(tmp_path: Path) -> None:
     """P47: a quorum commits it, and the leader still counts from before the silence. This is what the test above would notice."""
     with ensemble(tmp_path) as (spaces, server):
@@ -142,6 +144,7 @@ async def test_a_write_alone_would_be_no_renewal(tmp_path: Path) -> None:
         await cut.close()
 
 
+@pytest.mark.long
 def test_one_leader_while_hosts_are_cut_off(tmp_path: Path) -> None:
     """P47: the holder, one server, the ensemble's leader, the holder's way to all but one server."""
     with ensemble(tmp_path, "a", "b", tick_s=0.3) as (spaces, server):

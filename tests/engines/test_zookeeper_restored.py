@@ -120,6 +120,7 @@ async def test_members_of_before_do_not_lead_again(tmp_path: Path) -> None:
         await engine.close()
 
 
+@pytest.mark.timing
 async def test_a_term_ends_when_the_history_goes_back(tmp_path: Path) -> None:
     """P31, P47: and the next one has a higher token."""
     with service(tmp_path, 1) as running:

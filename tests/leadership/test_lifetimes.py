@@ -106,6 +106,7 @@ def test_a_cluster_outlives_the_thread_that_connected(tmp_path: Path) -> None:
         cluster.election("e")
 
 
+@pytest.mark.long
 def test_closing_inside_the_block_ends_the_leadership(tmp_path: Path) -> None:
     cluster = blocking.connect(f"local://{tmp_path}/x")
     with cluster.election("e").campaign() as term:

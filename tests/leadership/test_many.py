@@ -59,6 +59,7 @@ async def come_back(sim: Simulation, candidates: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
+@pytest.mark.long
 def test_all_together_get_a_leader_after_an_outage() -> None:
     """P8: a thousand times, never later than the dead leader's lease and one pause."""
     for seed in range(SEEDS):

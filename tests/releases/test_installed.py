@@ -56,6 +56,7 @@ def environment(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return scripts
 
 
+@pytest.mark.long
 def test_an_installed_release_works(environment: Path, tmp_path: Path) -> None:
     assert run(environment / "incumbent", "--version", cwd=tmp_path).startswith("incumbent ")
     report = json.loads(run(environment / "incumbent", "demo", "--rounds", "1", "--json", cwd=tmp_path))

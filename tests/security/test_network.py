@@ -87,6 +87,7 @@ async def heard(engine: str, directory: Path, shown: TlsFiles | None, ours: TlsF
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # kazoo closes no socket whose handshake failed
 @pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.long
 async def test_with_tls_an_impostor_hears_no_secret(engine: str, tmp_path: Path) -> None:
     """Neither with a certificate of his own authority, nor with one of ours for another name."""
     ours, other = Authority(tmp_path / "ours"), Authority(tmp_path / "other")

@@ -57,6 +57,7 @@ async def led(url: str, board: Board | None = None) -> AsyncIterator[incumbent.C
 
 @pytest.mark.slow
 @pytest.mark.parametrize("engine", EVERY)
+@pytest.mark.long
 def test_elections_and_candidates_of_odd_names_never_meet(engine: str, tmp_path: Path) -> None:
     """Each is led by its own candidate alone, and its history has that one term."""
 
@@ -87,6 +88,7 @@ async def test_names_that_no_engine_takes_are_refused_at_the_door(tmp_path: Path
 
 @pytest.mark.timeout(300)
 @pytest.mark.slow
+@pytest.mark.long
 async def test_commands_show_each_name_in_one_line_of_printable_text(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

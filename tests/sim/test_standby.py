@@ -36,6 +36,7 @@ def test_one_seed_takes_the_same_way_each_time() -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(400)
+@pytest.mark.long
 def test_a_slice_of_seeds_is_clean() -> None:
     """P60 P61 P64 P69 P70 P71: no acknowledged order is lost, no place of the log has two contents, and each epoch has one leader."""
     summary = survey([config(seed) for seed in range(SLICE)], jobs=2)
@@ -76,6 +77,7 @@ def acknowledge_before_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     "plant", [lead_without_orders, acknowledge_before_the_disk, trust_any_cell, trust_torn_journals]
 )
+@pytest.mark.long
 def test_a_planted_fault_is_found(
     monkeypatch: pytest.MonkeyPatch, plant: Callable[[pytest.MonkeyPatch], None]
 ) -> None:

@@ -37,6 +37,7 @@ def configs(first: int, count: int, events: int = 5_000) -> list[RunConfig]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(400)
+@pytest.mark.long
 def test_a_slice_of_seeds_is_clean() -> None:
     """P8, P10, P12, P30, P34, P39, P51 to P59 in real code. While clocks keep their limit, leaderships never overlap. Tokens
     rise, the resource accepts no stale write, and after healing a candidate is elected and writes."""

@@ -21,14 +21,14 @@ from random import Random
 from typing import Any, Final
 
 import incumbent
-from incumbent.errors import EngineUnavailable
 from incumbent.engines.api import CellWrite
-from incumbent.leadership.connect import context_of
-from incumbent.recipes.standby.cell import CELL, decode_cell
+from incumbent.errors import EngineUnavailable
 from incumbent.examples.cache import __main__ as cache
 from incumbent.examples.matching_engine import __main__ as exchange
 from incumbent.examples.matching_engine.judge import judge as judge_market
 from incumbent.examples.processes import ExampleProcesses
+from incumbent.leadership.connect import context_of
+from incumbent.recipes.standby.cell import CELL, decode_cell
 from tests.servers.spaces import Spaces, apart
 from tests.torture.chunks import parts
 from tests.torture.engines import ensembles
@@ -127,7 +127,9 @@ async def ring(around: Surroundings, directory: Path, seconds: float) -> tuple[i
     return len(run.traffic.history), run.judge()
 
 
-async def lose_data(around: Surroundings, replicas: exchange.Replicas, home: Path, market: exchange.Market) -> None:
+async def lose_data(
+    around: Surroundings, replicas: exchange.Replicas, home: Path, market: exchange.Market
+) -> None:
     """The replica with the directory `home`, or the engine, loses data while all replicas are in sync."""
     name, group = home.name, "standby/AAPL"
     kind = around.rng.choice(("disk replaced", "journal damaged", "cell restored", "cell deleted"))
