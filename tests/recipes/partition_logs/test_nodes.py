@@ -97,3 +97,14 @@ def test_wrong_arguments_are_refused(field, options):
     with pytest.raises(InvalidInput) as refused:
         PartitionLogs(None, "lines", **{**right, **options})
     assert refused.value.field == field
+
+
+@pytest.mark.slow
+async def test_node_whose_certificate_is_not_a_nodes_receives_no_records(tmp_path, caplog):
+    tls = Authority(tmp_path / "certificates").issue("node")
+    async with running(tmp_path, "b", tls=tls, replicas=2, minimum=1) as nodes, nodes.client() as client:
+        nodes.start("a", node_names=["*.nodes.example"])
+        await append(client, 0, "tea")
+        for rejected in ("b cannot follow a", "a cannot follow b"):
+            await nodes.until(lambda text=f"{rejected}: the certificate for": text in caplog.text)
+        assert nodes.log("b", 0).end == 0
