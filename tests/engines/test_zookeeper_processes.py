@@ -94,6 +94,7 @@ def test_an_ensemble_that_loses_a_member_keeps_one_leader(
         running.check()
 
 
+@pytest.mark.long
 def test_steps_of_the_servers_wall_clock_change_nothing(tmp_path: Path) -> None:
     """P9: neither ends a session, nor keeps one alive."""
     clock = WallClock(tmp_path)

@@ -10,6 +10,7 @@ import sys
 import time
 from dataclasses import dataclass
 from enum import StrEnum
+from importlib.util import cache_from_source
 from pathlib import Path
 from typing import Final
 
@@ -20,6 +21,7 @@ COPIED: Final = (
     "src",
     "bench",
     "tests",
+    "bench",
     "docs",
     "examples",
     "pyproject.toml",
@@ -76,8 +78,12 @@ def try_to_kill(mutant: Mutant, tree: Path, scratch: Path) -> Verdict:
     """Plant `mutant` in a copy of `tree` below `scratch`, and let its killers at it until one goes red."""
     began = time.monotonic()
     home = scratch / hashlib.sha256(mutant.name.encode()).hexdigest()[:16]
-    shutil.copytree(tree, home)
-    (home / "src" / "incumbent" / mutant.file).write_text(mutated(mutant, tree))
+    # Hard links, including the bytecode: copying and compiling would take longer than most tests.
+    shutil.copytree(tree, home, copy_function=os.link, ignore=shutil.ignore_patterns(".hypothesis"))
+    planted = home / "src" / "incumbent" / mutant.file
+    planted.unlink()
+    Path(cache_from_source(str(planted))).unlink(missing_ok=True)
+    planted.write_text(mutated(mutant, tree))
     seeds = 0
     fate, finding = Fate.SURVIVED, NOTHING
     for killer in mutant.killers:
@@ -92,11 +98,8 @@ def try_to_kill(mutant: Mutant, tree: Path, scratch: Path) -> Verdict:
 
 def false_alarm(killer: Killer, tree: Path) -> str | None:
     """What `killer` says of the source as it is, when that is not that all is well: then it proves nothing about a mutant."""
-    for _ in range(2):  # a test that measures time may fail once on a busy machine
-        fate, finding = run(killer, tree)
-        if fate is Fate.SURVIVED:
-            return None
-    return f"red without any mutant: {finding.what}"
+    fate, finding = run(killer, tree)
+    return None if fate is Fate.SURVIVED else f"red without any mutant: {finding.what}"
 
 
 def run(killer: Killer, home: Path) -> tuple[Fate, Finding]:
@@ -109,7 +112,7 @@ def run(killer: Killer, home: Path) -> tuple[Fate, Finding]:
             env={
                 **os.environ,
                 "PYTHONPATH": str(home / "src"),
-                "PYTHONDONTWRITEBYTECODE": "1",
+                "PYTHONDONTWRITEBYTECODE": "",
                 "INCUMBENT_TEST_CACHE": str(ROOT / ".cache"),
             },
             capture_output=True,

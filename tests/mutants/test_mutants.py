@@ -66,6 +66,7 @@ def test_every_mutant_has_a_killer() -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 @pytest.mark.long
+@pytest.mark.timing
 def test_the_laboratory_kills_a_slice_of_the_mutants() -> None:
     verdicts = command.judge(SLICE, jobs=2, quiet=True)
     assert all(verdict.fate is Fate.KILLED for verdict in verdicts), "\n" + command.table(verdicts)

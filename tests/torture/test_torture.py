@@ -15,6 +15,7 @@ SECONDS = 60.0
 
 @pytest.mark.slow
 @pytest.mark.timeout(240)
+@pytest.mark.long
 def test_a_slice_of_torture_is_survived(tmp_path: Path, seed: int) -> None:
     """Kills, stops, partitions, full and broken disks, clock steps: histories are linearizable, nothing acknowledged is lost, no
     two lead. Real processes cannot be replayed; the seed says which faults there were."""

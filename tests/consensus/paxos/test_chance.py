@@ -16,6 +16,7 @@ def test_nothing_that_chance_does_breaks_the_cluster(first: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("changes", [False, True])
+@pytest.mark.long
 def test_many_more_walks_break_nothing(*, changes: bool) -> None:
     assert run(1000, 150, changes=changes)["leaders"] > 300
 

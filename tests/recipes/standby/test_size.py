@@ -60,6 +60,7 @@ class Heavy(Total):
 
 
 @pytest.mark.slow
+@pytest.mark.long
 async def test_a_large_state_is_sent_to_a_new_replica(tmp_path):
     async with running(tmp_path, "", snapshot_every=50) as replicas, replicas.client() as client:
         replicas.start("a", Heavy())
