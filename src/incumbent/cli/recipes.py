@@ -1,4 +1,4 @@
-"""What the command line shows and changes if an election coordinates partitions or a cache."""
+"""What the command line shows and changes if an election coordinates partitions, a cache or a standby."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from incumbent.leadership.results import Outcome, ResultCode
 from incumbent.recipes.cache_ring import SLOTS_CELL
 from incumbent.recipes.partition_admin import read_overview, remove_node
 from incumbent.recipes.slots import decode_slots
+from incumbent.recipes.standby.status import read_standby_status
 
 DRAINED_POLL_S = 0.1
 
@@ -26,7 +27,10 @@ class RecipeStatus(NamedTuple):
 
 async def recipe_status(election: Election) -> RecipeStatus:
     """Empty for a plain election."""
-    return await _partitions(election) or await _slots(election) or RecipeStatus({}, [])
+    for read in (_standby, _partitions, _slots):
+        if status := await read(election):
+            return status
+    return RecipeStatus({}, [])
 
 
 async def until_drained(election: Election, outcome: Outcome, node: str, timeout_s: float) -> Outcome:
@@ -62,6 +66,15 @@ async def _partitions(election: Election) -> RecipeStatus | None:
         lines.append(f"{one.count:7}  leader {one.leader or 'none'}  replicas {replicas}  in sync {in_sync}")
     blocked = f"writes are blocked in {found.blocked} partitions: {found.problem}" if found.blocked else ""
     return RecipeStatus({"partitions": asdict(found)}, [*lines, blocked] if blocked else lines, blocked)
+
+
+async def _standby(election: Election) -> RecipeStatus | None:
+    found = await read_standby_status(_context(election).engine, election.name)
+    if found is None:
+        return None
+    lines = [f"in sync: {', '.join(found.in_sync) or 'none'}; a commit needs {found.minimum}"]
+    blocked = f"writes are blocked: {found.blocked}" if found.blocked else ""
+    return RecipeStatus({"standby": found._asdict()}, [*lines, blocked] if blocked else lines, blocked)
 
 
 async def _slots(election: Election) -> RecipeStatus | None:

@@ -148,7 +148,7 @@ async def test_diverged_logs_wait_for_an_operator(tmp_path, name_reused, caplog)
         assert replicas.active is None
         assert not list(tmp_path.glob("*/aside-*"))
         async with replicas.connect("a") as cluster:
-            status = await read_standby_status(cluster.engine, GROUP, ())
+            status = await read_standby_status(cluster.engine, GROUP)
         assert "diverged" in status.blocked
         assert "force=True" in status.blocked
         await replicas.stop("b")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
 
@@ -28,10 +27,8 @@ class StandbyStatus(NamedTuple):
     blocked: str  # why no command can be committed, and what to do; "" if the engine shows no reason
 
 
-async def read_standby_status(
-    engine: Engine, election: str, candidates: Collection[str]
-) -> StandbyStatus | None:
-    """None if the election is not a standby's. `candidates`: the names of those that campaign in it."""
+async def read_standby_status(engine: Engine, election: str) -> StandbyStatus | None:
+    """None if the election is not a standby's."""
     if not election.startswith("standby/"):
         return None
     value = (await engine.read_cell(election, CELL)).value
@@ -39,10 +36,11 @@ async def read_standby_status(
         return None
     cell = decode_cell(value)
     in_sync = sorted(cell.in_sync.keys() & cell.members.keys())
+    candidates = len((await engine.roster(election)).members)
     return StandbyStatus(in_sync, cell.minimum, cell.problem or _shortage(cell, in_sync, candidates))
 
 
-def _shortage(cell: StandbyCell, in_sync: list[str], candidates: Collection[str]) -> str:
+def _shortage(cell: StandbyCell, in_sync: list[str], candidates: int) -> str:
     if not candidates:
         complete = " or ".join(sorted(cell.members))
         return f"no complete replica is running: start {complete} with its data. {FORCE_ADVICE}"
