@@ -6,7 +6,6 @@ import asyncio
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
 import urllib.request
@@ -15,6 +14,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
+from tests.runtime.ports import free_port
 from tests.servers.spaces import Spaces
 
 from incumbent.errors import EngineUnavailable, IncumbentError
@@ -29,12 +29,6 @@ PORT: Final = 7000
 ASK_TIMEOUT_S: Final = 5.0
 BLOCK_BYTES: Final = 512
 """What `st_blocks` counts."""
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port: int = taken.getsockname()[1]
-        return port
 
 
 class Nodes:

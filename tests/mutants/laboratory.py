@@ -19,7 +19,6 @@ from tests.mutants.mutant import Finding, Killer, Mutant, Seeds
 ROOT: Final = Path(__file__).parent.parent.parent
 COPIED: Final = (
     "src",
-    "bench",
     "tests",
     "bench",
     "docs",

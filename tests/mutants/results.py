@@ -51,7 +51,9 @@ class Results:
         """Of everything below a directory of the tree."""
         if part not in self._digests:
             digest = hashlib.sha256()
-            for path in sorted(p for p in (self._tree / part).rglob("*") if p.is_file()):
+            for path in sorted(
+                p for p in (self._tree / part).rglob("*") if p.is_file() and "__pycache__" not in p.parts
+            ):
                 digest.update(f"{path.relative_to(self._tree)}\0".encode() + path.read_bytes() + b"\0")
             self._digests[part] = digest.hexdigest()
         return self._digests[part]

@@ -57,7 +57,7 @@ async def test_voters_are_upgraded_one_by_one(protocol, version, tmp_path):
 
         async def has_state():
             _, output = await command("cluster", "status", "--endpoints", address, "--json")
-            return output and json.loads(output)["nodes"][node].get("revision", 0) >= tokens[-1]
+            return output and json.loads(output)["nodes"].get(node, {}).get("revision", 0) >= tokens[-1]
 
         async with voter(node, tmp_path / node, address, *protocol_flags(protocol), env=env):
             await until(lambda: succeeds("add", f"{node}={address}"))

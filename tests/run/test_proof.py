@@ -91,6 +91,8 @@ def test_without_a_watchdog_only_a_cgroup_proves_the_end(hosts: Hosts) -> None:
     assert is_alive(daemon)  # the token alone protects from it
     assert candidates(hosts) == 1 or time.monotonic() - killed_s > 9
     os.kill(daemon, signal.SIGKILL)
+    with suppress(ProcessLookupError):  # the shell's other child survives too
+        os.kill(int(hosts.path("beats").read_text().split()[1]), signal.SIGKILL)
     until(lambda: not candidates(hosts), "the TTL is over")
 
 

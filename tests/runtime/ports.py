@@ -29,6 +29,10 @@ def free_addresses(*names: str) -> dict[str, Address]:
     return found
 
 
+def free_port() -> int:
+    return free_addresses("a")["a"][1]
+
+
 def _next_port() -> int:
     """All test processes share one counter: a port also looks free while another test's server is down."""
     with os.fdopen(os.open(LAST_PORT, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600), "r+") as file:

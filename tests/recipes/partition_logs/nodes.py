@@ -5,19 +5,13 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
-import socket
 from contextlib import asynccontextmanager, suppress
 
 import incumbent
 from incumbent.recipes.partition_logs import PartitionClient, PartitionLogs
+from tests.runtime.ports import free_port
 
 TTL_S = 2
-
-
-def free_port():
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        return found.getsockname()[1]
 
 
 class Lines:

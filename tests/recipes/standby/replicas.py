@@ -6,8 +6,8 @@ import asyncio
 from contextlib import asynccontextmanager, suppress
 
 import incumbent
-from incumbent.examples.processes import free_port
 from incumbent.recipes.standby import Standby, StandbyClient
+from tests.runtime.ports import free_port
 
 
 class Total:

@@ -8,11 +8,11 @@ from contextlib import aclosing, suppress
 import pytest
 
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown
-from incumbent.examples.processes import free_port
 from incumbent.recipes.standby import StandbyClient
 from incumbent.recipes.standby.sequencer import ANSWERS_KEPT_MAX
 from tests.recipes.standby.replicas import running
 from tests.runtime.certificates import Authority
+from tests.runtime.ports import free_port
 
 
 def nobody():
