@@ -9,9 +9,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from importlib import import_module
 from io import TextIOWrapper
-from typing import Final
+from typing import Any, Final
 
-from incumbent import __version__
 from incumbent.cli.arguments import GROUPS
 from incumbent.errors import IncumbentError
 from incumbent.text import one_line
@@ -41,8 +40,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         module, _, function = arguments.run.partition(":")
         code: int = getattr(import_module(module), function)(arguments)
-        if sys.stdout is not None:
-            sys.stdout.flush()
+        print(end="", flush=True)  # does nothing if standard output is closed
     except IncumbentError as error:
         print(one_line(f"incumbent: {error}"), file=sys.stderr)
         return EXIT_ERROR
@@ -79,7 +77,7 @@ def build_parser() -> argparse.ArgumentParser:
         epilog=_overview(),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("--version", action="version", version=f"incumbent {__version__}")
+    parser.add_argument("--version", action=_Version)
     commands = parser.add_subparsers(
         prog=parser.prog, required=True, metavar="COMMAND", help=argparse.SUPPRESS
     )
@@ -101,3 +99,16 @@ def _overview() -> str:
         lines = [f"  {command.name:<14}{command.help}" for command in commands]
         groups.append("\n".join([f"{title}:", *lines, f"{'':16}$ {commands[0].example}"]))
     return "\n\n".join([*groups, "`incumbent COMMAND --help` shows a command's options and an example."])
+
+
+class _Version(argparse.Action):
+    """``--version``. The version is looked up only when it is asked for: that takes longer than all else here."""
+
+    def __init__(self, option_strings: Sequence[str], dest: str) -> None:
+        super().__init__(option_strings, dest, nargs=0, help="print the version, and exit")
+
+    def __call__(self, parser: argparse.ArgumentParser, *_: Any) -> None:
+        from importlib.metadata import version
+
+        print(f"incumbent {version('incumbent')}")
+        parser.exit()
