@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from celery import Celery
+from celery.beat import ScheduleEntry
 from celery.exceptions import OperationalError
 from celery.schedules import crontab
 from django.db import connection
@@ -38,6 +39,13 @@ def deploy(beats, file=None, **settings):
 def test_deployments_without_a_schedule_file_do_not_postpone_a_task(beats):
     sent = [deploy(beats, beat_schedule=tasks(daily=24 * HOUR)) + beats.run(8 * HOUR) for _ in range(6)]
     assert sent == [[], [], ["daily"]] * 2
+
+
+def test_schedule_may_contain_entry_objects(beats):
+    app = beats.app()
+    app.conf.beat_schedule = {"hourly": ScheduleEntry(task="hourly", schedule=HOUR, app=app)}
+    beats.start(app)
+    assert [beats.run(), beats.run(HOUR)] == [[], ["hourly"]]
 
 
 def test_failovers_do_not_block_a_frequent_task_behind_an_hourly_one(beats):

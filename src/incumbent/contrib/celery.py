@@ -84,7 +84,7 @@ class _LeaderBeat(beat.Scheduler):
         super().__init__(app=app, lazy=lazy, **options)
         if not lazy:  # Celery creates a lazy instance only to print its banner
             self._broker.check()
-            tasks = {str(entry.get("task")) for entry in app.conf.beat_schedule.values()}
+            tasks = {str(dict(entry).get("task")) for entry in app.conf.beat_schedule.values()}
             self._leader.start(app.main or "", tasks - {"celery.backend_cleanup"})
 
     def tick(self, *args: Any, **options: Any) -> float:
