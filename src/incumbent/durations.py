@@ -33,7 +33,9 @@ def seconds(field: str, value: Duration, least: float | None = None, most: float
     found = _seconds(value)
     if found is None:
         raise InvalidInput(
-            field, f"{value!r} is not a duration", 'give seconds, a timedelta, or text such as "5s"'
+            field,
+            f"{value!r} is not a duration",
+            'give seconds, a timedelta, or text such as "5s", "1h" or "7d"',
         )
     if not (found > 0 if least is None else found >= least) or found > most or found == math.inf:
         lower = "above 0" if least is None else f"at least {least:g}"
