@@ -107,6 +107,35 @@ def test_one_off_jobs_added_on_a_standby_run_whatever_their_order(new):
     assert ran == [0, 1, 2]
 
 
+@pytest.mark.parametrize("option", ["run_date", "next_run_time"])
+def test_one_off_jobs_in_memory_may_share_a_run_time(new, option):
+    scheduler = leading(new())
+    for number in (0, 1, 2, 0, 1):
+        scheduler.add_job(note, args=[number], **{option: PAST})
+        until(lambda: not scheduler.get_jobs())
+    scheduler.shutdown()
+    assert sorted(ran) == [0, 1, 2]
+
+
+def test_interval_keeps_its_phase_with_a_database_file_on_each_host(new, tmp_path):
+    started = PAST.replace(microsecond=500000)
+    with time_machine.travel(started, tick=False) as clock:
+        one, two = new(), new()
+        for number, scheduler in enumerate((one, two)):
+            scheduler.add_jobstore("sqlalchemy", url=f"sqlite:///{tmp_path}/host-{number}")
+            scheduler.add_job(note, "interval", hours=1)
+            clock.shift(60)
+        leading(one)
+        two.start()
+        clock.shift(7200)
+        until(lambda: ran)
+        one.shutdown()
+        until(lambda: two.get_job(NOTE).next_run_time > datetime.now(UTC))
+        assert two.get_job(NOTE).next_run_time == started + timedelta(hours=3)
+        two.shutdown()
+    assert len(ran) == 1
+
+
 def test_one_off_jobs_of_one_function_may_overlap(new):
     scheduler = leading(new())
     scheduler.add_job(meet, args=[1])
@@ -170,6 +199,14 @@ def test_workers_that_add_the_same_jobs_do_not_duplicate_them(new):
     for label in "ab":
         two.add_job(note, "interval", [label], days=2, replace_existing=True)
     assert [(*job.args, job.trigger.interval.days) for job in one.get_jobs()] == [("a", 2), ("b", 2)]
+
+
+def test_replace_existing_warns_once_if_it_adds_a_job(new, caplog):
+    scheduler = leading(new())
+    for label, warnings in (("a", 0), ("a", 0), ("b", 1), ("c", 1)):
+        scheduler.add_job(note, "interval", [label], days=1, replace_existing=True)
+        assert caplog.text.count("is not replaced") == warnings
+    assert len(scheduler.get_jobs()) == 3
 
 
 def test_explicit_next_run_time_outranks_the_record(new):

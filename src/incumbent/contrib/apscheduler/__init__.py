@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
 from apscheduler.schedulers import background, blocking
+from apscheduler.util import convert_to_datetime, undefined
 
 from incumbent.contrib.apscheduler.dispatch import DispatchingScheduler, Override, is_shared
 from incumbent.contrib.apscheduler.job_ids import DefaultIds, NewJob
@@ -86,7 +87,12 @@ class _LeaderScheduler(DispatchingScheduler):
                 return super().add_job(
                     *job, self._ids.declare(job, pending, replace=replace), *others, **named
                 )
-            choose_id = partial(self._ids.add, job, self.get_job, replace=replace)
+            once_at = None
+            if is_one_off(job.trigger):
+                chosen = given.get("next_run_time")
+                due = chosen if chosen and chosen is not undefined else job.trigger.run_date
+                once_at = convert_to_datetime(due, self.timezone, "next_run_time").timestamp()
+            choose_id = partial(self._ids.add, job, self.get_job, replace=replace, once_at=once_at)
             try:
                 return super().add_job(*job, choose_id(), *others, **named)
             except ConflictingIdError:  # another process may just have taken the id for a different job

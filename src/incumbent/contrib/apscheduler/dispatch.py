@@ -101,6 +101,7 @@ class DispatchingScheduler(BaseScheduler):
         self._is_looping = False
         self._ended_by = ""  # the exception that ended the main loop
         self._needs_catch_up = False
+        self._compared = set[str]()  # the persistent stores that were compared with the record in this term
         self._failures = 0
         self._checked_at = 0.0  # the Unix time of the last pass that submitted everything that was due
         self._startup_ids = set[str]()
@@ -157,6 +158,7 @@ class DispatchingScheduler(BaseScheduler):
 
     def _on_elected(self) -> None:
         self._needs_catch_up, self._failures = True, 0
+        self._compared.clear()
         if self.running:
             self.wakeup()
 
@@ -240,12 +242,24 @@ class DispatchingScheduler(BaseScheduler):
                 if following is None or is_in_range(job.trigger, following):
                     self._advance(alias, job, following)
 
+    def _catch_up_stored(self, alias: str, store: Any, now: datetime) -> None:
+        """Continue stored jobs that are behind the record, as they are if each host has its own database."""
+        for job in store.get_due_jobs(now):
+            last = self._leader.last(job.id, describe(job.trigger))
+            if last is not None and job.next_run_time.timestamp() < last:
+                following = run_after(job.trigger, last, now)
+                if following is not None and is_in_range(job.trigger, following):
+                    self._advance(alias, job, following)
+        self._compared.add(alias)
+
     def _run_due(self, alias: str, store: Any, now: datetime, events: list[Any]) -> bool:
         """Record and submit a store's due jobs. Returns False if some of them have to wait."""
         with self._jobstores_lock:
             # A job added since the pass began may not have been compared with the record yet.
             if self._needs_catch_up or not self.running:
                 return False
+            if is_shared(store) and alias not in self._compared:
+                self._catch_up_stored(alias, store, now)
             waiting = deque(due for job in store.get_due_jobs(now) if (due := self._due(store, job, now)))
         # The lock is released meanwhile, so that a slow engine does not block `add_job`.
         begun = self._leader.begin_all(

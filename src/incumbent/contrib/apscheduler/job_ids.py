@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import inspect
 import pickle
+import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -37,6 +38,8 @@ class DefaultIds:
     def __init__(self) -> None:
         self._declared = dict[str, list[NewJob]]()  # by function, in the order of their numbers
         self._added = set[str]()  # functions that this process has added a job for while running
+        self._warned = set[str]()
+        self._one_offs = dict[str, tuple[float, str]]()  # time and arguments of the last to get a plain name
 
     def declare(self, job: NewJob, pending: Iterable[Any], *, replace: bool) -> str:
         """Return the id of a job from a decorator, or one added before the scheduler starts."""
@@ -70,14 +73,17 @@ class DefaultIds:
                 found.append(following)
         return found
 
-    def add(self, job: NewJob, lookup: Callable[[str], Any], *, replace: bool) -> str:
-        """Return the id of a job that is added to a running scheduler: that of an equal job, or a free one."""
+    def add(self, job: NewJob, lookup: Callable[[str], Any], *, replace: bool, once_at: float | None) -> str:
+        """Return the id of a job that is added to a running scheduler: that of an equal job, or a free one.
+
+        `once_at` is the Unix time at which a one-off job is due.
+        """
         name = _name_of(job.func)
         is_first = name not in self._added and name not in self._declared
         self._added.add(name)
-        schedule = describe(job.trigger)
+        schedule, arguments = describe(job.trigger), digest(describe_arguments(job))
         # One job for each set of arguments has an id without the trigger, so that `replace` can find it.
-        distinct = f"{name}@{digest(describe_arguments(job))}"
+        distinct = f"{name}@{arguments}"
         exact = f"{distinct}-{digest(schedule)}"
         if lookup(exact):
             return exact
@@ -86,13 +92,27 @@ class DefaultIds:
                 return distinct
             distinct = exact
         if (stored := lookup(name)) is None:
-            return distinct if name in self._declared else name  # the next start would overwrite it
+            if name in self._declared:
+                return distinct  # the next start would overwrite it
+            if once_at is not None:
+                used_at, used_by = self._one_offs.get(name, (once_at, arguments))
+                if once_at <= used_at <= time.time() and used_by != arguments:
+                    return distinct  # the other job's recorded run would count as this one's
+                self._one_offs[name] = (once_at, arguments)
+            return name
         if _same_arguments(stored, job) and (replace or describe(stored.trigger) == schedule):
             return name
         if replace and is_first and not is_one_off(job.trigger) and not is_one_off(stored.trigger):
             # Most likely a new deployment with edited arguments, which must not duplicate the job.
             logger.warning("job %s replaces one with other arguments; to keep both, give each an id", name)
             return name
+        if replace and name not in self._warned:  # version 0.2.0 replaced it
+            self._warned.add(name)
+            logger.warning(
+                "job %s is not replaced, because the new job has other arguments; both will run. Pass id= "
+                "to choose the job to replace",
+                name,
+            )
         return distinct
 
 
