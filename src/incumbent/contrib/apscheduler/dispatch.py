@@ -227,12 +227,16 @@ class DispatchingScheduler(BaseScheduler):
         with self._jobstores_lock:
             return store.get_next_run_time() if self.running else None
 
+    def _last_run(self, job: Any) -> float | None:
+        """Return the job's last recorded run, unless its trigger was edited since."""
+        return self._leader.last(job.id, describe(job.trigger))
+
     def _catch_up(self, now: datetime) -> None:
         """Continue each recurring job in memory from its last recorded run."""
         self._needs_catch_up = False
         for alias, store in self._jobstores.items():
             for job in () if is_shared(store) else store.get_all_jobs():
-                last = self._leader.last(job.id, describe(job.trigger))
+                last = self._last_run(job)
                 if last is None or job.next_run_time is None or is_one_off(job.trigger):
                     continue
                 override = self._overrides.get(job.id)
@@ -245,7 +249,7 @@ class DispatchingScheduler(BaseScheduler):
     def _catch_up_stored(self, alias: str, store: Any, now: datetime) -> None:
         """Continue stored jobs that are behind the record, as they are if each host has its own database."""
         for job in store.get_due_jobs(now):
-            last = self._leader.last(job.id, describe(job.trigger))
+            last = self._last_run(job)
             if last is not None and job.next_run_time.timestamp() < last:
                 following = run_after(job.trigger, last, now)
                 if following is not None and is_in_range(job.trigger, following):
