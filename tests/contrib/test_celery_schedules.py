@@ -48,6 +48,23 @@ def test_schedule_may_contain_entry_objects(beats):
     assert [beats.run(), beats.run(HOUR)] == [[], ["hourly"]]
 
 
+@pytest.mark.parametrize(
+    ("namespace", "valid", "unknown"),
+    [
+        (None, "incumbent_election", "incumbent_elction"),
+        ("CELERY", "CELERY_INCUMBENT_ELECTION", "CELERY_INCUMBENT_ELCTION"),
+        ("CELERY", "INCUMBENT_URL", "INCUMBENT_ELECTION"),
+    ],
+)
+def test_unknown_setting_is_reported(beats, caplog, namespace, valid, unknown):
+    app = Celery("shop", broker="memory://")
+    app.config_from_object(SimpleNamespace(**{valid: "a", unknown: "b"}), namespace=namespace)
+    app.conf.update(incumbent_url=beats.engine.url, incumbent_scheduler="celery.beat:Scheduler")
+    beats.start(app)
+    assert caplog.text.count("ignores the setting") == 1
+    assert f"ignores the setting {unknown};" in caplog.text
+
+
 def test_failovers_do_not_block_a_frequent_task_behind_an_hourly_one(beats):
     app = beats.app(beat_schedule=tasks(often=1, hourly=HOUR))
     beats.start(app), beats.start(app)

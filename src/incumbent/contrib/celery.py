@@ -35,6 +35,7 @@ __all__ = ["Scheduler"]
 logger = get_logger(__name__)
 
 AROUND: Final = "celery.beat:PersistentScheduler"
+SETTINGS: Final = ("incumbent_url", "incumbent_scheduler", "incumbent_election", "incumbent_ttl")
 LOOK_S_MAX: Final = 0.2
 """How often a beat checks whether it leads."""
 BROKER_TRUSTED_S: Final = 5.0
@@ -83,6 +84,7 @@ class _LeaderBeat(beat.Scheduler):
         )
         super().__init__(app=app, lazy=lazy, **options)
         if not lazy:  # Celery creates a lazy instance only to print its banner
+            _warn_about_unknown_settings(app)
             self._broker.check()
             tasks = {str(dict(entry).get("task")) for entry in app.conf.beat_schedule.values()}
             self._leader.start(app.main or "", tasks - {"celery.backend_cleanup"})
@@ -331,6 +333,16 @@ def _clocked_time(entry: Any) -> float:
     """Return the Unix time of a clocked task, or 0 for any other."""
     at = getattr(entry.schedule, "clocked_time", None)
     return _timestamp(at) if at else 0.0
+
+
+def _warn_about_unknown_settings(app: Any) -> None:
+    """Not an error, because an application may have settings of its own with this prefix."""
+    spellings = [app.conf._to_keys(name) for name in SETTINGS]  # noqa: SLF001  - with the namespace first
+    known = {"INCUMBENT_URL"}.union(*spellings)  # Django's setting
+    for key in app.conf:
+        if "incumbent_" in str(key).lower() and key not in known:
+            valid = ", ".join(each[0] for each in spellings)
+            logger.warning("beat ignores the setting %s; its settings are %s", key, valid)
 
 
 def _wrapped_class(app: Any) -> type:
