@@ -40,7 +40,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         module, _, function = arguments.run.partition(":")
         code: int = getattr(import_module(module), function)(arguments)
-        print(end="", flush=True)  # does nothing if standard output is closed
+        if sys.stdout is not None:
+            sys.stdout.flush()
     except IncumbentError as error:
         print(one_line(f"incumbent: {error}"), file=sys.stderr)
         return EXIT_ERROR
