@@ -48,7 +48,8 @@ async def be(node: str, url: str, count: int) -> None:
             led = dict[int, int]()
             async for change in partitions.changes():
                 led[change.partitions[0]] = len(change.partitions) if change.leads else 0
-                print(time.monotonic(), sum(led.values()), flush=True)
+                # One write, so that a kill cannot leave half a line when output is unbuffered.
+                print(f"{time.monotonic()} {sum(led.values())}\n", end="", flush=True)
             await welcoming
 
 
