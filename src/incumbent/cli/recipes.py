@@ -14,7 +14,6 @@ from incumbent.leadership.results import Outcome, ResultCode
 from incumbent.recipes.cache_ring import SLOTS_CELL
 from incumbent.recipes.partition_admin import read_overview, remove_node
 from incumbent.recipes.slots import decode_slots
-from incumbent.recipes.standby.status import read_standby_status
 
 DRAINED_POLL_S = 0.1
 
@@ -69,6 +68,9 @@ async def _partitions(election: Election) -> RecipeStatus | None:
 
 
 async def _standby(election: Election) -> RecipeStatus | None:
+    # Imported here because it loads the storage code, which other commands do not need.
+    from incumbent.recipes.standby.status import read_standby_status
+
     found = await read_standby_status(_context(election).engine, election.name)
     if found is None:
         return None
