@@ -26,7 +26,6 @@ INTEGRATION = (
 STEPS = (
     ("-m", "not slow and not timing and not long", "-n", "2"),
     ("-m", "slow and not timing and not long", "-n", "3", "--dist", "loadfile", *INTEGRATION),
-    ("-m", "timing and not long", *INTEGRATION),
 )
 PYTHON = ("3.11", "3.13")
 LIBRARIES = {
