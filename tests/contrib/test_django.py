@@ -77,6 +77,15 @@ def test_one_host_runs_the_command_and_another_takes_over(tmp_path) -> None:
     assert faults(acts(server.history)) == []
 
 
+@pytest.mark.slow
+def test_restart_starts_a_killed_command_again(tmp_path) -> None:
+    server = project(tmp_path, repr(SQLITE))
+    with server.running("manage", "lead", "--restart", "--fenced", "worker", "process_orders", "-v", "2"):
+        first = server.next_act()
+        strike(first.pid, signal.SIGKILL, 0)
+        assert server.next_act(first.at_ns, first.pid).pid != first.pid
+
+
 def exit_code(server: Server, *words: str, **environment: str) -> int:
     with server.running(*words, **environment) as process:
         return process.wait(50)

@@ -2,10 +2,11 @@
 
 import asyncio
 import json
+import sqlite3
 import subprocess
 import sys
 import time
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 import pytest
 
@@ -200,4 +201,14 @@ def test_a_wait_reports_the_error_of_a_stopped_server(engine, tmp_path, caplog):
         error = asyncio.run(wait(server.enter_context(EVERY[engine](tmp_path)), server.close))
     assert isinstance(error, incumbent.IncumbentError)
     assert "no response for" not in str(error)
+    assert "lock/x: stopped waiting for the engine; last error: " in caplog.text
+
+
+async def test_a_wait_reports_a_locked_local_database(tmp_path, caplog):
+    async with incumbent.connect(f"local://{tmp_path}/x?busy_timeout=0.2", ttl=20) as cluster:
+        with closing(sqlite3.connect(tmp_path / "x" / "incumbent.db", isolation_level=None)) as other:
+            other.execute("BEGIN IMMEDIATE")
+            async with Lock(cluster, "x").try_hold(2) as term:
+                assert term is None
+            assert "was locked by another process" in str(cluster.last_error)
     assert "lock/x: stopped waiting for the engine; last error: " in caplog.text

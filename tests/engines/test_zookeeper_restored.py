@@ -125,7 +125,8 @@ async def test_a_term_ends_when_the_history_goes_back(tmp_path: Path) -> None:
     """P31, P47: and the next one has a higher token."""
     with service(tmp_path, 1) as running:
         url = running.url("app")
-        async with incumbent.connect(url, ttl=TTL_S, guardian=False) as cluster:
+        # The lease must outlast the start of a JVM, or the term would end by its timeout.
+        async with incumbent.connect(url, ttl=9, guardian=False) as cluster:
             election = cluster.election("e", candidate="a", fenced=True)
             async with asyncio.timeout(30):
                 with pytest.raises(LeadershipLost) as lost:

@@ -5,13 +5,12 @@ import os
 import pytest
 
 SEED = 2507
-"""Its first faults include a kill and a pause on every engine, with and without root."""
 
 
 @pytest.fixture
 def seed(request):
     """Fixed, unless INCUMBENT_TEST_SEED is set. pytest shows the printed command when the test fails."""
-    seed = int(os.environ.get("INCUMBENT_TEST_SEED", SEED))
+    seed = int(os.environ.get("INCUMBENT_TEST_SEED", getattr(request, "param", SEED)))
     print(
         f"To inject the same faults again: INCUMBENT_TEST_SEED={seed} .venv/bin/pytest '{request.node.nodeid}'"
     )

@@ -182,7 +182,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/zookeeper/session_requests.py",
         "or self.unsettled or any(call.anew for call in batch):",
         "or self.unsettled:",
-        (suite("tests/engines/test_zookeeper_partitions.py"),),
+        (suite("tests/engines/test_zookeeper_renewal.py"),),
         promises=("P47",),
     ),
     Mutant(
