@@ -22,9 +22,9 @@ from bench.report import case, parser, show
 from bench.rivals import kafka
 
 import incumbent
-from incumbent.examples.message_log.broker import TopicPartition
-from incumbent.examples.message_log.producer import Producer
-from incumbent.examples.processes import ExampleProcesses
+from incumbent.demo.message_log.broker import TopicPartition
+from incumbent.demo.message_log.producer import Producer
+from incumbent.demo.processes import ExampleProcesses
 from incumbent.recipes.partition_logs import PartitionClient, PartitionLogs
 
 BROKERS: Final = "abc"

@@ -10,14 +10,14 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from incumbent.runtime.formation import client_hello
-from incumbent.runtime.frames import (
+from incumbent.net.address import Address
+from incumbent.net.framing import FrameReader
+from incumbent.voter.transport.formation import client_hello
+from incumbent.voter.transport.frames import (
     FRAME_BYTES_MAX,
-    Address,
     AnswerDone,
     Call,
     CallAnswer,
-    FrameReader,
     Hello,
     Request,
     decode_frame,

@@ -28,7 +28,7 @@ from tests.servers.spaces import Spaces, can_make
 
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.kv.api import PutKey
-from incumbent.runtime.client import ClusterClient
+from incumbent.voter.client.client import ClusterClient
 
 WRITE_TIMEOUT_S: Final = 5.0
 SETTLE_S: Final = 1.0

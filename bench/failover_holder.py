@@ -20,9 +20,9 @@ from bench.report import case, parser, show
 
 from incumbent.check import history
 from incumbent.check.leadership import ElectionVerdict, judge
-from incumbent.cli.demo.faults import FaultKind, inject
-from incumbent.cli.demo.run import TTL_S, running
-from incumbent.cli.demo.view import SilentView
+from incumbent.demo.election.faults import FaultKind, inject
+from incumbent.demo.election.run import TTL_S, running
+from incumbent.demo.election.view import SilentView
 
 
 @dataclass(frozen=True, slots=True)

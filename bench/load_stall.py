@@ -31,8 +31,8 @@ from bench.throughput import CANDIDATES, IN_FLIGHT, Ours, Step, run
 
 from incumbent.engines.cluster import connect
 from incumbent.errors import IncumbentError
-from incumbent.runtime.clock import BoottimeClock
-from incumbent.runtime.config import ELECTION_NS, timing
+from incumbent.system.clock import BoottimeClock
+from incumbent.voter.config import ELECTION_NS, timing
 
 MS: Final = 1_000_000
 PROBE_SLEEP_S: Final = 0.005

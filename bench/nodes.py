@@ -14,13 +14,13 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
-from tests.runtime.ports import free_port
+from tests.net.ports import free_port
 from tests.servers.spaces import Spaces
 
 from incumbent.errors import EngineUnavailable, IncumbentError
 from incumbent.kv.api import Range
-from incumbent.runtime.client import ClusterClient
-from incumbent.runtime.operator import NodeReport, Operator
+from incumbent.voter.client.client import ClusterClient
+from incumbent.voter.client.operator import NodeReport, Operator
 
 START_TIMEOUT_S: Final = 30.0
 CLUSTER: Final = "bench"

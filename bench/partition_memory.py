@@ -18,8 +18,8 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 from bench.busy_partitions import BROKERS, BusyBrokers, settled
 from bench.report import case, parser, show
 
-from incumbent.examples.message_log.broker import HEAD
-from incumbent.examples.message_log.producer import Producer
+from incumbent.demo.message_log.broker import HEAD
+from incumbent.demo.message_log.producer import Producer
 from incumbent.recipes.partition_logs import PartitionClient
 
 BATCH: Final = [b"x" * (200 - HEAD.size)] * 250

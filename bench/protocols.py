@@ -28,10 +28,10 @@ from incumbent.consensus.protocols import PROTOCOLS
 from incumbent.ids import NodeId
 from incumbent.kv.api import PutKey
 from incumbent.node.api import RequestDone, RequestResult
-from incumbent.runtime.config import timing
 from incumbent.sim.network import MS
 from incumbent.sim.voter import SimVoter
 from incumbent.sim.world import SimWorld, WorldConfig
+from incumbent.voter.config import timing
 
 SETTLE_NS: Final = 2_000 * MS
 ASK_EVERY_NS: Final = MS // 5

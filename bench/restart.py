@@ -21,7 +21,7 @@ from bench.report import case, parser, percentile, show
 from tests.servers.every import EVERY
 
 import incumbent
-from incumbent.runtime.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock
 
 TTL_S: Final = 5.0
 CLOCK: Final = BoottimeClock()

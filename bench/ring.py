@@ -22,11 +22,11 @@ from bench.nodes import running
 from bench.report import case, parser, show
 from bench.rivals.sentinel import sentinels
 
+from incumbent.demo.cache import node as example
+from incumbent.demo.cache.client import CacheClient
+from incumbent.demo.cache.messages import CacheAnswer, CacheRequest
+from incumbent.demo.processes import ExampleProcesses
 from incumbent.errors import OutcomeUnknown
-from incumbent.examples.cache import node as example
-from incumbent.examples.cache.client import CacheClient
-from incumbent.examples.cache.messages import CacheAnswer, CacheRequest
-from incumbent.examples.processes import ExampleProcesses
 
 NODES: Final = "abc"
 KEYS: Final = [f"key-{number}" for number in range(64)]

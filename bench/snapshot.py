@@ -24,8 +24,8 @@ from bench.report import machine, parser
 
 from incumbent.errors import IncumbentError, OutcomeUnknown
 from incumbent.kv.api import PutKey, Range
-from incumbent.runtime.client import ClusterClient
-from incumbent.runtime.operator import Operator
+from incumbent.voter.client.client import ClusterClient
+from incumbent.voter.client.operator import Operator
 
 MIB: Final = 1024 * 1024
 VALUE_BYTES: Final = 256 * 1024
@@ -153,8 +153,8 @@ async def until_heard(nodes: Nodes, name: str) -> None:
 
 
 async def take_snapshot(nodes: Nodes, leader: str) -> None:
-    from incumbent.runtime.operator import OperatorConnection
-    from incumbent.runtime.operator_frames import TakeSnapshot
+    from incumbent.voter.client.operator import OperatorConnection
+    from incumbent.voter.transport.operator_frames import TakeSnapshot
 
     async with OperatorConnection.dial(CLUSTER, nodes.addresses[leader]) as line:
         await line.ask(TakeSnapshot())

@@ -22,8 +22,8 @@ from bench.report import case, parser, show
 from bench.rivals.sentinel import sentinels
 
 import incumbent
-from incumbent.examples.matching_engine.__main__ import Replicas, any_order, run
-from incumbent.examples.matching_engine.judge import judge
+from incumbent.demo.matching_engine.__main__ import Replicas, any_order, run
+from incumbent.demo.matching_engine.judge import judge
 from incumbent.recipes.standby import StandbyClient
 
 CLIENTS: Final = 4

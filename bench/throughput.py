@@ -29,8 +29,8 @@ from incumbent.engines.cluster.reference import ClusterReference
 from incumbent.errors import WatchLost
 from incumbent.ids import LeaseId
 from incumbent.kv.api import PutKey
-from incumbent.runtime.client import ClusterClient
-from incumbent.runtime.frames import Renew, Request, Submit
+from incumbent.voter.client.client import ClusterClient
+from incumbent.voter.transport.frames import Renew, Request, Submit
 
 IN_FLIGHT: Final = (1, 16, 64)
 CANDIDATES: Final = 16

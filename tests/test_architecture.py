@@ -1,6 +1,6 @@
 """The map in docs/internals/architecture.md names files, classes and functions that exist.
 
-How to read a failure: ``runtime/driver.py: Driver.call`` is on the page and not in that file. After a renaming write the new name there;
+How to read a failure: ``voter/loop/driver.py: Driver.call`` is on the page and not in that file. After a renaming write the new name there;
 if the code goes another way now, correct the journey.
 """
 

@@ -6,6 +6,7 @@ Read from the source text, so imports under TYPE_CHECKING and inside functions c
 from __future__ import annotations
 
 import ast
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -20,7 +21,9 @@ LAYERS: tuple[tuple[str, ...], ...] = (
     ("consensus", "kv", "check"),
     ("node",),
     ("ports",),
-    ("runtime",),
+    ("system",),
+    ("net", "storage"),
+    ("voter",),
     ("engines",),
     ("fencing",),
     ("guardian",),
@@ -29,17 +32,17 @@ LAYERS: tuple[tuple[str, ...], ...] = (
     ("server",),
     ("run",),
     ("sim", "testing"),
-    ("contrib", "examples"),
+    ("contrib", "demo"),
     ("cli",),
     ("__main__",),
 )
 RANK = {name: rank for rank, line in enumerate(LAYERS) for name in line}
 
-PURE = (
-    "errors", "ids", "durations", "consensus", "kv", "check", "node", "engines/api.py", "recipes/ticks.py", "recipes/view.py",
-    "leadership/results.py", "leadership/session/lease.py", "leadership/campaign/preference.py",
-    *(f"leadership/view/{name}.py" for name in ("control", "explanation", "history", "leader", "member_value")),
-)  # fmt: skip
+VOTER_USERS = ("voter/", "engines/cluster/", "server/", "sim/", "testing/", "cli/")
+"""Everything else works without the built-in cluster's server code."""
+
+PURE = ("errors", "ids", "durations", "consensus", "kv", "check", "node", "engines/api", "leadership/rules")
+"""These are pure, and so is every module whose docstring starts with a paragraph that says PURE."""
 IMPURE_MODULES = {
     "asyncio", "concurrent", "ctypes", "datetime", "io", "logging", "multiprocessing", "os", "pathlib", "select",
     "selectors", "shutil", "signal", "socket", "sqlite3", "ssl", "subprocess", "sys", "tempfile", "threading", "time",
@@ -48,12 +51,16 @@ IMPURE_MODULES = {
 IMPURE_CALLS = {"open", "print", "input", "__import__", "exec", "eval"}
 
 # The faces at the top may import everything; the package's own page re-exports the public names.
-FACES = {"__init__", "blocking"}
+FACES = {"__init__", "_moved", "blocking"}
 
 
 def layer_of(path: Path, root: Path) -> str:
     first = path.relative_to(root).parts[0]
     return first.removesuffix(".py")
+
+
+def source_of(module: str, root: Path) -> Path:
+    return root.parent.joinpath(module.replace("incumbent", root.name, 1).replace(".", "/") + ".py")
 
 
 def imported_modules(tree: ast.Module) -> list[tuple[int, str]]:
@@ -67,13 +74,22 @@ def imported_modules(tree: ast.Module) -> list[tuple[int, str]]:
             elif node.module == "incumbent":
                 found += [(node.lineno, f"incumbent.{alias.name}") for alias in node.names]
             else:
-                found.append((node.lineno, node.module or ""))
+                named = (f"{node.module}.{alias.name}" for alias in node.names)
+                modules = {each if source_of(each, SRC).exists() else node.module or "" for each in named}
+                found += [(node.lineno, module) for module in sorted(modules)]
     return found
 
 
 def is_pure(path: Path, root: Path) -> bool:
     relative = path.relative_to(root).as_posix()
-    return any(relative in (p, f"{p}.py") or relative.startswith(f"{p}/") for p in PURE)
+    if any(relative == f"{p}.py" or relative.startswith(f"{p}/") for p in PURE):
+        return True
+    return path.exists() and "PURE" in (ast.get_docstring(parsed(path)) or "").partition("\n\n")[0]
+
+
+@cache
+def parsed(path: Path) -> ast.Module:
+    return ast.parse(path.read_text())
 
 
 def violations(root: Path) -> list[str]:
@@ -87,23 +103,25 @@ def violations(root: Path) -> list[str]:
         if here not in RANK:
             bad.append(f"{where}: {here!r} is not a layer")
             continue
-        tree = ast.parse(path.read_text())
+        tree = parsed(path)
         for line, module in imported_modules(tree):
             if module == "relative import":
                 bad.append(f"{where}:{line}: relative import; write it in full")
             if module == "incumbent" or module.startswith("incumbent."):
                 there = module.split(".")[1] if "." in module else "incumbent"
-                if here == "examples" and module == "incumbent":
+                if here == "demo" and module == "incumbent":
                     continue  # they are programs of users
                 if there in FACES or there not in RANK:
                     bad.append(f"{where}:{line}: imports {module}, which is no layer below")
                 elif there != here and RANK[there] >= RANK[here] and (here, there) != ("ids", "errors"):
                     bad.append(f"{where}:{line}: {here} imports {module}; imports only point down")
+                elif there == "voter" and not where.startswith(VOTER_USERS):
+                    bad.append(f"{where}:{line}: imports {module}, which belongs to the built-in cluster")
             if is_pure(path, root):
                 if module.split(".")[0] in IMPURE_MODULES:
                     bad.append(f"{where}:{line}: a PURE layer imports {module}")
                 above = module.startswith("incumbent.") and RANK.get(module.split(".")[1], -1) > RANK["node"]
-                if above and module.removeprefix("incumbent.").replace(".", "/") + ".py" not in PURE:
+                if above and not is_pure(source_of(module, root), root):
                     bad.append(f"{where}:{line}: a PURE layer imports {module}")
         if is_pure(path, root):
             bad += [f"{where}:{line}: a PURE layer calls {name}" for line, name in impure_calls(tree)]
@@ -142,7 +160,7 @@ def imports(root: Path) -> dict[str, set[str]]:
     graph: dict[str, set[str]] = {}
     for where, path in paths.items():
         wanted = set()
-        for node in ast.walk(ast.parse(path.read_text())):
+        for node in ast.walk(parsed(path)):
             if isinstance(node, ast.Import):
                 wanted |= {alias.name for alias in node.names}
             elif isinstance(node, ast.ImportFrom) and node.module:
@@ -177,6 +195,32 @@ def test_no_imports_go_in_circles() -> None:
     assert circles(imports(SRC)) == []
 
 
+def folder_circles(graph: dict[str, set[str]], package: str) -> list[list[str]]:
+    """Circles between the modules and folders of one package, with each folder taken as a whole."""
+
+    def child(path: str) -> str:
+        return path.removeprefix(package).partition("/")[0]
+
+    children: dict[str, set[str]] = {}
+    for path, imported in graph.items():
+        if path.startswith(package):
+            inside = {child(each) for each in imported if each.startswith(package)}
+            children.setdefault(child(path), set()).update(inside - {child(path)})
+    return circles(children)
+
+
+def test_no_folders_import_each_other() -> None:
+    graph = imports(SRC)
+    packages = [path.removesuffix("__init__.py") for path in graph if path.endswith("/__init__.py")]
+    assert {each: found for each in packages if (found := folder_circles(graph, each))} == {}
+
+
+def test_a_planted_circle_of_folders_is_found() -> None:
+    graph = {"p/a.py": {"p/b/x.py"}, "p/b/x.py": set(), "p/b/y.py": {"p/a.py"}}
+    assert circles(graph) == []
+    assert folder_circles(graph, "p/") == [["a.py", "b"]]
+
+
 def test_imports_only_point_down_and_pure_layers_are_pure() -> None:
     assert violations(SRC) == []
 
@@ -189,11 +233,11 @@ def test_every_layer_of_the_design_exists() -> None:
 @pytest.mark.parametrize(
     ("path", "source", "says"),
     [
-        ("kv/bad.py", "from incumbent.runtime import driver\n", "imports only point down"),
+        ("kv/bad.py", "from incumbent.voter import config\n", "imports only point down"),
         ("kv/bad.py", "import incumbent.consensus.api\n", "imports only point down"),
         ("kv/bad.py", "from incumbent import node\n", "imports only point down"),
-        ("runtime/bad.py", "import incumbent\n", "no layer below"),
-        ("recipes/bad.py", "import incumbent.examples.cache\n", "imports only point down"),
+        ("voter/bad.py", "import incumbent\n", "no layer below"),
+        ("recipes/bad.py", "import incumbent.demo.cache\n", "imports only point down"),
         ("node/bad.py", "def f():\n    import socket\n", "PURE layer imports socket"),
         (
             "consensus/bad.py",
@@ -205,15 +249,17 @@ def test_every_layer_of_the_design_exists() -> None:
             "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    from incumbent.engines import api\n",
             "imports only point down",
         ),
-        ("leadership/session/lease.py", "from time import monotonic\n", "PURE layer imports time"),
+        ("leadership/rules/lease.py", "from time import monotonic\n", "PURE layer imports time"),
         (
-            "leadership/session/lease.py",
+            "leadership/rules/lease.py",
             "import incumbent.engines.registry\n",
             "PURE layer imports incumbent.engines",
         ),
         ("check/bad.py", "x = open('y')\n", "PURE layer calls open()"),
         ("node/bad.py", "import random\nx = random.random()\n", "the global generator"),
         ("engines/bad.py", "from . import api\n", "relative import"),
+        ("engines/redis/bad.py", "import incumbent.voter.config\n", "belongs to the built-in cluster"),
+        ("recipes/bad.py", '"""A rule. PURE."""\nimport time\n', "PURE layer imports time"),
         ("nowhere/bad.py", "", "is not a layer"),
     ],
 )

@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import assert_type
 
 import incumbent
-from incumbent.leadership.view.leader import Unknown
+from incumbent.leadership.rules.leader import Unknown
 
 
 def _types(cluster: incumbent.Cluster) -> None:

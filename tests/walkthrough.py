@@ -16,7 +16,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from threading import Timer
 
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 
 BLOCK = re.compile(r"^```(python|console)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 NAMED = re.compile(r"# (\w+\.py)\n")

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from bench.report import case
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 from tests.servers.redis import PRIMARY, REPLICA, Redis, RedisError, program, redis
 
 DOWN_AFTER_MS: Final = 1000

@@ -2,6 +2,6 @@
 
 import sys
 
-from incumbent.examples.matching_engine.__main__ import main
+from incumbent.demo.matching_engine.__main__ import main
 
 sys.exit(main())

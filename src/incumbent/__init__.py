@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from incumbent import _moved
 from incumbent.errors import (
     EngineError,
     EngineUnavailable,
@@ -28,17 +29,19 @@ from incumbent.errors import (
 
 if TYPE_CHECKING:
     from incumbent import blocking
-    from incumbent.leadership.campaign.preference import Preference
     from incumbent.leadership.connect import Cluster, connect
     from incumbent.leadership.election import Election
     from incumbent.leadership.events import EventKind, TermEvent
     from incumbent.leadership.results import Handover, Outcome
-    from incumbent.leadership.session.lease import Reason, State
+    from incumbent.leadership.rules.history import Record
+    from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Leader
+    from incumbent.leadership.rules.lease import Reason, State
+    from incumbent.leadership.rules.preference import Preference
     from incumbent.leadership.term import Term
-    from incumbent.leadership.view.history import Record
-    from incumbent.leadership.view.leader import UNKNOWN, Candidate, Leader
 
 __version__ = "0.3.0"
+
+_moved.install()
 
 __all__ = [
     "UNKNOWN",
@@ -74,18 +77,18 @@ __all__ = [
 # These import asyncio, which takes 45 ms, most of the time that the import may take. A program that needs only the errors,
 # such as a resource that checks tokens, should not pay for it. So they are imported at their first use.
 _HOMES = {
-    "UNKNOWN": "view.leader",
-    "Candidate": "view.leader",
+    "UNKNOWN": "rules.leader",
+    "Candidate": "rules.leader",
     "Handover": "results",
     "Outcome": "results",
-    "Record": "view.history",
+    "Record": "rules.history",
     "Cluster": "connect",
     "Election": "election",
     "EventKind": "events",
-    "Leader": "view.leader",
-    "Preference": "campaign.preference",
-    "Reason": "session.lease",
-    "State": "session.lease",
+    "Leader": "rules.leader",
+    "Preference": "rules.preference",
+    "Reason": "rules.lease",
+    "State": "rules.lease",
     "Term": "term",
     "TermEvent": "events",
     "connect": "connect",

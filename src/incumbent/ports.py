@@ -1,7 +1,7 @@
 """What the pure core needs from its surroundings: a clock, a disk and a network, as interfaces.
 Also the hook by which an engine reports the errors that it retries.
 
-The real implementations are in `runtime`, the simulated ones in `sim`. One suite of tests runs on both.
+The real implementations are in `system`, `storage` and `voter`, the simulated ones in `sim`. One suite of tests runs on both.
 """
 
 from __future__ import annotations

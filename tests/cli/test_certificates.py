@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from incumbent.cli import main
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 
 PAGE = Path(__file__).parents[2] / "docs" / "engines" / "cluster.md"
 SEQUENCE = PAGE.read_text().partition("```sh\n")[2].partition("```")[0]

@@ -19,7 +19,19 @@ from incumbent.cli import build_parser, cluster, elections, main, without_progra
 from incumbent.cli.arguments import ELECTION_VERBS, GROUPS
 
 ROOT = Path(__file__).parent.parent.parent
-LAYERS = ["engines", "leadership", "runtime", "consensus", "node", "kv", "guardian", "fencing", "server"]
+LAYERS = [
+    "engines",
+    "leadership",
+    "voter",
+    "storage",
+    "net",
+    "consensus",
+    "node",
+    "kv",
+    "guardian",
+    "fencing",
+    "server",
+]
 
 CLEAN = [
     {"event": "elected", "time_ns": 1, "election": "e", "candidate": "a", "process": "1@1", "token": 2, "deadline_ns": 9},

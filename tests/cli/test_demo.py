@@ -17,16 +17,16 @@ import pytest
 
 from incumbent.check import history
 from incumbent.check.history import HistoryEventKind as EventName
-from incumbent.cli.demo.faults import SHOWN, Failover, FaultKind, LeadershipBoard
-from incumbent.cli.demo.guardians import GuardianProcesses
-from incumbent.cli.demo.nodes import DemoFailed, DemoNodes, DemoProcess, free_ports
-from incumbent.cli.demo.recorder import Recorder, TermRecorder, process_name
-from incumbent.cli.demo.view import TITLES, TerminalView
-from incumbent.cli.demo.worker import DemoWorker, ResourceClient
-from incumbent.leadership.campaign.preference import Preference
+from incumbent.demo.election.faults import SHOWN, Failover, FaultKind, LeadershipBoard
+from incumbent.demo.election.guardians import GuardianProcesses
+from incumbent.demo.election.nodes import DemoFailed, DemoNodes, DemoProcess, free_ports
+from incumbent.demo.election.recorder import Recorder, TermRecorder, process_name
+from incumbent.demo.election.view import TITLES, TerminalView
+from incumbent.demo.election.worker import DemoWorker, ResourceClient
 from incumbent.leadership.connect import connect
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.rules.preference import Preference
 
 PATIENCE_S = 30.0
 
@@ -157,7 +157,7 @@ async def test_a_node_that_dies_is_named_with_the_end_of_its_log(tmp_path: Path)
 
 
 async def test_a_wait_is_bounded_and_shows_every_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("incumbent.cli.demo.faults.WAIT_S_MAX", 0.01)
+    monkeypatch.setattr("incumbent.demo.election.faults.WAIT_S_MAX", 0.01)
     nodes = DemoNodes(tmp_path, ttl=1.0, on_line=lambda _name, _message: None)
     for name in ("a", "b", "c", "resource"):
         (tmp_path / f"{name}.log").write_text(f"last words of {name}\n")

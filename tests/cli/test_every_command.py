@@ -12,7 +12,7 @@ import pytest
 
 from incumbent.cli import main
 from incumbent.cli.arguments import ELECTION_VERBS
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 
 NEEDS_CANDIDATE = {"drain", "undrain", "remove", "anoint", "evict"}
 ENGINE_COMMANDS = {

@@ -9,7 +9,7 @@ import pytest
 from incumbent.cli.settings import settings
 from incumbent.errors import InvalidInput
 from incumbent.node.limits import Limits
-from incumbent.runtime.config import check_config
+from incumbent.voter.config import check_config
 
 NODE = {"node": "a", "data_dir": "d", "listen": "127.0.0.1:7400"}
 

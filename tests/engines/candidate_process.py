@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 import incumbent
-from incumbent.cli.demo.recorder import CLOCK, Recorder, TermRecorder
+from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder
 from incumbent.errors import IncumbentError
 from incumbent.leadership.term import Term
 

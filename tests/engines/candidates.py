@@ -14,8 +14,8 @@ from typing import Final
 
 from incumbent.check.history import HistoryEvent, HistoryEventKind, parse
 from incumbent.check.leadership import ElectionVerdict, judge
-from incumbent.cli.demo.guardians import GuardianProcesses
-from incumbent.cli.demo.recorder import CLOCK, Recorder, process_name
+from incumbent.demo.election.guardians import GuardianProcesses
+from incumbent.demo.election.recorder import CLOCK, Recorder, process_name
 from tests.servers import family
 
 ROOT: Final = Path(__file__).parents[2]

@@ -15,8 +15,8 @@ from typing import Any
 
 from incumbent.engines.api import Roster
 from incumbent.engines.cluster import members
-from incumbent.runtime.client import ClusterClient
-from tests.runtime.ports import free_addresses
+from incumbent.voter.client.client import ClusterClient
+from tests.net.ports import free_addresses
 
 ROOT = Path(__file__).parent.parent.parent
 NAMES = ("a", "b", "c")

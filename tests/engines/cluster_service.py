@@ -16,9 +16,9 @@ from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.engines.cluster.voter_link import VoterLink
 from incumbent.errors import WatchLost
 from incumbent.ids import DEFAULT_PROTOCOL, Revision
-from incumbent.runtime.config import VoterConfig
-from incumbent.runtime.voter import Voter
-from tests.runtime.cluster import CLUSTER, Cluster
+from incumbent.voter.config import VoterConfig
+from incumbent.voter.voter import Voter
+from tests.voter.cluster import CLUSTER, Cluster
 
 MS = 1_000_000
 TIMING = Timing(heartbeat_ns=40 * MS, election_timeout_min_ns=250 * MS, election_timeout_max_ns=500 * MS)

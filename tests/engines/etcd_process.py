@@ -20,8 +20,8 @@ import incumbent
 from incumbent.check import history
 from incumbent.check.history import HistoryEvent, HistoryEventKind
 from incumbent.check.leadership import ElectionJudgement, ElectionVerdict, judge
-from incumbent.cli.demo.recorder import CLOCK, Recorder, TermRecorder, process_name
-from incumbent.runtime.parent_death import die_with
+from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder, process_name
+from incumbent.system.parent_death import die_with
 
 ROOT = Path(__file__).parents[2]
 ELECTION = "e"

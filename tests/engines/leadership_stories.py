@@ -21,9 +21,9 @@ from incumbent.errors import EngineUnavailable, LeadershipLost, OutcomeUnknown
 from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
-from incumbent.runtime.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock
 
 TTL_S: Final = 1.0
 PATIENCE_S: Final = 15.0

@@ -22,7 +22,7 @@ from incumbent.kv.api import (
     encode,
 )
 from incumbent.kv.machine import Machine
-from incumbent.runtime.watches import Watches
+from incumbent.voter.loop.watches import Watches
 
 TERM = Term(1)
 VOTERS = {"a": ("127.0.0.1", 7001)}

@@ -16,7 +16,7 @@ from incumbent.engines.cluster.remote import open_remote
 from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.testing import CHECKS, Check, run_check
 from tests.engines.cluster_service import NAMES, ClusterService, steady_cluster
-from tests.runtime.cluster import CLUSTER, Cluster
+from tests.voter.cluster import CLUSTER, Cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
 

@@ -13,7 +13,7 @@ from incumbent.engines.cluster import connect
 from incumbent.engines.cluster.ender import make_ender
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, WatchLost
 from tests.engines.cluster_processes import trio
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(90)]
 

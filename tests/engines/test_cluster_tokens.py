@@ -10,7 +10,7 @@ from incumbent.consensus.api import MembershipChange
 from incumbent.engines.api import Claimed
 from incumbent.engines.cluster import connect
 from incumbent.node.api import RequestDone
-from tests.runtime.cluster import cluster
+from tests.voter.cluster import cluster
 
 pytestmark = pytest.mark.slow
 

@@ -28,7 +28,7 @@ from incumbent.errors import (
     Overloaded,
 )
 from incumbent.ids import LeaseId
-from incumbent.leadership.view.leader import leader_of
+from incumbent.leadership.rules.leader import leader_of
 from tests.engines.etcd_engines import (
     NUMBERS,
     PATIENCE_S,

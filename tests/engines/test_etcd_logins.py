@@ -27,7 +27,7 @@ from tests.engines.etcd_engines import (
     text,
 )
 from tests.engines.etcd_service import EtcdService, serving
-from tests.runtime.certificates import Authority
+from tests.net.certificates import Authority
 from tests.servers.etcd import VERSIONS
 
 pytestmark = pytest.mark.slow

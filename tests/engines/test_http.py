@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from incumbent.engines import http
-from incumbent.engines.http import HttpClient
 from incumbent.errors import OutcomeUnknown
+from incumbent.net import http
+from incumbent.net.http import HttpClient
 
 FORGETS_S = 0.2
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

@@ -19,16 +19,16 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from incumbent.engines.http import HttpClient, parse_retry_after
 from incumbent.engines.kubernetes import access as access_module
 from incumbent.engines.kubernetes import connect, credentials, parse
 from incumbent.engines.kubernetes.access import open_access
 from incumbent.engines.kubernetes.reference import KubernetesReference
 from incumbent.engines.kubernetes.settings import KubernetesSettings, find_settings
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown
-from incumbent.runtime.tls import TlsFiles
+from incumbent.net.http import HttpClient, parse_retry_after
+from incumbent.net.tls import TlsFiles
 from incumbent.testing.kubernetes import KubernetesFake
-from tests.runtime.certificates import Authority
+from tests.net.certificates import Authority
 
 YAML = """
 apiVersion: v1

@@ -12,7 +12,7 @@ from incumbent.engines.api import Engine
 from incumbent.engines.local.engine import LocalEngine
 from tests.engines.cluster_service import ClusterService, steady_cluster
 from tests.engines.leadership_stories import STORIES, Story, perform
-from tests.runtime.cluster import Cluster
+from tests.voter.cluster import Cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
 

@@ -21,7 +21,7 @@ from incumbent.engines.local.reference import LocalReference
 from incumbent.engines.local.schema import APPLICATION_ID
 from incumbent.engines.local.store import LocalStore
 from incumbent.errors import EngineError, EngineUnavailable, InvalidInput, StorageCorrupt, Unsupported
-from incumbent.runtime.mounts import refuse_network_file_system
+from incumbent.system.mounts import refuse_network_file_system
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,7 @@ from incumbent.errors import (
     WatchLost,
 )
 from tests.engines.leading import ended_by_the_guardian, incarnation_raised, lead, opened, until_reached
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 from tests.servers.redis import DEBIAN, REPLICA, Redis, redis
 from tests.servers.wallclock import WallClock
 

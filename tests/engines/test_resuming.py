@@ -17,7 +17,7 @@ from incumbent.check.history import HistoryEvent, HistoryEventKind
 from incumbent.engines import registry
 from incumbent.errors import StaleToken
 from incumbent.fencing.sqlite import Fence
-from incumbent.runtime.machine_id import machine_id
+from incumbent.system.machine_id import machine_id
 from tests.engines import user_program
 from tests.engines.candidates import PATIENCE_S, Candidates, candidates
 from tests.servers.every import EVERY

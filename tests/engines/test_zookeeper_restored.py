@@ -15,7 +15,7 @@ from incumbent.engines.api import CellWrite, Claimed
 from incumbent.engines.zookeeper import connect
 from incumbent.errors import EngineError, IncarnationChanged, LeadershipLost
 from incumbent.ids import split_token
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.lease import Reason
 from tests.engines.zookeeper_service import ZooKeeperService, service
 
 pytestmark = pytest.mark.slow

@@ -19,7 +19,7 @@ from incumbent.engines.api import CellWrite, Claimed
 from incumbent.engines.zookeeper.ender import make_ender
 from incumbent.errors import EngineUnavailable
 from tests.engines.zookeeper_service import PATIENT
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 from tests.servers.zookeeper import zookeeper
 
 pytestmark = pytest.mark.slow

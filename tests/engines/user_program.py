@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 import incumbent
-from incumbent.cli.demo.recorder import CLOCK, Recorder, TermRecorder
+from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder
 from incumbent.fencing.sqlite import Fence
 
 ELECTION = "scheduler"

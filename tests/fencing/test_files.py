@@ -23,7 +23,7 @@ from incumbent.errors import (
 from incumbent.fencing import files, filestate
 from incumbent.fencing.files import Draft, Fence
 from incumbent.fencing.refusals import OnRefused
-from incumbent.runtime import mounts
+from incumbent.system import mounts
 from tests.fencing.forking import in_a_child
 from tests.fencing.suite import ELECTION, LockingSuite, Sink
 

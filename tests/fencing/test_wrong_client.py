@@ -16,7 +16,7 @@ import pytest
 
 from incumbent.check.history import parse
 from incumbent.check.leadership import ElectionJudgement, ElectionVerdict, judge
-from incumbent.cli.demo.recorder import Recorder, process_name
+from incumbent.demo.election.recorder import Recorder, process_name
 from tests.fencing.sinks import ELECTION, Places, lines, prepare
 from tests.fencing.test_http_servers import worker
 from tests.fencing.wrong_client import LATE_WRITES

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import incumbent
-from incumbent.cli.demo.recorder import Recorder, TermRecorder
+from incumbent.demo.election.recorder import Recorder, TermRecorder
 from incumbent.errors import EngineUnavailable, LeadershipLost, StaleToken
 from tests.fencing.sinks import ELECTION, Places, Write, opened
 

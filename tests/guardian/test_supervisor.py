@@ -17,7 +17,7 @@ from incumbent.guardian import helper as helper_module
 from incumbent.guardian import supervisor
 from incumbent.guardian.supervisor import Guardian
 from tests.guardian.harness import Order, install_recorder, is_guardian
-from tests.runtime.test_syscalls import remove_pidfd
+from tests.system.test_syscalls import remove_pidfd
 
 pytestmark = pytest.mark.slow
 

@@ -18,8 +18,8 @@ from incumbent.errors import Unsupported
 from incumbent.guardian import watchdog_client as client_module
 from incumbent.guardian.watchdog import ORDER, READY, RELEASED, Watchdog
 from incumbent.guardian.watchdog_client import WatchdogClient
-from incumbent.runtime.process import open_pidfd, process_start_ticks
-from incumbent.runtime.syscalls import pidfd_open
+from incumbent.system.process import open_pidfd, process_start_ticks
+from incumbent.system.syscalls import pidfd_open
 
 NS = 1_000_000_000
 PATIENCE_S = 20.0

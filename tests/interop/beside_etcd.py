@@ -9,7 +9,7 @@ from typing import Final
 
 import pytest
 
-from incumbent.cli.demo.recorder import CLOCK
+from incumbent.demo.election.recorder import CLOCK
 from tests.engines.etcd_service import FAST
 from tests.interop import programs
 from tests.interop.candidates import Foreign, Ours

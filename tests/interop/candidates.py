@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.check.history import HistoryEventKind
-from incumbent.cli.demo.guardians import GuardianProcesses
-from incumbent.cli.demo.recorder import CLOCK, Recorder, process_name
+from incumbent.demo.election.guardians import GuardianProcesses
+from incumbent.demo.election.recorder import CLOCK, Recorder, process_name
 from tests.interop.judge import Trouble
 from tests.interop.ours import ELECTION
 from tests.interop.relay import Relay

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 import incumbent
-from incumbent.cli.demo.recorder import CLOCK, Recorder, TermRecorder
+from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder
 
 ELECTION: Final = "e"
 ACT_EVERY_S: Final = 0.02

@@ -14,7 +14,7 @@ import incumbent
 from incumbent import blocking
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, Unsupported
 from incumbent.leadership.blocking.portal import Portal
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
 from tests.leadership.test_real_time import run_script
 

@@ -20,7 +20,7 @@ from incumbent.leadership.campaign.candidate import CLAIM_AGAIN_S
 from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.session.lease import Reason, State
+from incumbent.leadership.rules.lease import Reason, State
 from incumbent.leadership.term import Term
 from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until

@@ -15,7 +15,7 @@ import pytest
 from incumbent.engines.api import Session
 from incumbent.errors import LeadershipLost, Unsupported
 from incumbent.leadership.connect import Cluster
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.supervision import body as body_module
 from incumbent.leadership.supervision.body import Body
 from incumbent.leadership.supervision.options import OnStuck

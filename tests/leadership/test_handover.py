@@ -8,12 +8,12 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from incumbent.errors import InvalidInput, LeadershipLost
-from incumbent.leadership.campaign.preference import Preference
+from incumbent.leadership.campaign.monitor import LOOK_AGAIN_S_MIN
 from incumbent.leadership.election import Election
 from incumbent.leadership.events import EventKind
 from incumbent.leadership.results import Handover, ResultCode
-from incumbent.leadership.session.lease import Reason
-from incumbent.leadership.supervision.monitor import LOOK_AGAIN_S_MIN
+from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.term import Term
 from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until

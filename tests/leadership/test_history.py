@@ -6,10 +6,9 @@ import pytest
 
 from incumbent.engines.api import Cell, Entry, Roster
 from incumbent.errors import EngineError
-from incumbent.leadership.campaign.preference import QueueEntry, queue_of
-from incumbent.leadership.view.control import Control, Paused, Successor
-from incumbent.leadership.view.explanation import StatementCode, explain
-from incumbent.leadership.view.history import (
+from incumbent.leadership.rules.control import Control, Paused, Successor
+from incumbent.leadership.rules.explanation import StatementCode, explain
+from incumbent.leadership.rules.history import (
     HISTORY_BYTES_MAX,
     HISTORY_CELL,
     NOT_KNOWN,
@@ -22,8 +21,9 @@ from incumbent.leadership.view.history import (
     with_end,
     with_start,
 )
-from incumbent.leadership.view.leader import Leader, candidates_of, find_leader, leader_of
-from incumbent.leadership.view.member_value import UNSAID, CandidateInfo
+from incumbent.leadership.rules.leader import Leader, candidates_of, find_leader, leader_of
+from incumbent.leadership.rules.member_value import UNSAID, CandidateInfo
+from incumbent.leadership.rules.preference import QueueEntry, queue_of
 
 NOTHING = Control()
 

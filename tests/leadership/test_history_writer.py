@@ -6,8 +6,8 @@ import asyncio
 
 from incumbent.engines.api import Cell
 from incumbent.errors import EngineUnavailable
-from incumbent.leadership.view import history
-from incumbent.leadership.view.history import HISTORY_CELL, RECORDS_MAX, Record
+from incumbent.leadership.rules import history
+from incumbent.leadership.rules.history import HISTORY_CELL, RECORDS_MAX, Record
 from incumbent.leadership.view.history_writer import GATHER_S, LAST_WORDS_S
 from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import Lab

@@ -13,7 +13,7 @@ import pytest
 from incumbent import blocking
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost
 from tests.engines.programs import run
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 
 pytestmark = pytest.mark.slow
 

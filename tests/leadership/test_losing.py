@@ -20,7 +20,7 @@ from incumbent.errors import (
 )
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.session.lease import Reason, State
+from incumbent.leadership.rules.lease import Reason, State
 from incumbent.leadership.term import Term
 from incumbent.sim.loop import Simulation, simulate
 from tests.engines.stranger import StrangerEngine

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from incumbent.engines.api import MEMBER_VALUE_BYTES_MAX, Entry
 from incumbent.errors import InvalidInput
-from incumbent.leadership.view.member_value import (
+from incumbent.leadership.rules.member_value import (
     MARK,
     TEXT_MARK,
     UNSAID,

@@ -12,15 +12,15 @@ from incumbent.engines.api import CellWrite
 from incumbent.errors import EngineError, InvalidInput, LeadershipLost, OutcomeUnknown, Overloaded
 from incumbent.leadership.campaign.candidate import GROUP
 from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX
-from incumbent.leadership.campaign.preference import Preference
-from incumbent.leadership.operations.operations import Operations
+from incumbent.leadership.operations import Operations
 from incumbent.leadership.results import ResultCode
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.control import CONTROL_CELL, DRAINED_MAX
+from incumbent.leadership.rules.explanation import StatementCode
+from incumbent.leadership.rules.history import NOT_KNOWN
+from incumbent.leadership.rules.leader import Leader
+from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.term import Term
-from incumbent.leadership.view.control import CONTROL_CELL, DRAINED_MAX
-from incumbent.leadership.view.explanation import StatementCode
-from incumbent.leadership.view.history import NOT_KNOWN
-from incumbent.leadership.view.leader import Leader
 from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, cut, lead_until_lost, mend, until
 from tests.leadership.team import Team, team

@@ -11,7 +11,11 @@ from hypothesis import strategies as st
 
 from incumbent.engines.api import Entry, Roster
 from incumbent.errors import InvalidInput
-from incumbent.leadership.campaign.preference import (
+from incumbent.leadership.results import ResultCode
+from incumbent.leadership.rules.control import Control, Paused, Successor
+from incumbent.leadership.rules.lease import NS_PER_S
+from incumbent.leadership.rules.member_value import PRIORITY_MAX, CandidateInfo, member_value
+from incumbent.leadership.rules.preference import (
     YIELDS_MAX,
     DecisionReason,
     KeepPlace,
@@ -26,10 +30,6 @@ from incumbent.leadership.campaign.preference import (
     queue_of,
     successor_of,
 )
-from incumbent.leadership.results import ResultCode
-from incumbent.leadership.session.lease import NS_PER_S
-from incumbent.leadership.view.control import Control, Paused, Successor
-from incumbent.leadership.view.member_value import PRIORITY_MAX, CandidateInfo, member_value
 
 PAUSED = Control(paused=Paused())
 NOTHING = Control()

@@ -18,9 +18,9 @@ from pathlib import Path
 import pytest
 
 import incumbent
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
-from incumbent.runtime.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock
 from tests.engines.stranger import StrangerEngine, StrangerStore
 from tests.leadership.lab import cut
 
@@ -150,7 +150,7 @@ def test_many_threads_agree_that_it_is_over() -> None:
     """Once one thread saw False, all do, whatever renewals arrive, and the end is reported once."""
     from random import Random
 
-    from incumbent.leadership.session.lease import SessionLease, TermLease
+    from incumbent.leadership.rules.lease import SessionLease, TermLease
     from incumbent.leadership.term import TermState
 
     for seed in range(20):

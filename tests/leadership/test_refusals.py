@@ -17,12 +17,12 @@ from incumbent.errors import (
     ProtocolViolation,
     Unsupported,
 )
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.leader import Leader
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.support.engine_status import LASTING_S, TOLD_AGAIN_S, EngineStatus
 from incumbent.leadership.term import Term
-from incumbent.leadership.view.leader import Leader
-from incumbent.runtime.clock import BoottimeClock
 from incumbent.sim.loop import Simulation, simulate
+from incumbent.system.clock import BoottimeClock
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until
 

@@ -11,9 +11,9 @@ from kazoo.client import KazooClient
 
 import incumbent
 from incumbent.engines import registry
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.leader import Leader
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
-from incumbent.leadership.view.leader import Leader
 from tests.engines.zookeeper_service import service
 from tests.leadership.lab import until
 from tests.servers.redis import redis

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from incumbent.errors import InvalidInput, LeadershipLost, LeaseTooShort
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
 from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until

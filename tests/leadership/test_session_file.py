@@ -25,8 +25,8 @@ from incumbent.leadership.session.session_file import (
     SavedSession,
     SessionFile,
 )
-from incumbent.runtime.process_lock import ProcessLock
 from incumbent.sim.loop import Simulation, simulate
+from incumbent.system.process_lock import ProcessLock
 from tests.engines.stranger import REF_PREFIX
 from tests.fencing.forking import in_a_child
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until

@@ -12,7 +12,7 @@ import pytest
 
 from incumbent.errors import InvalidInput, LeadershipLost
 from incumbent.leadership.events import EventKind
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.supervision.health_probe import HealthProbe
 from incumbent.leadership.supervision.options import Healthy
 from incumbent.leadership.support.environment import Tasks

@@ -12,13 +12,13 @@ import pytest
 import incumbent
 from incumbent.engines.api import Engine
 from incumbent.engines.local.engine import LocalEngine
-from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.election import Election
 from incumbent.leadership.results import ResultCode
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.leader import Leader, Sighting
+from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.term import Term
-from incumbent.leadership.view.leader import Leader, Sighting
 from tests.engines.cluster_service import ClusterService, steady_cluster
 from tests.leadership.lab import lead_until_lost, until
 

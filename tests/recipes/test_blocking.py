@@ -13,8 +13,8 @@ import pytest
 from incumbent import blocking
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost
 from incumbent.leadership.blocking.blocking import portal_of
+from incumbent.leadership.rules.leader import UNKNOWN, Leader, Unknown
 from incumbent.leadership.term import Term
-from incumbent.leadership.view.leader import UNKNOWN, Leader, Unknown
 from incumbent.recipes.blocking import Lock, Membership, Ring, Schedule, Semaphore
 from incumbent.recipes.membership import News, Peer
 from incumbent.recipes.ticks import Missed, Tick

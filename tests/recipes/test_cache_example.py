@@ -9,17 +9,17 @@ from types import SimpleNamespace
 import pytest
 
 from incumbent.check.models import UNKNOWN, Operation
-from incumbent.examples.cache.__main__ import NODES, SPARE, CacheRun, one_round
-from incumbent.examples.cache.judge import ABSENT_VALUE, STORED, AskedOfCache, judge_cache
-from incumbent.examples.cache.messages import CacheRequest, ServedRequest
-from incumbent.examples.cache.node import CacheNode
-from incumbent.examples.processes import ExampleProcesses
+from incumbent.demo.cache.__main__ import NODES, SPARE, CacheRun, one_round
+from incumbent.demo.cache.judge import ABSENT_VALUE, STORED, AskedOfCache, judge_cache
+from incumbent.demo.cache.messages import CacheRequest, ServedRequest
+from incumbent.demo.cache.node import CacheNode
+from incumbent.demo.processes import ExampleProcesses
 
 
 @pytest.mark.slow
 async def test_no_key_has_two_owners_while_nodes_come_die_and_sleep(tmp_path):
     """P67."""
-    nodes = ExampleProcesses("incumbent.examples.cache.node", NODES + SPARE)
+    nodes = ExampleProcesses("incumbent.demo.cache.node", NODES + SPARE)
     run = CacheRun(f"local://{tmp_path}/engine", tmp_path, nodes)
     async with run.running(Random(1)):
         await one_round(run, Random(1))

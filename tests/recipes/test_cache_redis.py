@@ -13,12 +13,12 @@ import pytest
 import redis
 
 import incumbent
-from incumbent.examples.cache import redis_node
-from incumbent.examples.cache.redis_node import RedisCacheNode, redis_slot
-from incumbent.examples.cache.resp import CommandRejected, read_command
-from incumbent.examples.processes import ExampleProcesses
+from incumbent.demo.cache import redis_node
+from incumbent.demo.cache.redis_node import RedisCacheNode, redis_slot
+from incumbent.demo.cache.resp import CommandRejected, read_command
+from incumbent.demo.processes import ExampleProcesses
 from incumbent.recipes.cache_ring import CacheRing
-from incumbent.recipes.slots import SLOTS, SlotView
+from incumbent.recipes.cache_ring.slots import SLOTS, SlotView
 from tests.servers.redis import program
 
 

@@ -9,9 +9,9 @@ import pytest
 
 from incumbent.engines.api import Cell
 from incumbent.errors import InvalidInput, NotOwner, OutcomeUnknown, VersionConflict
-from incumbent.recipes import cache_ring, slots
-from incumbent.recipes.cache_ring import CacheRing
-from incumbent.recipes.slots import SlotView, encode_slots
+from incumbent.recipes.cache_ring import CacheRing, slots
+from incumbent.recipes.cache_ring import node as cache_ring
+from incumbent.recipes.cache_ring.slots import SlotView, encode_slots
 from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
 

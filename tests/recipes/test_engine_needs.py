@@ -11,9 +11,18 @@ from incumbent.engines.api import CELL_BYTES_MIN
 from incumbent.engines.redis.guarantees import guarantees as redis
 from incumbent.errors import InvalidInput, Unsupported
 from incumbent.recipes.cache_ring import CacheRing
-from incumbent.recipes.engine_needs import cache_bytes, partitions_bytes
+from incumbent.recipes.cache_ring.slots import (
+    SLOT_NODES_MAX,
+    SLOTS,
+    SlotNode,
+    SlotOwner,
+    SlotView,
+    cache_bytes,
+    encode_slots,
+)
 from incumbent.recipes.log.insync import REPLICAS_MAX, InSyncSet
-from incumbent.recipes.partition_table import (
+from incumbent.recipes.partitions import Partitions
+from incumbent.recipes.partitions.table import (
     EXCEPTIONS_MAX,
     GROUPS_MAX,
     PARTITION_NODES_MAX,
@@ -21,9 +30,8 @@ from incumbent.recipes.partition_table import (
     PartitionNode,
     PartitionTable,
     encode_partitions,
+    partitions_bytes,
 )
-from incumbent.recipes.partitions import Partitions
-from incumbent.recipes.slots import SLOT_NODES_MAX, SLOTS, SlotNode, SlotOwner, SlotView, encode_slots
 from incumbent.recipes.standby import Standby
 from incumbent.sim.loop import simulate
 from tests.leadership.lab import Lab

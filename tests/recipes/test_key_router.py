@@ -8,10 +8,9 @@ from contextlib import AsyncExitStack
 import pytest
 
 from incumbent.errors import InvalidInput, NotOwner, OutcomeUnknown
-from incumbent.recipes import key_router
-from incumbent.recipes.cache_ring import CacheRing
-from incumbent.recipes.key_router import KeyRouter
-from incumbent.recipes.slots import SlotNode, SlotView, encode_slots, plan
+from incumbent.recipes.cache_ring import CacheRing, key_router
+from incumbent.recipes.cache_ring.key_router import KeyRouter
+from incumbent.recipes.cache_ring.slots import SlotNode, SlotView, encode_slots, plan
 from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
 

@@ -9,14 +9,14 @@ import msgspec
 import pytest
 
 from incumbent.errors import InvalidInput
-from incumbent.recipes import partition_plan
-from incumbent.recipes.partition_plan import (
+from incumbent.recipes.partitions import plan as partition_plan
+from incumbent.recipes.partitions.plan import (
     InSyncReport,
     PartitionMember,
     plan_partitions,
     reported_partitions,
 )
-from incumbent.recipes.partition_table import PartitionRules, PartitionTable
+from incumbent.recipes.partitions.table import PartitionRules, PartitionTable
 
 NAMES = "abcd"
 PARTITIONS = 5

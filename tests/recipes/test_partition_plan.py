@@ -9,15 +9,15 @@ import msgspec
 import pytest
 
 from incumbent.errors import InvalidInput
-from incumbent.recipes import partition_plan
 from incumbent.recipes.log.insync import REPLICAS_MAX, InSyncSet
-from incumbent.recipes.partition_plan import (
+from incumbent.recipes.partitions import plan as partition_plan
+from incumbent.recipes.partitions.plan import (
     InSyncReport,
     PartitionMember,
     plan_partitions,
     reported_partitions,
 )
-from incumbent.recipes.partition_table import (
+from incumbent.recipes.partitions.table import (
     EXCEPTIONS_MAX,
     GROUPS_MAX,
     PARTITION_NODES_MAX,

@@ -8,8 +8,8 @@ from random import Random
 import pytest
 
 from incumbent.errors import InvalidInput
-from incumbent.recipes import slots
-from incumbent.recipes.slots import (
+from incumbent.recipes.cache_ring import slots
+from incumbent.recipes.cache_ring.slots import (
     SLOTS,
     SlotNode,
     SlotOwner,

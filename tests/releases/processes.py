@@ -13,7 +13,7 @@ from asyncio.subprocess import PIPE
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 
 WAIT_S = 45
 RESPONSE_BYTES_MAX = 16 << 20

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 
 PROGRAMS = sorted((Path(__file__).parent / "programs").glob("*.py"))
 

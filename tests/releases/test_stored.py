@@ -16,8 +16,8 @@ import incumbent
 from incumbent.cli import main
 from incumbent.errors import StaleToken
 from incumbent.fencing import files, sqlite
+from tests.net.ports import free_addresses
 from tests.releases.trees import RECORDED, releases
-from tests.runtime.ports import free_addresses
 
 ARCHIVES = {version: RECORDED / version / "files.tar.gz" for version in releases()}
 ARCHIVES["1dad7c1"] = RECORDED / "files-1dad7c1.tar.gz"  # a commit between 0.1.0 and 0.2.0

@@ -16,8 +16,8 @@ from typing import Any
 
 from incumbent.engines import registry
 from incumbent.run.tree import children, descendants
-from incumbent.runtime.cgroup import own_cgroup
-from incumbent.runtime.process import process_start_ticks
+from incumbent.system.cgroup import own_cgroup
+from incumbent.system.process import process_start_ticks
 
 PATIENCE_S = 30.0
 BEAT = (

@@ -24,7 +24,7 @@ from incumbent.durations import seconds
 from incumbent.leadership.election import RELEASE_DELAY_S
 from incumbent.run.options import TTL_S
 from incumbent.run.tree import children, send
-from incumbent.runtime.cgroup import Cgroup, own_cgroup
+from incumbent.system.cgroup import Cgroup, own_cgroup
 from tests.run.hosts import environment, is_alive, until, until_written
 from tests.servers.every import EVERY
 

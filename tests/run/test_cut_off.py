@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.net.ports import free_addresses
 from tests.run.hosts import beat, hosts_in, tokens, until, until_written
 from tests.run.test_service import status_of
-from tests.runtime.ports import free_addresses
 from tests.servers.etcd import etcd
 
 TTL_S = 6

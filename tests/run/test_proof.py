@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from incumbent.run.tree import descendants
-from incumbent.runtime.cgroup import Cgroup, own_cgroup
+from incumbent.system.cgroup import Cgroup, own_cgroup
 from tests.run.hosts import (
     Hosts,
     beat,

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from incumbent.run.restarts import PAUSE_S_MAX, QUICK_MAX, STEADY_S, Restarts
+from tests.net.ports import free_addresses
 from tests.run.hosts import (
     Hosts,
     beat,
@@ -28,7 +29,6 @@ from tests.run.hosts import (
     until_written,
     watchdog_of,
 )
-from tests.runtime.ports import free_addresses
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from incumbent.runtime.cgroup import Cgroup, own_cgroup
+from incumbent.system.cgroup import Cgroup, own_cgroup
 from tests.run.hosts import until, until_written
 
 UNIT = Path(__file__).parent.parent.parent / "examples" / "run" / "scheduler.service"

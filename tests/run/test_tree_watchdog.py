@@ -12,7 +12,7 @@ STALLED = """
 import os, socket, sys
 from incumbent.run import watchdog
 from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport
-from incumbent.runtime.syscalls import pidfd_open
+from incumbent.system.syscalls import pidfd_open
 
 NS = 1_000_000_000
 now_ns = 0

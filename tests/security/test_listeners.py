@@ -9,15 +9,15 @@ from contextlib import asynccontextmanager
 import pytest
 
 from incumbent.errors import InvalidInput
-from incumbent.recipes.connections.addresses import address_of
-from incumbent.recipes.connections.security import SILENT_CLOSES_MAX, ConnectionSecurity
-from incumbent.recipes.connections.streams import MessageStream
+from incumbent.net.address import address_of
+from incumbent.net.security import SILENT_CLOSES_MAX, ConnectionSecurity
+from incumbent.net.streams import MessageStream
+from incumbent.net.tls import TlsFiles
 from incumbent.recipes.log.messages import LogPosition
 from incumbent.recipes.standby import StandbyClient
 from incumbent.recipes.standby import frames as standby_frames
-from incumbent.runtime.tls import TlsFiles
+from tests.net.certificates import Authority
 from tests.recipes.standby import replicas
-from tests.runtime.certificates import Authority
 
 pytestmark = pytest.mark.slow
 NODE = "a.shop.incumbent"

@@ -18,8 +18,8 @@ from incumbent.errors import IncumbentError
 from incumbent.fencing import wsgi
 from incumbent.fencing.memory import Fence
 from incumbent.fencing.rule import TOKEN_MAX
-from incumbent.runtime.tls import TlsFiles
-from tests.runtime.certificates import Authority
+from incumbent.net.tls import TlsFiles
+from tests.net.certificates import Authority
 from tests.security.impostor import impostor
 
 SECRET = "correct-horse-battery"

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import trustme
 
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 from tests.servers.ensemble import Ensemble
 from tests.servers.etcd import VERSION_NEWEST, Etcd, etcd
 from tests.servers.packages import chosen, conda, go_source

@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from incumbent.runtime.tls import TlsFiles
-from tests.runtime.ports import free_addresses
+from incumbent.net.tls import TlsFiles
+from tests.net.ports import free_addresses
 from tests.servers.ensemble import Ensemble
 from tests.servers.packages import FetchFailed, chosen, debian, go
 from tests.servers.spaces import Spaces

@@ -11,7 +11,7 @@ from typing import Final
 
 import psycopg
 
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 from tests.servers.packages import debian, libraries
 from tests.servers.postgres import PRIMARY, START_TIMEOUT_S, USER, Postgres
 from tests.servers.unprivileged import Home

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import psycopg
 
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 from tests.servers import family
 from tests.servers.packages import NotAvailable, chosen, conda, debian, has_debian_packages, libraries
 from tests.servers.unprivileged import NOBODY, Home

@@ -16,7 +16,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 from tests.servers.packages import chosen, conda, debian, has_debian_packages, libraries
 
 DEBIAN: Final = "7"

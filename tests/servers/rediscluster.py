@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 from tests.servers.redis import PRIMARY, Redis, redis
 
 NODES: Final = ("a", "b", "c")

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 from tests.servers.ensemble import Ensemble
 from tests.servers.packages import chosen, debian, has_debian_packages, maven, tool
 

@@ -20,13 +20,13 @@ from incumbent.check.models import (
     Operation,
     Put,
 )
-from incumbent.cli.demo.recorder import CLOCK
+from incumbent.demo.election.recorder import CLOCK
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown, Overloaded
 from incumbent.kv import api as kv
 from incumbent.leadership.connect import connect
 from incumbent.leadership.term import Term
-from incumbent.runtime.client import ClusterClient
-from incumbent.runtime.frames import Address
+from incumbent.net.address import Address
+from incumbent.voter.client.client import ClusterClient
 
 CALL_TIMEOUT_S: Final = 3.0
 ELECTION: Final = "torture"

@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.ids import DEFAULT_PROTOCOL
-from tests.runtime.ports import free_addresses
+from tests.net.ports import free_addresses
 from tests.servers.spaces import hosts_for, run
 
 NAMES: Final = "abc"
 PORT: Final = 7000
 DISK_MIB: Final = 192
-FAULTS: Final = Path(__file__).parents[1] / "runtime" / "storage" / "faults.c"
+FAULTS: Final = Path(__file__).parents[1] / "storage" / "faults.c"
 
 
 class Hosts:

@@ -3,7 +3,7 @@
 import asyncio
 
 from incumbent.check.history import HistoryEvent, HistoryEventKind
-from incumbent.cli.demo.recorder import CLOCK
+from incumbent.demo.election.recorder import CLOCK
 
 
 class ProgressLog:

@@ -22,8 +22,8 @@ from incumbent.errors import IncumbentError
 from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.kv.api import Range
 from incumbent.leadership.election import RELEASE_DELAY_S
-from incumbent.runtime.client import ClusterClient
-from incumbent.runtime.operator import Operator
+from incumbent.voter.client.client import ClusterClient
+from incumbent.voter.client.operator import Operator
 from tests.torture.clients import ELECTION, TTL_S, Recorded, Terms, one_operation, stand, work
 from tests.torture.hosts import NAMES, Hosts
 from tests.torture.progress import ProgressLog

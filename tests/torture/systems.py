@@ -21,12 +21,12 @@ from random import Random
 from typing import Any, Final
 
 import incumbent
+from incumbent.demo.cache import __main__ as cache
+from incumbent.demo.matching_engine import __main__ as exchange
+from incumbent.demo.matching_engine.judge import judge as judge_market
+from incumbent.demo.processes import ExampleProcesses
 from incumbent.engines.api import CellWrite
 from incumbent.errors import EngineUnavailable
-from incumbent.examples.cache import __main__ as cache
-from incumbent.examples.matching_engine import __main__ as exchange
-from incumbent.examples.matching_engine.judge import judge as judge_market
-from incumbent.examples.processes import ExampleProcesses
 from incumbent.leadership.connect import context_of
 from incumbent.recipes.standby.cell import CELL, decode_cell
 from tests.servers.spaces import Spaces, apart
@@ -114,7 +114,7 @@ class Surroundings:
 
 async def ring(around: Surroundings, directory: Path, seconds: float) -> tuple[int, list[str]]:
     """The cache: how many requests there were, and what was wrong."""
-    nodes = ExampleProcesses("incumbent.examples.cache.node", NODES, around.hosts)
+    nodes = ExampleProcesses("incumbent.demo.cache.node", NODES, around.hosts)
     nodes.within = around.spaces.inside
     run = cache.CacheRun(around.url, directory, nodes)
     async with run.running(around.rng):

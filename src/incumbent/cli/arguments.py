@@ -26,9 +26,9 @@ CERTIFICATE_DAYS: Final = 365
 CERTIFICATE_DAYS_MAX: Final = 3650
 ELECTIONS: Final = "elections"
 EXAMPLES: Final[Mapping[str, str]] = {
-    "partitions": "incumbent.examples.message_log.__main__",
-    "ring": "incumbent.examples.cache.__main__",
-    "standby": "incumbent.examples.matching_engine.__main__",
+    "partitions": "incumbent.demo.message_log.__main__",
+    "ring": "incumbent.demo.cache.__main__",
+    "standby": "incumbent.demo.matching_engine.__main__",
 }
 """The systems that `incumbent demo NAME` runs, and the module whose `main` gets `--url`, `--rounds` and `--seed`."""
 SHELLS: Final = ("bash", "zsh", "fish")
@@ -353,7 +353,7 @@ GROUPS: Final[Mapping[str, Sequence[CliCommand]]] = {
             "demo",
             "start three nodes here, make leaders fail, and check what happened",
             "incumbent demo --rounds 1",
-            "incumbent.cli.demo.command:demo",
+            "incumbent.cli.demo:demo",
             _demo,
         ),
     ),

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.errors import InvalidInput, Unsupported
-from incumbent.runtime.tls import DOMAIN, voter_name
+from incumbent.net.tls import DOMAIN, voter_name
 
 AUTHORITY: Final = "ca"
 AUTHORITY_DAYS: Final = 3650

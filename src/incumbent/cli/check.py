@@ -11,7 +11,7 @@ from typing import Final
 from incumbent.check import history
 from incumbent.check.leadership import ElectionJudgement, ElectionVerdict, judge
 from incumbent.durations import seconds
-from incumbent.runtime.textfile import decoded, read_text
+from incumbent.system.textfile import decoded, read_text
 from incumbent.text import join_lines
 
 HISTORY_BYTES_MAX: Final = 1024 * 1024 * 1024

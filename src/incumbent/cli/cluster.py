@@ -14,12 +14,12 @@ from incumbent.cli.settings import read_rules
 from incumbent.engines.cluster.backup import read_backup, restore, write_backup
 from incumbent.errors import EngineUnavailable, InvalidInput
 from incumbent.ids import ClusterName, NodeId, name_of
-from incumbent.runtime.access import read_secret, rules_for, warn_of_open_secret
-from incumbent.runtime.client import ClusterClient
-from incumbent.runtime.operator import NodeReport, Operator
-from incumbent.runtime.tls import Tls, TlsFiles
-from incumbent.runtime.unused_rules import covered_by, list_elections
+from incumbent.net.tls import Tls, TlsFiles
 from incumbent.text import join_lines
+from incumbent.voter.client.client import ClusterClient
+from incumbent.voter.client.operator import NodeReport, Operator
+from incumbent.voter.transport.access import read_secret, rules_for, warn_of_open_secret
+from incumbent.voter.unused_rules import covered_by, list_elections
 
 DIGEST_PAUSE_S: Final = 0.2
 Output = dict[str, Any]

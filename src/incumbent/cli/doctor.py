@@ -14,7 +14,7 @@ from incumbent.engines.api import Guarantees
 from incumbent.engines.examination import Examination, Severity
 from incumbent.engines.url import EngineUrl
 from incumbent.errors import EngineUnavailable, Unsupported
-from incumbent.leadership.operations.doctor import Diagnosis, Measured, Proposal, Spread, diagnose
+from incumbent.leadership.doctor import Diagnosis, Measured, Proposal, Spread, diagnose
 from incumbent.text import join_lines
 
 TIMEOUT_S: Final = 60.0

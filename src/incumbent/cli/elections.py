@@ -31,12 +31,12 @@ from incumbent.errors import (
 from incumbent.leadership.connect import connect
 from incumbent.leadership.election import Election
 from incumbent.leadership.results import Outcome, ResultCode
+from incumbent.leadership.rules.control import Control
+from incumbent.leadership.rules.explanation import Statement, StatementCode
+from incumbent.leadership.rules.history import NOT_KNOWN, Record
+from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Leader, Sighting
 from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.support.environment import TRANSIENT
-from incumbent.leadership.view.control import Control
-from incumbent.leadership.view.explanation import Statement, StatementCode
-from incumbent.leadership.view.history import NOT_KNOWN, Record
-from incumbent.leadership.view.leader import UNKNOWN, Candidate, Leader, Sighting
 from incumbent.text import join_lines
 
 EXIT_NOT_SO: Final = 1

@@ -12,7 +12,7 @@ from incumbent.errors import InvalidInput
 from incumbent.ids import DEFAULT_PROTOCOL
 
 if TYPE_CHECKING:
-    from incumbent.runtime.frames import Address
+    from incumbent.net.address import Address
 
 DEFAULT_CLUSTER: Final = "incumbent"
 ENVIRONMENT_PREFIX: Final = "INCUMBENT_"

@@ -11,9 +11,9 @@ from incumbent.errors import InvalidInput
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Election
 from incumbent.leadership.results import Outcome, ResultCode
-from incumbent.recipes.cache_ring import SLOTS_CELL
-from incumbent.recipes.partition_admin import read_overview, remove_node
-from incumbent.recipes.slots import decode_slots
+from incumbent.recipes.cache_ring.node import SLOTS_CELL
+from incumbent.recipes.cache_ring.slots import decode_slots
+from incumbent.recipes.partitions.admin import read_overview, remove_node
 
 DRAINED_POLL_S = 0.1
 

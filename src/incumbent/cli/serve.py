@@ -12,9 +12,9 @@ from contextlib import AsyncExitStack
 
 from incumbent.cli.options import ENVIRONMENT_PREFIX
 from incumbent.cli.settings import ServeSettings, settings
-from incumbent.runtime.voter import Voter
 from incumbent.server.http import StatusServer, warn_if_open
 from incumbent.server.voter import pages
+from incumbent.voter.voter import Voter
 
 
 def serve(arguments: argparse.Namespace) -> int:

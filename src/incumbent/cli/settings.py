@@ -11,12 +11,12 @@ from typing import Any, Final
 from incumbent.cli.options import DEFAULT_CLUSTER, ENVIRONMENT_PREFIX, OPTIONS, TLS_OPTIONS
 from incumbent.errors import InvalidInput
 from incumbent.ids import DEFAULT_PROTOCOL
+from incumbent.net.address import Address
+from incumbent.net.tls import TlsFiles
 from incumbent.node.limits import limits_from
-from incumbent.runtime.access import AccessRule, parse_rules
-from incumbent.runtime.config import VoterConfig, timing
-from incumbent.runtime.frames import Address
-from incumbent.runtime.textfile import read_text
-from incumbent.runtime.tls import TlsFiles
+from incumbent.system.textfile import read_text
+from incumbent.voter.config import VoterConfig, timing
+from incumbent.voter.transport.access import AccessRule, parse_rules
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 import pytest
 
 from incumbent.engines import registry
-from incumbent.runtime import clock
+from incumbent.system import clock
 from incumbent.testing import memory
 
 __all__ = ["election_engine"]

@@ -1,4 +1,4 @@
-"""What an engine's own module tells `incumbent doctor`: the server, its limits, and known faults of its version and settings.
+"""What an engine's own module tells `incumbent doctor`: the server, its limits, and known faults of its version and settings. PURE.
 
 `incumbent doctor` measures times itself, over the Engine protocol. An engine may have two modules:
 
@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 
-from incumbent.runtime.loopback import is_loopback
+from incumbent.net.address import is_loopback
 
 
 class Severity(StrEnum):

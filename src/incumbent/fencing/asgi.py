@@ -28,7 +28,7 @@ from incumbent.fencing.http import (
     not_allowed,
 )
 from incumbent.fencing.turn import WAIT_S, check_wait
-from incumbent.runtime.threads import DaemonExecutor
+from incumbent.system.threads import DaemonExecutor
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]

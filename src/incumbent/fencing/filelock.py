@@ -15,7 +15,7 @@ from typing import Final
 from incumbent.errors import EngineUnavailable, InvalidInput
 from incumbent.fencing.lock_holder import describe
 from incumbent.fencing.turn import Turn
-from incumbent.runtime.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock
 
 POLL_LEAST_S: Final = 0.001
 POLL_MOST_S: Final = 0.05

@@ -26,7 +26,7 @@ from incumbent.fencing.filestate import StoredFence, read_fences, sync_directory
 from incumbent.fencing.refusals import OnRefused, Refusals
 from incumbent.fencing.rule import check_holder, check_token, key_of
 from incumbent.fencing.turn import WAIT_S, check_wait
-from incumbent.runtime.mounts import refuse_network_file_system
+from incumbent.system.mounts import refuse_network_file_system
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

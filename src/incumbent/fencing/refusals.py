@@ -10,7 +10,7 @@ from typing import Final
 
 from incumbent.errors import StaleToken
 from incumbent.fencing.rule import HighestToken
-from incumbent.runtime.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

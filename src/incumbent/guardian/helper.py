@@ -18,7 +18,7 @@ from incumbent.guardian.wire import (
     encode,
     take_body,
 )
-from incumbent.runtime.helper_call import call_of
+from incumbent.system.helper_call import call_of
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

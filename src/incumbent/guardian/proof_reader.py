@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.guardian.tree_proofs import MESSAGE, TreeState
-from incumbent.runtime.cgroup import Cgroup
+from incumbent.system.cgroup import Cgroup
 
 READ_MESSAGES: Final = 1024
 LOOK_EVERY_S: Final = 0.01

@@ -40,7 +40,7 @@ from incumbent.guardian.wire import (
     encode,
     take_body,
 )
-from incumbent.runtime.process import open_pidfd
+from incumbent.system.process import open_pidfd
 
 HELLO_TIMEOUT_S: Final = 10.0
 READ_BYTES: Final = 65536

@@ -33,8 +33,8 @@ from incumbent.guardian.wire import (
     SessionWatched,
     WatchSession,
 )
-from incumbent.runtime.process import process_start_ticks
-from incumbent.runtime.syscalls import has_pidfd
+from incumbent.system.process import process_start_ticks
+from incumbent.system.syscalls import has_pidfd
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

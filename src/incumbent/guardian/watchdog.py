@@ -19,9 +19,9 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from incumbent.runtime.clock import TimerFd
-from incumbent.runtime.process import open_pidfd
-from incumbent.runtime.syscalls import pidfd_send_signal
+from incumbent.system.clock import TimerFd
+from incumbent.system.process import open_pidfd
+from incumbent.system.syscalls import pidfd_send_signal
 
 ORDER: Final = struct.Struct("<QQ")
 """A key and its deadline in nanoseconds; RELEASED deletes the key. Shorter than PIPE_BUF, so each order is written as a whole."""

@@ -16,9 +16,9 @@ from typing import Final
 from incumbent.errors import Unsupported
 from incumbent.guardian.helper import START_TIMEOUT_S, spawn_module
 from incumbent.guardian.watchdog import ORDER, READY, RELEASED
-from incumbent.runtime.fork import call_in_child
-from incumbent.runtime.process import process_start_ticks
-from incumbent.runtime.syscalls import has_pidfd
+from incumbent.system.fork import call_in_child
+from incumbent.system.process import process_start_ticks
+from incumbent.system.syscalls import has_pidfd
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

@@ -20,11 +20,11 @@ from incumbent.engines.inputs import check_ttl
 from incumbent.engines.url import scheme_of, shown
 from incumbent.errors import IncumbentError, InvalidInput, Unsupported
 from incumbent.leadership.campaign.campaign import Campaign
-from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Election
 from incumbent.leadership.events import Listener
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.session.pool import DeathWatch, SessionPool
 from incumbent.leadership.session.seen_tokens import SeenTokens, seen_at
 from incumbent.leadership.supervision.options import Healthy, SupervisionOptions, WorkEnder
@@ -330,7 +330,7 @@ def _real_environment(stack: AsyncExitStack) -> Environment:
             "lead in a process without the patch"
         )
     from incumbent.leadership.support.listeners import ListenerDispatcher
-    from incumbent.runtime.clock import BoottimeClock, Deadlines, wall_ms
+    from incumbent.system.clock import BoottimeClock, Deadlines, wall_ms
 
     clock, dispatcher = BoottimeClock(), ListenerDispatcher()
     deadlines = Deadlines(clock)

@@ -12,18 +12,18 @@ from incumbent.engines.inputs import check_name, check_value
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.campaign.enter_within import enter_within
-from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.campaign.run import run
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.events import Listener
-from incumbent.leadership.operations.operations import Operations
+from incumbent.leadership.observe import observe, read_leader
+from incumbent.leadership.operations import Operations
 from incumbent.leadership.results import Handover, ResultCode
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.leader import Candidate, Sighting
+from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.supervision.health_probe import HealthProbe
 from incumbent.leadership.supervision.options import SupervisionOptions
 from incumbent.leadership.term import Term
-from incumbent.leadership.view.leader import Candidate, Sighting
-from incumbent.leadership.view.observe import observe, read_leader
 
 T = TypeVar("T")
 

@@ -17,10 +17,10 @@ from typing import TypeVar
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Claimed
 from incumbent.errors import LeadershipLost, LeaseTooShort, invariant
-from incumbent.leadership.session.lease import NS_PER_S, Reason, State, TermLease
+from incumbent.leadership.rules.lease import NS_PER_S, Reason, State, TermLease
 from incumbent.leadership.supervision.body import Body
 from incumbent.ports import Clock
-from incumbent.runtime.fork import call_in_child
+from incumbent.system.fork import call_in_child
 
 T = TypeVar("T")
 

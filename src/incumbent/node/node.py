@@ -1,6 +1,6 @@
 """One voter without I/O: its consensus replica, its replicated machine, open requests and lease expiry. PURE.
 
-The driver (runtime/driver.py) calls in this order::
+The driver (voter/loop/driver.py) calls in this order::
 
     receive / submit / read / renew / deadline_passed*  →  ready  →  send now, persist, send messages  →  advance
 

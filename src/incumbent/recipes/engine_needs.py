@@ -12,17 +12,11 @@ into one cell has to fit into the engine's: 256 KiB or more, so this matters for
 
 from __future__ import annotations
 
-from typing import Final
-
 from incumbent.engines.api import Guarantees
 from incumbent.errors import InvalidInput, Unsupported
-from incumbent.recipes.partition_table import EXCEPTIONS_MAX, GROUPS_MAX, PARTITION_NODES_MAX
-from incumbent.recipes.slots import SLOT_NODES_MAX, SLOTS
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.recipes")
-
-STATES_MAX: Final = GROUPS_MAX + EXCEPTIONS_MAX
 
 
 def check_guarantees(recipe: str, guarantees: Guarantees) -> None:
@@ -43,13 +37,3 @@ def check_cell(field: str, needed: int, guarantees: Guarantees, fix: str) -> Non
             f"may need {needed} bytes in one cell of the engine, which takes {guarantees.cell_bytes_max}"
         )
         raise InvalidInput(field, problem, fix)
-
-
-def cache_bytes(node: int) -> int:
-    """Of a view with all nodes, when each has names and an address of `node` bytes."""
-    return SLOT_NODES_MAX * (node + 64) + SLOTS * 24
-
-
-def partitions_bytes(replicas: int, name: int) -> int:
-    """Of the largest table, when nodes and disks have names of `name` bytes. Names that repeat are compressed."""
-    return PARTITION_NODES_MAX * (3 * name + 40) + STATES_MAX * (16 + name // 3 + replicas * (2 + name // 5))

@@ -18,8 +18,8 @@ from incumbent.errors import (
     SessionGone,
 )
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.session.keepalive import SessionKeepalive
-from incumbent.leadership.session.lease import Reason
 from incumbent.leadership.support.environment import Backoff
 from incumbent.text import get_logger
 

@@ -8,8 +8,8 @@ from incumbent.durations import Duration
 from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.campaign.enter_within import enter_within
 from incumbent.leadership.connect import Cluster
+from incumbent.leadership.rules.leader import Sighting
 from incumbent.leadership.term import Term
-from incumbent.leadership.view.leader import Sighting
 
 
 class Lock:

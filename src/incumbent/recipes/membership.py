@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from incumbent.engines.api import Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.rules.leader import UNKNOWN, Unknown
+from incumbent.leadership.rules.member_value import member_value, read_member
 from incumbent.leadership.view.dead_members import read_without_dead
-from incumbent.leadership.view.leader import UNKNOWN, Unknown
-from incumbent.leadership.view.member_value import member_value, read_member
-from incumbent.leadership.view.watch import follow_group, read_within_ttl
+from incumbent.leadership.watch import follow_group, read_within_ttl
 from incumbent.recipes.lasting_member import LastingMember, membership_id
 
 

@@ -13,7 +13,7 @@ from incumbent.errors import MemberGone, NotFirst, VersionConflict
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.support.environment import Backoff
 from incumbent.leadership.term import Term
-from incumbent.leadership.view.watch import GroupWatch, follow_group, read_within_ttl, renewed_watch
+from incumbent.leadership.watch import GroupWatch, follow_group, read_within_ttl, renewed_watch
 from incumbent.text import get_logger
 
 T = TypeVar("T")

@@ -24,7 +24,7 @@ from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.term import Term
 from incumbent.recipes.cron import cron_ticks
 from incumbent.recipes.ticks import Mark, Missed, Policy, Tick, Ticks, decode, due, encode, every, next_after
-from incumbent.runtime.clock import wall_ms
+from incumbent.system.clock import wall_ms
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

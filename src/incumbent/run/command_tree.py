@@ -16,9 +16,9 @@ from incumbent.errors import Unsupported
 from incumbent.guardian.tree_proofs import TreeProofs, TreeState, say
 from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport
 from incumbent.run.tree import children, end_orphans, is_suspended
-from incumbent.runtime.cgroup import Cgroup
-from incumbent.runtime.helper_call import call_of
-from incumbent.runtime.syscalls import memfd_create
+from incumbent.system.cgroup import Cgroup
+from incumbent.system.helper_call import call_of
+from incumbent.system.syscalls import memfd_create
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 from incumbent.errors import InvalidInput
 from incumbent.run.options import RunOptions, add_arguments
-from incumbent.runtime.textfile import read_text
+from incumbent.system.textfile import read_text
 
 BYTES_MAX: Final = 1024 * 1024
 ELECTIONS_MAX: Final = 256

@@ -16,8 +16,8 @@ from incumbent.run.environment import callers_environment
 from incumbent.run.options import RunOptions
 from incumbent.run.orders import TreePlan
 from incumbent.run.token_file import TOKEN_FILE, TokenFile
-from incumbent.runtime.cgroup import own_cgroup
-from incumbent.runtime.process import open_pidfd, process_start_ticks
+from incumbent.system.cgroup import own_cgroup
+from incumbent.system.process import open_pidfd, process_start_ticks
 
 
 def own_start_ticks() -> int:

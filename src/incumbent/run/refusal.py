@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.run.options import EXIT_CANNOT_EXECUTE, EXIT_NOT_FOUND, EXIT_OWN_ERROR
-from incumbent.runtime.cgroup import can_use_cgroups
+from incumbent.system.cgroup import can_use_cgroups
 
 CAP_SYS_ADMIN: Final = 21  # linux/capability.h
 STARTS_ELSEWHERE: Final = frozenset({"docker", "systemd-run", "tmux"})

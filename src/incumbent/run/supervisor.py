@@ -14,12 +14,12 @@ from typing import Final
 
 from incumbent.errors import EngineUnavailable, LeadershipLost
 from incumbent.leadership.campaign.candidate import BehindAnother
-from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.campaign.run import WaitingWork
 from incumbent.leadership.campaign.wait_limit import WaitLimit
 from incumbent.leadership.connect import Cluster, connect_supervisor, context_of
 from incumbent.leadership.election import Election
-from incumbent.leadership.session.lease import RELEASED
+from incumbent.leadership.rules.lease import RELEASED
+from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.supervision.options import PROBE_PARTS
 from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.term import Term

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from incumbent.runtime.helper_call import helper_mark
+from incumbent.system.helper_call import helper_mark
 
 PR_SET_PDEATHSIG: Final = 1  # linux/prctl.h
 PR_SET_CHILD_SUBREAPER: Final = 36
@@ -103,7 +103,7 @@ def terminate(pid: int) -> None:
 def end_orphans() -> list[int]:
     """Kill the descendants that this process adopted, and reap the dead ones. Returns those that still live.
 
-    The helpers that this process started itself are spared: their environment has a mark (`incumbent.runtime.helper_call`).
+    The helpers that this process started itself are spared: their environment has a mark (`incumbent.system.helper_call`).
     """
     reap_orphans()
     left = [pid for pid in children(os.getpid()) if not _is_helper(pid)]

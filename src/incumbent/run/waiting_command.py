@@ -18,7 +18,7 @@ from incumbent.guardian.tree_proofs import TreeState, say
 from incumbent.run.isolation import become_command
 from incumbent.run.orders import TreePlan
 from incumbent.run.tree import die_with_parent
-from incumbent.runtime.cgroup import Cgroup
+from incumbent.system.cgroup import Cgroup
 
 OOM_SCORE_ADDED: Final = 100
 """When memory runs out, the kernel prefers COMMAND by so much to its watchdog."""

@@ -24,9 +24,9 @@ from incumbent.run.isolation import isolate_children
 from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport, exit_code
 from incumbent.run.tree import become_subreaper, children, descendants, has_children, send, terminate
 from incumbent.run.waiting_command import WaitingCommand
-from incumbent.runtime.cgroup import Cgroup
-from incumbent.runtime.clock import TimerFd
-from incumbent.runtime.process import open_pidfd
+from incumbent.system.cgroup import Cgroup
+from incumbent.system.clock import TimerFd
+from incumbent.system.process import open_pidfd
 
 NOT_FOR_US: Final = (
     signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,

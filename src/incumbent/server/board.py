@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.ports import Clock
-from incumbent.runtime.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock
 
 HOLDING = (EventKind.ELECTED, EventKind.EXTENDED, EventKind.JEOPARDY)
 

@@ -16,8 +16,8 @@ from typing import Any, Final, Self, cast
 from urllib.parse import unquote
 
 from incumbent.errors import InvalidInput
-from incumbent.runtime.connection_slots import ConnectionSlots
-from incumbent.runtime.loopback import is_loopback
+from incumbent.net.address import is_loopback
+from incumbent.net.connection_slots import ConnectionSlots
 from incumbent.text import get_logger
 
 logger: Final = get_logger("incumbent")

@@ -16,10 +16,10 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from incumbent.consensus.api import CAMPAIGN_NOTES, SERVING_NOTE
-from incumbent.runtime.clock import BoottimeClock
-from incumbent.runtime.operator_server import described
-from incumbent.runtime.voter import Voter
 from incumbent.server.http import JSON, TEXT, Page, PageAnswer, Pages
+from incumbent.system.clock import BoottimeClock
+from incumbent.voter.serving.operator_server import described
+from incumbent.voter.voter import Voter
 
 LOOP_ANSWERS_S: Final = 1.0
 """If the event loop does not answer for this long, the voter does not count as alive."""

@@ -48,7 +48,7 @@ class SimNetwork:
 
     def carrying_ns(self, sender: NodeId, to: NodeId, message: Message, now_ns: int) -> int:
         """On a narrow link: how long until this message and those before it have left. Large messages have a connection of their
-        own, as in `runtime/transport.py`."""
+        own, as in `voter/transport/network.py`."""
         if not self.bytes_per_s:
             return 0
         connection = sender, to, self._protocol.is_bulk(message)

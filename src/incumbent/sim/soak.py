@@ -36,7 +36,7 @@ def source_hash() -> str:
     files = {
         name: module.__file__
         for name, module in sys.modules.items()
-        if name.partition(".")[0] == "incumbent" and module.__file__
+        if name.partition(".")[0] == "incumbent" and getattr(module, "__file__", None)
     }
     digest = hashlib.sha256()
     for name in sorted(files):

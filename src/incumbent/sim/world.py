@@ -36,7 +36,7 @@ ANSWER_LOST: Final = 0.02
 ASKS_A_LEADER: Final = 0.85
 SESSIONS_TTL_NS: Final = 900 * MS
 LEVEL_DELAY_NS: Final = 300 * MS
-"""How soon a new leader writes to the log what all members can read, see runtime/levels.py."""
+"""How soon a new leader writes to the log what all members can read, see voter/levels.py."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

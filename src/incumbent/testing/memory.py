@@ -31,8 +31,8 @@ from incumbent.kv.api import (
 )
 from incumbent.kv.machine import Machine
 from incumbent.ports import Clock
-from incumbent.runtime.clock import BoottimeClock, Deadlines
-from incumbent.runtime.watches import Watches
+from incumbent.system.clock import BoottimeClock, Deadlines
+from incumbent.voter.loop.watches import Watches
 
 SCHEME: Final = "memory"
 ONLY_TERM: Final = Term(1)

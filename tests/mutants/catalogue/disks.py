@@ -10,13 +10,13 @@ ELECTION: Final = "consensus/raft/election.py"
 REPLICATION: Final = "consensus/raft/replication.py"
 REPLICA: Final = "consensus/raft/replica.py"
 STATE: Final = "consensus/raft/state.py"
-LOG: Final = "runtime/storage/log.py"
-SEGMENTS: Final = "runtime/storage/segments.py"
-FILES: Final = "runtime/storage/files.py"
-SNAPSHOTS: Final = "runtime/storage/snapshots.py"
-ON_DISK: Final = suite("tests/runtime/storage/test_log.py", "tests/runtime/storage/test_power.py")
-FORMATION: Final = "runtime/formation.py"
-DRIVER: Final = "runtime/driver.py"
+LOG: Final = "storage/log.py"
+SEGMENTS: Final = "storage/segments.py"
+FILES: Final = "storage/files.py"
+SNAPSHOTS: Final = "storage/snapshots.py"
+ON_DISK: Final = suite("tests/storage/test_log.py", "tests/storage/test_power.py")
+FORMATION: Final = "voter/transport/formation.py"
+DRIVER: Final = "voter/loop/driver.py"
 
 DISKS: Final[tuple[Mutant, ...]] = (
     Mutant(
@@ -86,10 +86,10 @@ DISKS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "messages leave the process before what they rest on is durable",
-        "runtime/driver.py",
+        "voter/loop/driver.py",
         "self._transport.send(ready.now)",
         "self._transport.send([*ready.now, *ready.messages])",
-        (WHOLE, suite("tests/runtime/test_driver.py::test_a_vote_leaves_only_after_it_is_durable")),
+        (WHOLE, suite("tests/voter/test_driver.py::test_a_vote_leaves_only_after_it_is_durable")),
         promises=("P51",),
     ),
     Mutant(
@@ -97,7 +97,7 @@ DISKS: Final[tuple[Mutant, ...]] = (
         SEGMENTS,
         "later.batch > self.at.batch + 1",
         "later.batch < 0",
-        (suite("tests/runtime/storage/test_log.py"),),
+        (suite("tests/storage/test_log.py"),),
         promises=("P51",),
     ),
     Mutant(
@@ -121,7 +121,7 @@ DISKS: Final[tuple[Mutant, ...]] = (
         LOG,
         '        self._refusal = f"{doing}',
         '        _ = f"{doing}',
-        (suite("tests/runtime/storage/test_log.py"),),
+        (suite("tests/storage/test_log.py"),),
         promises=("P51",),
     ),
     Mutant(
@@ -137,7 +137,7 @@ DISKS: Final[tuple[Mutant, ...]] = (
         FORMATION,
         "    if missing:",
         "    if len(missing) > len(mine.names) // 2:",
-        (suite("tests/runtime/test_formation.py"),),
+        (suite("tests/voter/test_formation.py"),),
         promises=("P55",),
     ),
     Mutant(
@@ -145,7 +145,7 @@ DISKS: Final[tuple[Mutant, ...]] = (
         FORMATION,
         "        known = theirs.voters is not None or id_of(theirs) in mine.members",
         "        known = True",
-        (suite("tests/runtime/test_formation.py", "tests/runtime/test_transport.py"),),
+        (suite("tests/voter/test_formation.py", "tests/voter/test_transport.py"),),
         promises=("P55",),
     ),
     Mutant(
@@ -153,36 +153,36 @@ DISKS: Final[tuple[Mutant, ...]] = (
         FORMATION,
         "        if hello.voters is None or me in hello.voters:",
         "        if True:",
-        (suite("tests/runtime/test_formation.py"),),
+        (suite("tests/voter/test_formation.py"),),
         promises=("P55",),
     ),
     Mutant(
         "a disk of another protocol is opened",
-        "runtime/identity.py",
+        "storage/identity.py",
         "    if written_by != protocol:",
         "    if False:",
-        (suite("tests/runtime/test_identity.py"),),
+        (suite("tests/storage/test_identity.py"),),
     ),
     Mutant(
         "a node of another protocol is let in",
         FORMATION,
         "    if theirs.protocol != mine.protocol:",
         "    if False:",
-        (suite("tests/runtime/test_formation.py"),),
+        (suite("tests/voter/test_formation.py"),),
     ),
     Mutant(
         "the last entry of a record counts as its highest",
-        "runtime/storage/records.py",
+        "storage/records.py",
         "        entry = max(self.entries, key=lambda entry: entry.index)",
         "        entry = self.entries[-1]",
-        (suite("tests/runtime/storage/test_segments.py"),),
+        (suite("tests/storage/test_segments.py"),),
     ),
     Mutant(
         "the log of another disk is taken for one's own",
         SEGMENTS,
         "    if owner != disk.encode():",
         "    if False:",
-        (suite("tests/runtime/storage/test_log.py"),),
+        (suite("tests/storage/test_log.py"),),
         promises=("P55",),
     ),
     Mutant(
@@ -206,14 +206,14 @@ DISKS: Final[tuple[Mutant, ...]] = (
         LOG,
         "            if is_last and scanned.sealed:",
         "            if False:",
-        (suite("tests/runtime/storage/test_segments.py"),),
+        (suite("tests/storage/test_segments.py"),),
     ),
     Mutant(
         "that the oldest segment is missing is not noticed",
         LOG,
         "        if effect.oldest < int(run[0].stem):",
         "        if False:",
-        (suite("tests/runtime/storage/test_segments.py"),),
+        (suite("tests/storage/test_segments.py"),),
     ),
     Mutant(
         "a snapshot has its name before it is durable",
@@ -228,7 +228,7 @@ DISKS: Final[tuple[Mutant, ...]] = (
         SNAPSHOTS,
         "if len(chunk) != length or zlib.crc32(chunk) != self._table[number]:",
         "if len(chunk) != length:",
-        (suite("tests/runtime/storage/test_snapshots.py"),),
+        (suite("tests/storage/test_snapshots.py"),),
         promises=("P77",),
     ),
     Mutant(
@@ -236,7 +236,7 @@ DISKS: Final[tuple[Mutant, ...]] = (
         DRIVER,
         "            if took_ns >= STALL_NS:\n",
         "            if False:\n",
-        (suite("tests/runtime/test_driver.py"),),
+        (suite("tests/voter/test_driver.py"),),
         promises=("P56",),
     ),
     Mutant(
@@ -249,17 +249,17 @@ DISKS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "heartbeats wait behind what is large",
-        "runtime/transport.py",
+        "voter/transport/network.py",
         "link.bulk is not None and self._codec.is_bulk(message)",
         "False",
-        (suite("tests/runtime/test_transport.py"),),
+        (suite("tests/voter/test_transport.py"),),
     ),
     Mutant(
         "a disk that became slow is trusted as before",
-        "runtime/write_policy.py",
+        "voter/loop/write_policy.py",
         "        self._fast = self._fast + 1 if duration_ns < FAST_NS_MAX else 0\n",
         "        self._fast += duration_ns < FAST_NS_MAX\n",
-        (suite("tests/runtime/test_write_policy.py"),),
+        (suite("tests/voter/test_write_policy.py"),),
         promises=("P56",),
     ),
 )

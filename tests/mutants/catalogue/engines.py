@@ -6,7 +6,7 @@ from typing import Final
 
 from tests.mutants.mutant import Mutant, suite
 
-FRAMES: Final = "runtime/frames.py"
+FRAMES: Final = "voter/transport/frames.py"
 DIRECTORY: Final = "engines/local/directory.py"
 LOCAL_INPUT: Final = "tests/engines/test_local_input.py"
 REDIS_INPUT: Final = "tests/engines/test_redis_input.py"
@@ -115,7 +115,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a network file system is as good as any",
-        "runtime/mounts.py",
+        "system/mounts.py",
         "    if may_be_shared(kind):",
         "    if False:",
         (suite(LOCAL_INPUT),),
@@ -147,10 +147,10 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a frame of any length is waited for",
-        FRAMES,
+        "net/framing.py",
         '            raise ProtocolViolation(f"a frame says it has {length} bytes, the limit is {self.bytes_max}")',
         "            pass",
-        (suite("tests/runtime/test_frames.py"),),
+        (suite("tests/voter/test_frames.py"),),
         promises=("P77",),
     ),
     Mutant(
@@ -158,7 +158,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         FRAMES,
         '        raise ProtocolViolation(f"a frame of {len(body)} bytes is malformed: {error}") from error',
         "        raise error",
-        (suite("tests/runtime/test_frames.py", "tests/runtime/test_transport.py"),),
+        (suite("tests/voter/test_frames.py", "tests/voter/test_transport.py"),),
         promises=("P77",),
     ),
     Mutant(

@@ -6,22 +6,22 @@ from typing import Final
 
 from tests.mutants.mutant import Mutant, suite
 
-TLS: Final = "runtime/tls.py"
-ACCESS: Final = "runtime/access.py"
+TLS: Final = "net/tls.py"
+ACCESS: Final = "voter/transport/access.py"
 DIGEST: Final = "kv/digest.py"
 DIGESTS: Final = "node/digests.py"
 MACHINE: Final = "kv/machine.py"
-OF_TLS: Final = (suite("tests/runtime/test_tls.py"),)
-OF_ACCESS: Final = (suite("tests/runtime/test_access.py"),)
+OF_TLS: Final = (suite("tests/voter/test_tls.py"),)
+OF_ACCESS: Final = (suite("tests/voter/test_access.py"),)
 OF_DIGEST: Final = (suite("tests/kv/test_digest.py"),)
 OF_DIGESTS: Final = (suite("tests/node/test_digests.py"),)
 CAPACITY: Final = "node/capacity.py"
-SLOTS: Final = "runtime/connection_slots.py"
-VOTER_GREETING: Final = "runtime/voter_greeting.py"
+SLOTS: Final = "net/connection_slots.py"
+VOTER_GREETING: Final = "voter/transport/greeting.py"
 OF_CAPACITY: Final = (suite("tests/node/test_capacity.py"),)
-OF_SLOTS: Final = (suite("tests/runtime/test_transport.py"),)
-OF_SECRETS: Final = (suite("tests/runtime/test_secrets.py"),)
-OF_LEVELS: Final = (suite("tests/node/test_levels.py", "tests/runtime/test_levels.py"),)
+OF_SLOTS: Final = (suite("tests/voter/test_transport.py"),)
+OF_SECRETS: Final = (suite("tests/voter/test_secrets.py"),)
+OF_LEVELS: Final = (suite("tests/node/test_levels.py", "tests/voter/test_levels.py"),)
 
 GATES: Final[tuple[Mutant, ...]] = (
     Mutant(
@@ -68,14 +68,14 @@ GATES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "any certificate of the authority speaks as a voter",
-        TLS,
+        "voter/transport/certificates.py",
         "    if names is None or hello.kind is not SpeakerKind.PEER or wanted.lower() in names:",
         "    if True:",
         OF_TLS,
     ),
     Mutant(
         "whoever is dialled passes for a voter",
-        TLS,
+        "voter/transport/certificates.py",
         "    if hello.kind is not SpeakerKind.PEER:",
         "    if False:",
         OF_TLS,
@@ -264,7 +264,7 @@ GATES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a member that is down reads everything",
-        "runtime/levels.py",
+        "voter/levels.py",
         "            return FIRST_LEVEL",
         "            continue",
         OF_LEVELS,

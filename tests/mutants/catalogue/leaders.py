@@ -6,7 +6,7 @@ from typing import Final
 
 from tests.mutants.mutant import Mutant, suite
 
-TENURE: Final = "leadership/session/lease.py"
+TENURE: Final = "leadership/rules/lease.py"
 TERM: Final = "leadership/term.py"
 KEEPER: Final = "leadership/session/keepalive.py"
 POOL: Final = "leadership/session/pool.py"
@@ -14,8 +14,8 @@ CAMPAIGN: Final = "leadership/campaign/campaign.py"
 CANDIDACY: Final = "leadership/campaign/candidate.py"
 TOKENS: Final = "leadership/session/seen_tokens.py"
 CONNECT: Final = "leadership/connect.py"
-OBSERVE: Final = "leadership/view/observe.py"
-OVERSEER: Final = "leadership/supervision/monitor.py"
+OBSERVE: Final = "leadership/observe.py"
+OVERSEER: Final = "leadership/campaign/monitor.py"
 WATCHDOG: Final = "guardian/watchdog.py"
 OVERLAP: Final = "tests/leadership/test_overlap.py"
 LOSING: Final = "tests/leadership/test_losing.py"
@@ -89,15 +89,15 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "the clock stands still in suspend",
-        "runtime/clock.py",
+        "system/clock.py",
         'getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)',
         "time.CLOCK_MONOTONIC",
-        (suite("tests/runtime/test_clock.py"),),
+        (suite("tests/system/test_clock.py"),),
         promises=("P11",),
     ),
     Mutant(
         "the clock is the wall's",
-        "runtime/clock.py",
+        "system/clock.py",
         "partial(time.clock_gettime_ns, _CLOCK_ID)",
         "lambda: time.time_ns()",
         (suite("tests/engines/test_local_input.py::test_wall_clock_steps_change_nothing"),),
@@ -336,7 +336,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a body that runs on after its grace is left alone",
-        "leadership/supervision/forced_end.py",
+        "leadership/campaign/forced_end.py",
         "        self._body.force(self._how, self._election, self._term_state.ended_for)\n",
         "",
         (suite(ESCALATION),),
@@ -344,7 +344,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a deadline that was being moved is told after the end",
-        "leadership/supervision/forced_end.py",
+        "leadership/campaign/forced_end.py",
         "            self._over = True\n",
         "",
         (suite(ESCALATION),),

@@ -12,7 +12,7 @@ MEMBERSHIP: Final = "recipes/membership.py"
 STAY: Final = "recipes/lasting_member.py"
 SCHEDULE: Final = "recipes/schedule.py"
 TICKS: Final = "recipes/ticks.py"
-PARTITION_PLAN: Final = "recipes/partition_plan.py"
+PARTITION_PLAN: Final = "recipes/partitions/plan.py"
 OF_PARTITION_PLAN: Final = "tests/recipes/test_partition_plan.py"
 OF_PARTITION_CHANCE: Final = "tests/recipes/test_partition_chance.py"
 OF_CACHE_EXAMPLE: Final = "tests/recipes/test_cache_example.py"
@@ -258,7 +258,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a cache's slot moves before its owner has stopped",
-        "recipes/slots.py",
+        "recipes/cache_ring/slots.py",
         "elif one.next and seen.get(one.node, 0) >= one.asked:",
         "elif one.next:",
         (suite("tests/recipes/test_slots.py"),),
@@ -266,7 +266,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a node serves a slot that it was asked to give away",
-        "recipes/slots.py",
+        "recipes/cache_ring/slots.py",
         'node != "" and one.node == node and not one.next',
         'node != "" and one.node == node',
         (suite("tests/recipes/test_slots.py"),),
@@ -274,7 +274,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a slot that came back to a node keeps its epoch",
-        "recipes/slots.py",
+        "recipes/cache_ring/slots.py",
         "            owners[slot] = SlotOwner(one.next, version)\n",
         "            owners[slot] = SlotOwner(one.next, one.epoch)\n",
         (suite("tests/recipes/test_slots.py"),),
@@ -289,7 +289,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a cache answers a request with an old view",
-        "recipes/cache_ring.py",
+        "recipes/cache_ring/node.py",
         "if served.epoch != epoch:",
         "if served.epoch < epoch:",
         (suite("tests/recipes/test_cache_ring.py"),),
@@ -297,7 +297,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a client of a cache asks nobody but the owner that it knows",
-        "recipes/key_router.py",
+        "recipes/cache_ring/key_router.py",
         "ask_owner = not ask_owner",
         "ask_owner = True",
         (suite("tests/recipes/test_key_router.py"),),
@@ -360,14 +360,14 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a node serves its partitions in the epoch of its former process",
-        "recipes/partitions.py",
+        "recipes/partitions/node.py",
         'self.id != "" and known.id == self.id',
         'self.id != ""',
         (suite("tests/recipes/test_partitions.py"),),
     ),
     Mutant(
         "an old word that a node has stopped counts for a new move",
-        "recipes/slots.py",
+        "recipes/cache_ring/slots.py",
         "seen.get(one.node, 0) >= one.asked:",
         "seen.get(one.node, 0):",
         (suite("tests/recipes/test_slots.py"),),
@@ -375,14 +375,14 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a node does not say that it stopped when its lease has lapsed",
-        "recipes/cache_ring.py",
+        "recipes/cache_ring/node.py",
         "if member is not None and self._node in asked:",
         "if member is not None and member.id and self._node in asked:",
         (suite("tests/recipes/test_cache_ring.py"),),
     ),
     Mutant(
         "a machine that was replaced takes its name back",
-        "recipes/partitions.py",
+        "recipes/partitions/node.py",
         "if (former.disk, former.address) == (said.disk, said.address):",
         "if True:",
         (suite("tests/recipes/test_partitions.py"),),
@@ -390,7 +390,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a node serves what the view gives to its former process",
-        "recipes/cache_ring.py",
+        "recipes/cache_ring/node.py",
         "if self.view.serves(slot, self._here):",
         "if self._here and self.view.serves(slot, next((i for i, n in self.view.nodes.items() if n.name == self._node), '')):",
         (suite("tests/recipes/test_cache_ring.py"),),
@@ -398,7 +398,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a value from before the slot was lost and regained is served",
-        "recipes/cache_ring.py",
+        "recipes/cache_ring/node.py",
         "if self.ring.serve(self.key).epoch != self.epoch:",
         "if self.ring.serve(self.key) is None:",
         (suite("tests/recipes/test_cache_ring.py"),),
@@ -406,7 +406,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a cache keeps what it read from the database before a write",
-        "examples/cache/node.py",
+        "demo/cache/node.py",
         "            async with own.turn:\n                if key",
         "            if True:\n                if key",
         (suite(OF_CACHE_EXAMPLE + "::test_a_slow_read_of_the_database_does_not_undo_a_write"),),
@@ -414,7 +414,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a cache keeps what it read from the database before it lost the slot",
-        "examples/cache/node.py",
+        "demo/cache/node.py",
         "if own is None or own.epoch != slot.epoch:",
         "if own is None:",
         (

@@ -55,7 +55,7 @@ REQUESTS: Final[tuple[Mutant, ...]] = (
         NODE,
         "        if self._outstanding is None or self._outstanding.leadership is None:\n            self._serve(now_ns)\n",
         "",
-        (suite("tests/runtime/test_driver.py"),),
+        (suite("tests/voter/test_driver.py"),),
     ),
     Mutant(
         "a renewal with time to spare waits for no heartbeat",
@@ -74,16 +74,16 @@ REQUESTS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a refusal that comes late is taken for an unknown outcome",
-        "runtime/client.py",
+        "voter/client/client.py",
         "        if name == (self._last_leader if local is None else _leader_known_to(local)):",
         "        if True:",
-        (suite("tests/runtime/test_remote.py::test_whom_it_asks_first_need_not_lead"),),
+        (suite("tests/voter/test_remote.py::test_whom_it_asks_first_need_not_lead"),),
     ),
     Mutant(
         "a leader that answers probes is not waited for",
-        "runtime/voter_connection.py",
+        "voter/client/voter_connection.py",
         "        self._probed_s = None\n        match frame:",
         "        match frame:",
-        (suite("tests/runtime/test_remote.py::test_who_did_not_answer_a_probe_is_not_waited_for"),),
+        (suite("tests/voter/test_remote.py::test_who_did_not_answer_a_probe_is_not_waited_for"),),
     ),
 )

@@ -8,10 +8,10 @@ from tests.mutants.mutant import Mutant, suite
 
 RESUME: Final = "leadership/session/session_file.py"
 POOL: Final = "leadership/session/pool.py"
-LIFELOCK: Final = "runtime/process_lock.py"
-MACHINE: Final = "runtime/machine_id.py"
+LIFELOCK: Final = "system/process_lock.py"
+MACHINE: Final = "system/machine_id.py"
 OF_RESUME: Final = "tests/leadership/test_session_file.py"
-OF_LIFELOCK: Final = "tests/runtime/test_process_lock.py"
+OF_LIFELOCK: Final = "tests/system/test_process_lock.py"
 
 RESUMES: Final[tuple[Mutant, ...]] = (
     Mutant(

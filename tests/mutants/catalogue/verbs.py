@@ -6,11 +6,11 @@ from typing import Final
 
 from tests.mutants.mutant import Mutant, suite
 
-PREFERENCE: Final = "leadership/campaign/preference.py"
+PREFERENCE: Final = "leadership/rules/preference.py"
 HANDOVER: Final = "leadership/campaign/handover.py"
 STANCE: Final = "leadership/campaign/candidate_policy.py"
-OPERATE: Final = "leadership/operations/operations.py"
-ROLL: Final = "leadership/view/leader.py"
+OPERATE: Final = "leadership/operations.py"
+ROLL: Final = "leadership/rules/leader.py"
 OF_PREFERENCE: Final = "tests/leadership/test_preference.py"
 OF_HANDOVER: Final = "tests/leadership/test_handover.py"
 OF_OPERATIONS: Final = "tests/leadership/test_operations.py"

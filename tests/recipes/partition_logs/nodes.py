@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, suppress
 
 import incumbent
 from incumbent.recipes.partition_logs import PartitionClient, PartitionLogs
-from tests.runtime.ports import free_port
+from tests.net.ports import free_port
 
 TTL_S = 2
 

@@ -15,7 +15,7 @@ from incumbent.errors import StorageCorrupt
 from incumbent.recipes.partition_logs import archive
 from incumbent.recipes.partition_logs import journal as journals
 from incumbent.recipes.partition_logs.journal import SharedJournal
-from incumbent.runtime.storage import files
+from incumbent.storage import files
 from tests.recipes.partition_logs.nodes import damage, records_of, set_aside
 
 pytestmark = pytest.mark.slow

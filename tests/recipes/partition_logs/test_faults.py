@@ -11,9 +11,9 @@ import shutil
 import pytest
 
 import incumbent
+from incumbent.demo.message_log.__main__ import PARTITIONS, Brokers, until_calm
+from incumbent.demo.message_log.producer import Producer
 from incumbent.errors import EngineUnavailable
-from incumbent.examples.message_log.__main__ import PARTITIONS, Brokers, until_calm
-from incumbent.examples.message_log.producer import Producer
 from incumbent.recipes.partition_logs import PartitionClient, PartitionLogs
 from incumbent.recipes.partition_logs.frames import AskAgain, ClientAsks, PartitionAnswer, PartitionRequest
 from incumbent.recipes.partition_logs.leading import NodeStream

@@ -9,7 +9,7 @@ from incumbent.recipes.partition_logs.following import FollowedPartitions
 from incumbent.recipes.partition_logs.frames import LogFrame
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import NodeStream
-from incumbent.recipes.partition_table import PartitionTable
+from incumbent.recipes.partitions.table import PartitionTable
 
 
 async def test_what_came_over_a_former_connection_or_in_a_former_epoch_is_not_obeyed(tmp_path):

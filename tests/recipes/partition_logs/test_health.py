@@ -14,7 +14,7 @@ from incumbent.recipes.partition_logs.frames import LEVEL, NodeFollows
 from incumbent.recipes.partition_logs.health import NodeHealth
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import LedPartitions, NodeStream
-from incumbent.recipes.partition_table import PartitionNode, PartitionTable, TableStamp
+from incumbent.recipes.partitions.table import PartitionNode, PartitionTable, TableStamp
 from tests.recipes.partition_logs.nodes import assert_lines, fill, running
 
 

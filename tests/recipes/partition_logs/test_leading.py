@@ -7,6 +7,7 @@ import asyncio
 import msgspec
 import pytest
 
+from incumbent.net.framing import LENGTH_BYTES
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.messages import LogAcknowledged, LogPosition, LogRecords
 from incumbent.recipes.partition_logs.frames import CODEC, LogFrame, NodeFollows
@@ -14,8 +15,7 @@ from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import OPENING_S, LedPartitions, NodeStream
 from incumbent.recipes.partition_logs.led import OPENING
 from incumbent.recipes.partition_logs.reporting import SETS_LOOK_S, FollowerReports
-from incumbent.recipes.partition_table import PartitionGroup, PartitionNode, PartitionTable
-from incumbent.runtime.frames import LENGTH_BYTES
+from incumbent.recipes.partitions.table import PartitionGroup, PartitionNode, PartitionTable
 
 
 class SlowCoordinator:

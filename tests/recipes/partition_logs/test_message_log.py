@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from incumbent.examples.message_log.__main__ import run
-from incumbent.examples.message_log.judge import judge
+from incumbent.demo.message_log.__main__ import run
+from incumbent.demo.message_log.judge import judge
 
 GOOD = (
     ("sent", "p", "x", -1),

@@ -9,8 +9,8 @@ import pytest
 
 from incumbent.errors import InvalidInput, OutcomeUnknown
 from incumbent.recipes.partition_logs import PartitionClient, PartitionLogs
+from tests.net.certificates import Authority
 from tests.recipes.partition_logs.nodes import Lines, append, read, running
-from tests.runtime.certificates import Authority
 
 
 @pytest.mark.slow

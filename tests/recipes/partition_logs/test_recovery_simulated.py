@@ -11,14 +11,14 @@ import pytest
 from msgspec.structs import replace
 
 from incumbent.ids import make_token
-from incumbent.recipes import partition_plan
 from incumbent.recipes.partition_logs import recovery
 from incumbent.recipes.partition_logs.journal import DiskHead
 from incumbent.recipes.partition_logs.local import CopyOutline
 from incumbent.recipes.partition_logs.recovery import DiskReport, plan_with_disks, to_compare
 from incumbent.recipes.partition_logs.retention import has_moved
-from incumbent.recipes.partition_plan import InSyncReport, PartitionMember
-from incumbent.recipes.partition_table import PartitionRules, PartitionTable, TableStamp
+from incumbent.recipes.partitions import plan as partition_plan
+from incumbent.recipes.partitions.plan import InSyncReport, PartitionMember
+from incumbent.recipes.partitions.table import PartitionRules, PartitionTable, TableStamp
 
 PARTITIONS = range(4)
 SEEDS = 60

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 
 import incumbent
 from incumbent.recipes.standby import Standby, StandbyClient
-from tests.runtime.ports import free_port
+from tests.net.ports import free_port
 
 
 class Total:

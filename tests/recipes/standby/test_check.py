@@ -6,8 +6,8 @@ import json
 
 import pytest
 
+from incumbent.demo.matching_engine.book import Book
 from incumbent.errors import InvalidInput, StateDiverged
-from incumbent.examples.matching_engine.book import Book
 from incumbent.recipes.standby.check import check_state_machine
 from tests.recipes.standby.replicas import Total
 

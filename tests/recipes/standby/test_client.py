@@ -10,9 +10,9 @@ import pytest
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown
 from incumbent.recipes.standby import StandbyClient
 from incumbent.recipes.standby.sequencer import ANSWERS_KEPT_MAX
+from tests.net.certificates import Authority
+from tests.net.ports import free_port
 from tests.recipes.standby.replicas import running
-from tests.runtime.certificates import Authority
-from tests.runtime.ports import free_port
 
 
 def nobody():

@@ -7,10 +7,10 @@ from random import Random
 
 import pytest
 
-from incumbent.examples.matching_engine.__main__ import any_order, run
-from incumbent.examples.matching_engine.book import Book
-from incumbent.examples.matching_engine.feed import MarketData
-from incumbent.examples.matching_engine.judge import Market, judge
+from incumbent.demo.matching_engine.__main__ import any_order, run
+from incumbent.demo.matching_engine.book import Book
+from incumbent.demo.matching_engine.feed import MarketData
+from incumbent.demo.matching_engine.judge import Market, judge
 from incumbent.recipes.standby import StandbyOutput
 
 

@@ -14,8 +14,8 @@ from random import Random
 from typing import Final
 
 import incumbent
-from incumbent.cli.demo.recorder import CLOCK, Recorder, TermRecorder
-from incumbent.runtime.parent_death import die_with
+from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder
+from incumbent.system.parent_death import die_with
 from tests.torture.engines.sink import ELECTION
 
 ACT_EVERY_S: Final = 0.03

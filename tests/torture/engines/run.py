@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 
 from incumbent.check.history import parse
 from incumbent.check.progress import progress_bound_ns
-from incumbent.cli.demo.recorder import CLOCK, Recorder, TermRecorder
+from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder
 from incumbent.errors import IncumbentError
 from incumbent.leadership.campaign.candidate import BehindAnother
 from tests.servers.spaces import OUTSIDE, apart

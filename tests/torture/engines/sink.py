@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from incumbent.cli.demo.recorder import CLOCK, Recorder
+from incumbent.demo.election.recorder import CLOCK, Recorder
 from incumbent.errors import StaleToken
 from incumbent.fencing.sqlite import Fence
 

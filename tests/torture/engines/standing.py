@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.check.history import HistoryEventKind
-from incumbent.cli.demo.recorder import CLOCK
+from incumbent.demo.election.recorder import CLOCK
 from tests.engines.candidates import Candidates
 from tests.servers.spaces import Spaces
 from tests.servers.wallclock import WallClock

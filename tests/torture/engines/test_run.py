@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from incumbent.check.progress import stalls
-from incumbent.cli.demo.recorder import CLOCK
+from incumbent.demo.election.recorder import CLOCK
 from tests.torture.engines import run
 from tests.torture.engines.faults import CANDIDATES, Fault, Kind, Verb, Whom, plan
 from tests.torture.engines.run import Run

@@ -7,8 +7,8 @@ import logging
 import sys
 
 import incumbent
-from incumbent.examples.message_log.broker import TTL_S, TopicPartition
-from incumbent.examples.message_log.requests import TOPICS
+from incumbent.demo.message_log.broker import TTL_S, TopicPartition
+from incumbent.demo.message_log.requests import TOPICS
 from incumbent.recipes.partition_logs import PartitionLogs
 
 

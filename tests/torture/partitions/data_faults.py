@@ -8,12 +8,12 @@ from contextlib import suppress
 from functools import partial
 
 import incumbent
+from incumbent.demo.message_log.__main__ import BROKERS, RECOVERY_S_MAX, until_calm
 from incumbent.engines.api import CellWrite
 from incumbent.errors import VersionConflict
-from incumbent.examples.message_log.__main__ import BROKERS, RECOVERY_S_MAX, until_calm
 from incumbent.leadership.connect import context_of
-from incumbent.recipes.partition_table import encode_partitions
-from incumbent.recipes.partitions import PARTITIONS_CELL
+from incumbent.recipes.partitions.node import PARTITIONS_CELL
+from incumbent.recipes.partitions.table import encode_partitions
 
 DATA_FAULTS = ("disk replaced", "journal damaged", "table restored", "table deleted")
 

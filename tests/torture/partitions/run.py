@@ -15,9 +15,9 @@ from collections import Counter
 from pathlib import Path
 from random import Random
 
-from incumbent.examples.message_log.__main__ import BROKERS, RECOVERY_S_MAX, until_calm
-from incumbent.examples.message_log.judge import judge
-from incumbent.examples.message_log.load import Load
+from incumbent.demo.message_log.__main__ import BROKERS, RECOVERY_S_MAX, until_calm
+from incumbent.demo.message_log.judge import judge
+from incumbent.demo.message_log.load import Load
 from incumbent.recipes.partition_logs import PartitionClient
 from tests.servers.spaces import apart
 from tests.torture.chunks import parts
@@ -50,7 +50,7 @@ class Brokers:
 
     def start(self, name):
         command = [
-            *self._spaces.inside(name), sys.executable, "-m", "incumbent.examples.processes", str(os.getpid()),
+            *self._spaces.inside(name), sys.executable, "-m", "incumbent.demo.processes", str(os.getpid()),
             "tests.torture.partitions.broker", self.url, name, self.addresses[name], str(self.directory / name),
         ]  # fmt: skip
         with (self.directory / f"{name}.log").open("ab") as log:

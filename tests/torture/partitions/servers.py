@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 from incumbent.errors import IncumbentError
-from incumbent.runtime.operator import Operator
+from incumbent.voter.client.operator import Operator
 from tests.servers.ensemble import Ensemble as Servers
 from tests.torture.engines import ensembles
 from tests.torture.engines.ensembles import MEMBERS

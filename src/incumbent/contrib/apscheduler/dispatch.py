@@ -34,7 +34,7 @@ from incumbent.contrib.job_leader import JobLeader
 from incumbent.contrib.tick_record import digest
 from incumbent.durations import Duration
 from incumbent.errors import LeadershipLost
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
 

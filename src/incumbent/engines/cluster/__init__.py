@@ -21,8 +21,8 @@ from incumbent.engines.url import EngineUrl
 from incumbent.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from incumbent.runtime.config import VoterConfig
-    from incumbent.runtime.tls import TlsFiles
+    from incumbent.net.tls import TlsFiles
+    from incumbent.voter.config import VoterConfig
 
 TLS_OPTIONS: Final = ("tls_certificate", "tls_key", "tls_ca")
 # Repeats node.limits.SETTABLE_LIMITS, because the guardian imports this package and must stay small.
@@ -55,7 +55,7 @@ async def connect(url: str) -> Engine:
     if EngineUrl.parse(url).hosts:
         seeds, cluster = parse_remote(url)
         from incumbent.engines.cluster.remote import open_remote
-        from incumbent.runtime.access import read_secret
+        from incumbent.voter.transport.access import read_secret
 
         parsed = EngineUrl.parse(url)
         file = parsed.options.get("secret_file")
@@ -109,7 +109,7 @@ def parse(url: str) -> VoterConfig:
 
     from incumbent.ids import DEFAULT_PROTOCOL
     from incumbent.node.limits import limits_from
-    from incumbent.runtime.config import VoterConfig, check_config, timing
+    from incumbent.voter.config import VoterConfig, check_config, timing
 
     config = VoterConfig(
         cluster=parsed.options["cluster"],
@@ -130,7 +130,7 @@ def parse(url: str) -> VoterConfig:
 
 
 def _tls(url: EngineUrl) -> TlsFiles | None:
-    from incumbent.runtime.tls import TlsFiles
+    from incumbent.net.tls import TlsFiles
 
     return TlsFiles.of(*(url.options.get(option) for option in TLS_OPTIONS))
 

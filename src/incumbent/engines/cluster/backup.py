@@ -37,9 +37,9 @@ from incumbent.ids import (
 )
 from incumbent.kv.api import LeaseRevoke, PutKey, Range
 from incumbent.kv.machine import Machine
-from incumbent.runtime.identity import Identity, open_identity
-from incumbent.runtime.storage.files import fsync_directory, sync
-from incumbent.runtime.storage.log import RaftLog
+from incumbent.storage.files import fsync_directory, sync
+from incumbent.storage.identity import Identity, open_identity
+from incumbent.storage.log import RaftLog
 
 MAGIC: Final = b"INCBAK\x00\x01"
 FORMAT: Final = 1

@@ -10,9 +10,9 @@ from incumbent.engines.cluster import REMOTE_EXAMPLE, REMOTE_OPTIONS, parse_remo
 from incumbent.engines.examination import Examination, Finding, Severity, plain_text
 from incumbent.engines.url import EngineUrl
 from incumbent.errors import InvalidInput
-from incumbent.runtime.access import read_secret
-from incumbent.runtime.operator import Operator
-from incumbent.runtime.tls import Tls, TlsFiles
+from incumbent.net.tls import Tls, TlsFiles
+from incumbent.voter.client.operator import Operator
+from incumbent.voter.transport.access import read_secret
 
 TIMEOUT_S: Final = 10.0
 ELECTION_PATIENCE_S: Final = 3.0

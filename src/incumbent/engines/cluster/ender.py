@@ -13,8 +13,8 @@ from incumbent.engines.cluster.layout import INCARNATION_KEY
 from incumbent.engines.cluster.reference import ClusterReference
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.kv.api import KvResultCode, LeaseRevoke, Range
-from incumbent.runtime.client import ClusterClient
-from incumbent.runtime.tls import Tls, TlsFiles
+from incumbent.net.tls import Tls, TlsFiles
+from incumbent.voter.client.client import ClusterClient
 
 ATTEMPT_TIMEOUT_S: Final = 2.0
 """The limit for one attempt. The cluster may be electing, because the process that died may have been its leader."""

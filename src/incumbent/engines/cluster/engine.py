@@ -57,8 +57,8 @@ from incumbent.kv.api import (
 )
 
 if TYPE_CHECKING:
-    from incumbent.runtime.tls import TlsFiles
-    from incumbent.runtime.voter import Voter
+    from incumbent.net.tls import TlsFiles
+    from incumbent.voter.voter import Voter
 
 PATIENCE_PARTS: Final = 100
 PATIENCE_S_MAX: Final = 0.05

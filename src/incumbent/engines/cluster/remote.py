@@ -11,12 +11,12 @@ from incumbent.engines.cluster.reference import Address
 from incumbent.errors import EngineUnavailable, IncumbentError
 from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import NO_LEASE, Command, Query, Result
+from incumbent.net.tls import Tls, TlsFiles
 from incumbent.ports import report_retry
-from incumbent.runtime.access import warn_of_open_secret
-from incumbent.runtime.client import ClusterClient
-from incumbent.runtime.connection import LIMITS
-from incumbent.runtime.tls import Tls, TlsFiles
-from incumbent.runtime.voter_connection import VoterConnection
+from incumbent.voter.client.client import ClusterClient
+from incumbent.voter.client.voter_connection import VoterConnection
+from incumbent.voter.transport.access import warn_of_open_secret
+from incumbent.voter.transport.connection import LIMITS
 
 CONNECT_TIMEOUT_S: Final = 10.0
 """How long to search for a voter of a formed cluster."""

@@ -8,8 +8,8 @@ from contextlib import AsyncExitStack
 from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import NO_LEASE, Command, Query, Result
-from incumbent.runtime.config import VoterConfig
-from incumbent.runtime.voter import Voter
+from incumbent.voter.config import VoterConfig
+from incumbent.voter.voter import Voter
 
 
 async def open_engine(config: VoterConfig) -> ClusterEngine:

@@ -18,7 +18,6 @@ from incumbent.engines.etcd.login import LOGIN_S_MAX, Login
 from incumbent.engines.etcd.refusals import EtcdRefusal, Json, RefusalReason, answer_of, reason_of
 from incumbent.engines.etcd.settings import Address, EtcdSettings, TlsContext, show_address
 from incumbent.engines.etcd.wire import header_of
-from incumbent.engines.http import LOST, HttpClient, HttpConnection, ResponseHead, keep_alive
 from incumbent.errors import (
     EngineUnavailable,
     InvalidInput,
@@ -28,8 +27,9 @@ from incumbent.errors import (
     ProtocolViolation,
     Unsupported,
 )
+from incumbent.net.http import LOST, HttpClient, HttpConnection, ResponseHead, keep_alive
 from incumbent.ports import report_retry
-from incumbent.runtime.threads import connect_by_name
+from incumbent.system.threads import connect_by_name
 
 ATTEMPT_S: Final = 1.0
 """How long one endpoint may take to answer, before the next one is asked."""

@@ -20,10 +20,10 @@ from incumbent.engines.etcd.refusals import EtcdRefusal, Json, RefusalReason, re
 from incumbent.engines.etcd.settings import Address, show_address
 from incumbent.engines.etcd.store import TXN
 from incumbent.engines.etcd.wire import header_of
-from incumbent.engines.http import LOST, HttpConnection, ResponseHead
 from incumbent.errors import EngineError, OutcomeUnknown, WatchLost
 from incumbent.ids import Revision
 from incumbent.kv.api import Range, Txn
+from incumbent.net.http import LOST, HttpConnection, ResponseHead
 
 STREAMS_MAX: Final = 1000
 """Each has its own connection. A further watch ends at once with WatchLost, and its caller looks at intervals instead."""

@@ -1,4 +1,4 @@
-"""The format of cells: a table in an annotation of the election's Lease, and large values in Leases of their own. PURE.
+"""The format of cells: a table in an annotation of the election's Lease, and large values in Leases of their own.
 
 An object has room for 256 KiB of annotations, and one cell may need more than that. So the table holds for each cell its version,
 and either the value or the names of its pieces. Pieces are created first, under new names, and never changed. Then one update of

@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import urlencode
 
-from incumbent.engines.http import HttpClient, HttpResponse, ResponseHead, parse_retry_after
 from incumbent.engines.kubernetes.access import reopen_access
 from incumbent.engines.kubernetes.credentials import ApiAccess
 from incumbent.engines.kubernetes.leases import API_VERSION, Lease, as_revision, name_of, new_lease, uid_of
@@ -27,6 +26,7 @@ from incumbent.errors import (
     Overloaded,
     Unsupported,
 )
+from incumbent.net.http import HttpClient, HttpResponse, ResponseHead, parse_retry_after
 from incumbent.text import get_logger
 
 __all__ = ["ApiServer", "Conflict", "Exists", "Gone", "Leases", "Listed", "NotThere"]

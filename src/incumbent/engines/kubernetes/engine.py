@@ -79,7 +79,7 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.ports import Clock
-from incumbent.runtime.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock
 
 CONNECT_TIMEOUT_S: Final = 5.0
 CALL_TIMEOUT_S: Final = 5.0

@@ -1,4 +1,4 @@
-"""The format of the engine's Leases: names, labels, annotations and times. PURE except for wall-clock times.
+"""The format of the engine's Leases: names, labels, annotations and times.
 
     incumbent-s-<session>              a session: alive while its renewTime keeps changing; ended when deleted
     incumbent-m-<group>-<session>      a member, of one session and one group; owned by its session

@@ -1,4 +1,4 @@
-"""The members, sessions and election of a group at one revision, from a list of Leases. PURE."""
+"""The members, sessions and election of a group at one revision, from a list of Leases."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from incumbent.runtime.clock import boot_id
+from incumbent.system.clock import boot_id
 
 TIME_NAMESPACE: Final = Path("/proc/self/ns/time")
 

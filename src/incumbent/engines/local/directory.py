@@ -28,7 +28,7 @@ from incumbent.engines.inputs import NeverUsed
 from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.schema import APPLICATION_ID, FORMAT, SCHEMA
 from incumbent.errors import EngineUnavailable, InvalidInput, StorageCorrupt
-from incumbent.runtime.mounts import MOUNTINFO, refuse_network_file_system
+from incumbent.system.mounts import MOUNTINFO, refuse_network_file_system
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

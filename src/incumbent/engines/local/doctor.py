@@ -12,8 +12,8 @@ from incumbent.engines.examination import Examination, Finding, Severity
 from incumbent.engines.local import look, parse
 from incumbent.engines.local.boot import this_boot
 from incumbent.engines.local.directory import is_used, nearest, prepare_directory
-from incumbent.runtime.clock import BoottimeClock
-from incumbent.runtime.syscalls import has_pidfd
+from incumbent.system.clock import BoottimeClock
+from incumbent.system.syscalls import has_pidfd
 
 FREE_BYTES_LOW: Final = 100 * 1024 * 1024
 

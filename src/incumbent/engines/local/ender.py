@@ -14,8 +14,8 @@ from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.reference import LocalReference
 from incumbent.engines.local.reopening_store import ReopeningStore
 from incumbent.errors import EngineUnavailable
-from incumbent.runtime.clock import BoottimeClock
-from incumbent.runtime.threads import DaemonExecutor
+from incumbent.system.clock import BoottimeClock
+from incumbent.system.threads import DaemonExecutor
 
 T = TypeVar("T")
 BUSY_TIMEOUT_S: Final = 5.0

@@ -20,8 +20,8 @@ from incumbent.engines.local.reopening_store import ReopeningStore
 from incumbent.engines.local.store import GroupPeek, LocalStore
 from incumbent.engines.local.wakeups import WakeupSocket, mark_of
 from incumbent.errors import EngineUnavailable, InvalidInput, Overloaded, Unsupported, WatchLost
-from incumbent.runtime.clock import BoottimeClock
-from incumbent.runtime.threads import DaemonExecutor
+from incumbent.system.clock import BoottimeClock
+from incumbent.system.threads import DaemonExecutor
 
 T = TypeVar("T")
 INBOX_MAX: Final = 1024

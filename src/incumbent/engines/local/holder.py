@@ -15,8 +15,8 @@ import select
 from dataclasses import dataclass
 from pathlib import Path
 
-from incumbent.runtime.process import process_start_ticks
-from incumbent.runtime.syscalls import has_pidfd, pidfd_open
+from incumbent.system.process import process_start_ticks
+from incumbent.system.syscalls import has_pidfd, pidfd_open
 
 NAMESPACE = Path("/proc/self/ns/pid")
 

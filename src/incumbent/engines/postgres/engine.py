@@ -40,7 +40,7 @@ from incumbent.errors import (
     WatchLost,
 )
 from incumbent.ports import Clock
-from incumbent.runtime.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

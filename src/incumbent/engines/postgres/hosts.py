@@ -18,7 +18,7 @@ from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.refusals import translated
 from incumbent.engines.postgres.settings import HostParameters, PostgresSettings
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed
-from incumbent.runtime.threads import resolve
+from incumbent.system.threads import resolve
 
 RESOLVED: Final = "hostaddr"
 

@@ -12,7 +12,7 @@ from incumbent.engines.redis.scripts import Script
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply, Word
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded, Unsupported
-from incumbent.runtime.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock
 
 CONNECTIONS_MAX: Final = 4
 """Connections for calls. Renewals and notifications have one more each."""

@@ -12,7 +12,7 @@ import ssl
 from collections import deque
 from typing import Any, Final
 
-from incumbent.runtime.threads import connect_by_name
+from incumbent.system.threads import connect_by_name
 
 ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024
 """A cell has up to 1 MiB, and one answer holds all members of a group."""

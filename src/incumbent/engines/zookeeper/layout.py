@@ -20,10 +20,18 @@ import hashlib
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import Final
 
-from incumbent.engines.zookeeper.settings import QueueLayout
 from incumbent.errors import Unsupported
+
+
+class QueueLayout(StrEnum):
+    """How candidates' nodes are named. It decides with which library's candidates elections are shared."""
+
+    KAZOO = "kazoo"
+    CURATOR = "curator"
+
 
 OURS: Final = ".incumbent"
 SEQUENCE_MAX: Final = (1 << 31) - (1 << 20)

@@ -15,13 +15,13 @@ from collections.abc import Iterator
 from itertools import count
 from typing import Final
 
-from incumbent.engines.http import keep_alive
 from incumbent.engines.zookeeper import wire
 from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.settings import Address, ZooKeeperSettings
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, ProtocolViolation, SessionGone
-from incumbent.runtime.threads import connect_by_name
+from incumbent.net.http import keep_alive
+from incumbent.system.threads import connect_by_name
 
 STREAM_BYTES_MAX: Final = 1 << 20
 

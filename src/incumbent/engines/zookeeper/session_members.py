@@ -14,11 +14,10 @@ from typing import TypeAlias
 from incumbent.engines.api import Claimed, Member, Waiting
 from incumbent.engines.zookeeper import cell_steps, layout, members, wire
 from incumbent.engines.zookeeper.history import ANY_FIRST, First
-from incumbent.engines.zookeeper.layout import check_sequence
+from incumbent.engines.zookeeper.layout import QueueLayout, check_sequence
 from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.session_requests import SessionRequests
 from incumbent.engines.zookeeper.sessions import ZooKeeperSessions
-from incumbent.engines.zookeeper.settings import QueueLayout
 from incumbent.engines.zookeeper.store import NoNode, ZooKeeperStore, as_read, children, exists, unexpected
 from incumbent.errors import (
     EngineUnavailable,

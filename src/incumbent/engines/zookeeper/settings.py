@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import ssl
 from dataclasses import dataclass, field
-from enum import StrEnum
 from typing import Final
 
 from incumbent.engines.tls import checking_context
 from incumbent.engines.url import EngineUrl
+from incumbent.engines.zookeeper.layout import QueueLayout
 from incumbent.errors import InvalidInput
 
 OPTIONS: Final = ("layout", "tls_ca", "tls_certificate", "tls_key")
@@ -21,13 +21,6 @@ ROOT_BYTES_MAX: Final = 512
 EXAMPLE: Final = "zookeeper://host:2181,host:2181/services"
 Address = tuple[str, int]
 """Host and port."""
-
-
-class QueueLayout(StrEnum):
-    """How candidates' nodes are named. It decides with which library's candidates elections are shared."""
-
-    KAZOO = "kazoo"
-    CURATOR = "curator"
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,18 +25,18 @@ from incumbent.engines.api import Engine, Guarantees
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership import connect as asynchronous
 from incumbent.leadership import election as elections
+from incumbent.leadership import operations as operate
 from incumbent.leadership.blocking.methods import BlockingWrapper, called
 from incumbent.leadership.blocking.portal import Block, BlockingContext, CallingThread, Portal
-from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.campaign.run import WorkFinished
 from incumbent.leadership.events import Listener
-from incumbent.leadership.operations import operations as operate
 from incumbent.leadership.results import Handover
+from incumbent.leadership.rules.leader import Candidate, Sighting
+from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.supervision.options import Healthy
 from incumbent.leadership.support.environment import Environment
 from incumbent.leadership.support.sigterm import end_on_sigterm
 from incumbent.leadership.term import Term, was_told
-from incumbent.leadership.view.leader import Candidate, Sighting
 
 AT_EXIT_S_MAX: Final = 2.0
 """How long the end of the program waits for blocks in daemon threads, and for the engine."""
@@ -294,7 +294,7 @@ class Election:
 
 
 class Operations(BlockingWrapper[operate.Operations]):
-    """See `incumbent.leadership.operations.operations.Operations`."""
+    """See `incumbent.leadership.operations.Operations`."""
 
     present = called(operate.Operations.present)
     candidates = called(operate.Operations.candidates)

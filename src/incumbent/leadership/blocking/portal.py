@@ -18,8 +18,8 @@ from weakref import WeakSet
 
 from incumbent.errors import EngineUnavailable, Unsupported
 from incumbent.leadership.supervision.body import BodyDied
-from incumbent.runtime.fork import call_in_child
-from incumbent.runtime.threads import DaemonExecutor
+from incumbent.system.fork import call_in_child
+from incumbent.system.threads import DaemonExecutor
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

@@ -25,17 +25,17 @@ from typing import Final
 
 from incumbent.errors import EngineUnavailable, LeadershipLost, invariant
 from incumbent.leadership.campaign.candidate import QueuedCandidate
+from incumbent.leadership.campaign.forced_end import ForcedEnd
 from incumbent.leadership.campaign.leader_policy import LeaderPolicy
-from incumbent.leadership.campaign.preference import Preference
+from incumbent.leadership.campaign.monitor import TermMonitor
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.events import EventKind, Listener, TermEvent
 from incumbent.leadership.results import Handover, ResultCode
+from incumbent.leadership.rules.lease import NS_PER_S, RELEASED, Reason, State
+from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.session.keepalive import SessionKeepalive
-from incumbent.leadership.session.lease import NS_PER_S, RELEASED, Reason, State
 from incumbent.leadership.supervision.body import Body, BodyDied
-from incumbent.leadership.supervision.forced_end import ForcedEnd
 from incumbent.leadership.supervision.health_probe import HealthProbe
-from incumbent.leadership.supervision.monitor import TermMonitor
 from incumbent.leadership.supervision.options import OnStuck, SupervisionOptions, WorkEnder
 from incumbent.leadership.support.environment import Backoff, log
 from incumbent.leadership.term import Notice, Term, TermState

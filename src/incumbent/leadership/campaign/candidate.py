@@ -38,18 +38,18 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX, CandidatePolicy, Yielded
-from incumbent.leadership.campaign.preference import Lead, Preference, Yield
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.rules.control import CONTROL_CELL
+from incumbent.leadership.rules.lease import NS_PER_S, Reason, State, TermLease
+from incumbent.leadership.rules.preference import Lead, Preference, Yield
 from incumbent.leadership.session.keepalive import SessionKeepalive, SessionObserver
-from incumbent.leadership.session.lease import NS_PER_S, Reason, State, TermLease
 from incumbent.leadership.session.seen_tokens import TokenFell
 from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.support.environment import Backoff, log
-from incumbent.leadership.view.control import CONTROL_CELL
 from incumbent.leadership.view.dead_members import all_expire_in, log_wait, poll_interval
 from incumbent.leadership.view.election_state import ElectionState
-from incumbent.leadership.view.watch import GroupWatch, renewed_watch
+from incumbent.leadership.watch import GroupWatch, renewed_watch
 
 CLAIM_AGAIN_S: Final = 30.0
 """A candidate claims again, and a leader checks again that it is first, at least this often. Servers can lose wake-ups, and a

@@ -10,7 +10,10 @@ from msgspec.structs import replace
 
 from incumbent.engines.api import Claimed, Member, Waiting
 from incumbent.errors import MemberGone
-from incumbent.leadership.campaign.preference import (
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.rules.control import Control, read
+from incumbent.leadership.rules.member_value import CandidateInfo, member_value
+from incumbent.leadership.rules.preference import (
     DecisionReason,
     KeepPlace,
     Lead,
@@ -20,11 +23,8 @@ from incumbent.leadership.campaign.preference import (
     may_begin,
     may_stay,
 )
-from incumbent.leadership.context import ClientContext
 from incumbent.leadership.support.environment import log
-from incumbent.leadership.view.control import Control, read
 from incumbent.leadership.view.election_state import ElectionState
-from incumbent.leadership.view.member_value import CandidateInfo, member_value
 
 ATTENTIVE_MAX: Final = 8
 """The first candidates of the queue read it at every change, so that they can make room and warm up before their turn. The others

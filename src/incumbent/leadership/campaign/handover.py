@@ -17,14 +17,14 @@ from msgspec.structs import replace
 
 from incumbent.engines.api import Claimed
 from incumbent.errors import EngineError
-from incumbent.leadership.campaign.preference import QueueEntry, obstacle, successor_of
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.results import Handover, ResultCode
-from incumbent.leadership.session.lease import NS_PER_S, Reason
+from incumbent.leadership.rules.control import Control, Successor
+from incumbent.leadership.rules.lease import NS_PER_S, Reason
+from incumbent.leadership.rules.preference import QueueEntry, obstacle, successor_of
 from incumbent.leadership.support.environment import log
-from incumbent.leadership.view.control import Control, Successor
 from incumbent.leadership.view.election_state import ElectionState, change_control
-from incumbent.leadership.view.watch import wait_until
+from incumbent.leadership.watch import wait_until
 
 SEEN_S_MAX: Final = 10.0
 """How long a former leader watches for its successor to begin, to measure the time without a leader."""

@@ -14,7 +14,11 @@ from msgspec.structs import replace
 from incumbent.engines.api import Claimed
 from incumbent.errors import Overloaded
 from incumbent.leadership.campaign.handover import HandoverProcedure, LeadingCampaign
-from incumbent.leadership.campaign.preference import (
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.results import Handover, ResultCode
+from incumbent.leadership.rules.control import Control, LeaderReply, LeaderRequest
+from incumbent.leadership.rules.lease import EVICTIONS, NS_PER_S, Reason
+from incumbent.leadership.rules.preference import (
     REASONS,
     DecisionReason,
     KeepPlace,
@@ -23,11 +27,7 @@ from incumbent.leadership.campaign.preference import (
     may_go_on,
     named,
 )
-from incumbent.leadership.context import ClientContext
-from incumbent.leadership.results import Handover, ResultCode
-from incumbent.leadership.session.lease import EVICTIONS, NS_PER_S, Reason
 from incumbent.leadership.support.environment import log
-from incumbent.leadership.view.control import Control, LeaderReply, LeaderRequest
 from incumbent.leadership.view.election_state import ElectionState, change_control
 
 ROOM_S: Final = 1.0

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar, cast
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.session.lease import RELEASED, YIELDED, Reason
+from incumbent.leadership.rules.lease import RELEASED, YIELDED, Reason
 from incumbent.leadership.support.environment import Backoff, log
 from incumbent.leadership.term import Term
 

@@ -14,7 +14,7 @@ from typing import Final, Protocol
 
 from incumbent.engines.api import Engine, Session
 from incumbent.errors import IncarnationChanged, SessionGone, Unsupported
-from incumbent.leadership.session.lease import NS_PER_S, Reason, SessionLease
+from incumbent.leadership.rules.lease import NS_PER_S, Reason, SessionLease
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
 from incumbent.leadership.support.environment import (
     TRANSIENT,

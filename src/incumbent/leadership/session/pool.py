@@ -8,8 +8,8 @@ from typing import Final, Protocol
 
 from incumbent.engines.api import Engine, Ref, Session
 from incumbent.errors import IncarnationChanged, Unsupported
+from incumbent.leadership.rules.lease import NS_PER_S, Reason, hold_ns
 from incumbent.leadership.session.keepalive import SessionKeepalive
-from incumbent.leadership.session.lease import NS_PER_S, Reason, hold_ns
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import Backoff, Environment, Tasks, log, until_answered
 

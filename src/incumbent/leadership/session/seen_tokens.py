@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from incumbent.engines.api import Claimed, Roster
 from incumbent.engines.url import EngineUrl
 from incumbent.errors import IncarnationChanged, InvalidInput
-from incumbent.runtime.fork import call_in_child
+from incumbent.system.fork import call_in_child
 
 ENGINES_MAX: Final = 1_024
 """Engines that one process remembers. The one connected to first is forgotten first."""

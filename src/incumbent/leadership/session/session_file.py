@@ -24,13 +24,13 @@ import msgspec
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S, Engine, Ref
 from incumbent.errors import IncumbentError, InvalidInput
-from incumbent.leadership.session.lease import NS_PER_S
+from incumbent.leadership.rules.lease import NS_PER_S
 from incumbent.leadership.support.environment import Environment, log, until_answered
 from incumbent.ports import Clock
-from incumbent.runtime.clock import boot_id
-from incumbent.runtime.machine_id import machine_id
-from incumbent.runtime.mounts import kind_of, may_be_shared
-from incumbent.runtime.process_lock import ProcessLock, holder_of
+from incumbent.system.clock import boot_id
+from incumbent.system.machine_id import machine_id
+from incumbent.system.mounts import kind_of, may_be_shared
+from incumbent.system.process_lock import ProcessLock, holder_of
 
 VERSION: Final = 1
 SESSIONS_MAX: Final = 64

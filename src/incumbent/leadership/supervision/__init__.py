@@ -1,1 +1,1 @@
-"""What watches a leader while it leads, and ends its work if the work does not end by itself."""
+"""Runs a leader's work, calls its health check, and holds the options for both."""

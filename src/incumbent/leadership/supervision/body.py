@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from incumbent.errors import LeadershipLost
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.supervision.options import OnStuck
 from incumbent.leadership.support.environment import log_aside
 

@@ -1,1 +1,1 @@
-"""What is read of an election: its queue, the operators' settings, its history, and who leads by them."""
+"""Reads an election's state from the engine, and writes its control and history cells."""

@@ -10,12 +10,12 @@ from typing import Final
 
 from incumbent.engines.api import Cell, CellWrite, Engine, Member, Roster
 from incumbent.errors import OutcomeUnknown, Overloaded, VersionConflict
-from incumbent.leadership.campaign.preference import QueueEntry, queue_of
+from incumbent.leadership.rules import control as controls
+from incumbent.leadership.rules import history as histories
+from incumbent.leadership.rules.control import CONTROL_CELL, Control
+from incumbent.leadership.rules.history import HISTORY_CELL, Record
+from incumbent.leadership.rules.preference import QueueEntry, queue_of
 from incumbent.leadership.support.environment import Backoff
-from incumbent.leadership.view import control as controls
-from incumbent.leadership.view import history as histories
-from incumbent.leadership.view.control import CONTROL_CELL, Control
-from incumbent.leadership.view.history import HISTORY_CELL, Record
 
 CHANGES_MAX: Final = 8
 """Attempts to write a cell that others change at the same time."""

@@ -15,9 +15,9 @@ from typing import Final, TypeAlias
 
 from incumbent.engines.api import Engine
 from incumbent.errors import EngineError
+from incumbent.leadership.rules.history import RECORDS_MAX, Record, with_end, with_start
 from incumbent.leadership.support.environment import Tasks, log, until_answered
 from incumbent.leadership.view.election_state import change_history
-from incumbent.leadership.view.history import RECORDS_MAX, Record, with_end, with_start
 
 Alteration: TypeAlias = Callable[[tuple[Record, ...]], tuple[Record, ...]]
 GATHER_S: Final = 0.02

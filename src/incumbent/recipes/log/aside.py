@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from incumbent.errors import StorageCorrupt, StorageFailed
-from incumbent.runtime.identity import ASIDE_PREFIX, FILE_NAME, LOCK_NAME
-from incumbent.runtime.storage.files import fsync_directory, lock_file
+from incumbent.storage.files import fsync_directory, lock_file
+from incumbent.storage.identity import ASIDE_PREFIX, FILE_NAME, LOCK_NAME
 from incumbent.text import get_logger
 
 T = TypeVar("T")

@@ -23,9 +23,9 @@ from incumbent.recipes.log.aside import open_or_put_aside
 from incumbent.recipes.log.epochs import EpochLog
 from incumbent.recipes.log.insync import ProcessId
 from incumbent.recipes.log.lineage import Lineage, LineageTerm
-from incumbent.runtime.identity import open_identity
-from incumbent.runtime.storage.log import RaftLog
-from incumbent.runtime.threads import DaemonExecutor, in_thread
+from incumbent.storage.identity import open_identity
+from incumbent.storage.log import RaftLog
+from incumbent.system.threads import DaemonExecutor, in_thread
 
 BATCH_RECORDS_MAX: Final = 16 * 1024
 """Records that one sync makes durable."""

@@ -21,8 +21,8 @@ from incumbent.recipes.partition_logs.frames import (
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import LedPartitions, NodeStream
 from incumbent.recipes.partition_logs.led import LedPartition, PartitionService
-from incumbent.recipes.partition_table import encode_partitions
-from incumbent.recipes.partitions import Partitions
+from incumbent.recipes.partitions.node import Partitions
+from incumbent.recipes.partitions.table import encode_partitions
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")

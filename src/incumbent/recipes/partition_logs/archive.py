@@ -23,7 +23,7 @@ import msgspec
 
 from incumbent.errors import StorageCorrupt, StorageFailed
 from incumbent.recipes.partition_logs.local import RECORDS_AT_ONCE_MAX, CopyOutline, LocalLog, StoredPart
-from incumbent.runtime.storage import files
+from incumbent.storage import files
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")

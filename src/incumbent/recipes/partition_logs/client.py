@@ -14,9 +14,10 @@ from types import TracebackType
 from typing import Final, Self
 
 from incumbent.errors import Compacted, InvalidInput, OutcomeUnknown, ProtocolViolation
-from incumbent.recipes.connections.addresses import address_of
-from incumbent.recipes.connections.failures import ConnectFailures
-from incumbent.recipes.connections.security import ConnectionSecurity, TlsMismatch
+from incumbent.net.address import Address, address_of
+from incumbent.net.failures import ConnectFailures
+from incumbent.net.security import ConnectionSecurity, TlsMismatch
+from incumbent.net.tls import TlsFiles
 from incumbent.recipes.partition_logs.following import REFUSED_S
 from incumbent.recipes.partition_logs.frames import (
     BODY_BYTES_MAX,
@@ -32,9 +33,7 @@ from incumbent.recipes.partition_logs.frames import (
     Unwelcome,
 )
 from incumbent.recipes.partition_logs.leading import NodeStream
-from incumbent.recipes.partition_table import PARTITIONS_MAX, PartitionTable, decode_partitions
-from incumbent.runtime.frames import Address
-from incumbent.runtime.tls import TlsFiles
+from incumbent.recipes.partitions.table import PARTITIONS_MAX, PartitionTable, decode_partitions
 
 CONNECT_RETRY_S: Final = 0.02
 CONNECT_TIMEOUT_S: Final = 1.0

@@ -15,9 +15,9 @@ from incumbent.recipes.partition_logs.frames import OutlinesFound, OutlinesWante
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import NodeStream
 from incumbent.recipes.partition_logs.recovery import DiskReport, plan_with_disks, to_compare
-from incumbent.recipes.partition_plan import PartitionMember
-from incumbent.recipes.partition_table import PartitionTable
-from incumbent.recipes.partitions import Partitions
+from incumbent.recipes.partitions.node import Partitions
+from incumbent.recipes.partitions.plan import PartitionMember
+from incumbent.recipes.partitions.table import PartitionTable
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")

@@ -8,8 +8,8 @@ from contextlib import suppress
 from typing import Final
 
 from incumbent.errors import ProtocolViolation, StaleToken, StateDiverged
-from incumbent.recipes.connections.addresses import address_of
-from incumbent.recipes.connections.security import ConnectionSecurity, TlsMismatch
+from incumbent.net.address import address_of
+from incumbent.net.security import ConnectionSecurity, TlsMismatch
 from incumbent.recipes.log.follower import LogFollower
 from incumbent.recipes.log.messages import LogCut, LogRecords
 from incumbent.recipes.partition_logs.comparing import CheckedPartitions
@@ -27,7 +27,7 @@ from incumbent.recipes.partition_logs.frames import (
 )
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import NodeStream
-from incumbent.recipes.partition_table import decode_partitions
+from incumbent.recipes.partitions.table import decode_partitions
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")

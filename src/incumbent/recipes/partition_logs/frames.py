@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from incumbent.recipes.connections.streams import MESSAGE_FRAME_BYTES_MAX, FrameCodec
+from incumbent.net.streams import MESSAGE_FRAME_BYTES_MAX, FrameCodec
 from incumbent.recipes.log.messages import LogAcknowledged, LogCut, LogPosition, LogRecords
 from incumbent.recipes.partition_logs.local import CopyOutline
 

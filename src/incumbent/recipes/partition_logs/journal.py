@@ -23,10 +23,10 @@ from incumbent.recipes.log.aside import open_or_put_aside
 from incumbent.recipes.log.journal import PROCESSES_MAX, to_its_end
 from incumbent.recipes.partition_logs.archive import RecordArchive
 from incumbent.recipes.partition_logs.local import CopyOutline, LocalLog, StoredPart
-from incumbent.recipes.partition_table import PartitionTable, TableStamp, is_void
-from incumbent.runtime.identity import open_identity
-from incumbent.runtime.storage.log import RaftLog
-from incumbent.runtime.threads import DaemonExecutor, in_thread
+from incumbent.recipes.partitions.table import PartitionTable, TableStamp, is_void
+from incumbent.storage.identity import open_identity
+from incumbent.storage.log import RaftLog
+from incumbent.system.threads import DaemonExecutor, in_thread
 
 FORMAT: Final = 2
 BATCH_BYTES_MAX: Final = 4 << 20

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from incumbent.errors import StorageCorrupt, StorageFailed
-from incumbent.recipes.connections.streams import MessageStream
+from incumbent.net.streams import MessageStream
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.leader import LogLeader
 from incumbent.recipes.log.messages import LogAcknowledged, LogPosition

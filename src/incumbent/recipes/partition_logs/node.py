@@ -20,9 +20,9 @@ from incumbent.errors import (
     VersionConflict,
 )
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.recipes.connections.addresses import advertised_address, listen_address
-from incumbent.recipes.connections.listener import StreamListener
-from incumbent.recipes.connections.security import ConnectionSecurity
+from incumbent.net.listener import StreamListener, advertised_address, listen_address
+from incumbent.net.security import ConnectionSecurity
+from incumbent.net.tls import TlsFiles
 from incumbent.recipes.log.aside import put_aside
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.journal import to_its_end
@@ -48,10 +48,9 @@ from incumbent.recipes.partition_logs.led import LedPartition, PartitionService
 from incumbent.recipes.partition_logs.reporting import FollowerReports
 from incumbent.recipes.partition_logs.retention import apply_retention, drop_moved_copies
 from incumbent.recipes.partition_logs.status import PartitionNodeStatus
-from incumbent.recipes.partition_table import PartitionRules
+from incumbent.recipes.partitions.table import PartitionRules
 from incumbent.recipes.tasks import first_end
-from incumbent.runtime.threads import in_thread
-from incumbent.runtime.tls import TlsFiles
+from incumbent.system.threads import in_thread
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")

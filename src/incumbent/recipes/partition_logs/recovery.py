@@ -22,8 +22,8 @@ from incumbent.ids import split_token
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.partition_logs.comparison import complete_copies
 from incumbent.recipes.partition_logs.local import CopyOutline
-from incumbent.recipes.partition_plan import PartitionMember, plan_partitions
-from incumbent.recipes.partition_table import (
+from incumbent.recipes.partitions.plan import PartitionMember, plan_partitions
+from incumbent.recipes.partitions.table import (
     EXCEPTIONS_MAX,
     UNKNOWN_DISK,
     PartitionGroup,

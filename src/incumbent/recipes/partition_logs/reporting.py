@@ -10,8 +10,8 @@ from typing import Final
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.partition_logs.leading import LedPartitions
 from incumbent.recipes.partition_logs.led import LedPartition
-from incumbent.recipes.partition_table import EXCEPTIONS_MAX
-from incumbent.recipes.partitions import Partitions
+from incumbent.recipes.partitions.node import Partitions
+from incumbent.recipes.partitions.table import EXCEPTIONS_MAX
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")

@@ -8,8 +8,8 @@ from typing import Final
 
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import LedPartitions
-from incumbent.recipes.partition_table import PartitionTable
-from incumbent.recipes.partitions import Partitions
+from incumbent.recipes.partitions.node import Partitions
+from incumbent.recipes.partitions.table import PartitionTable
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")

@@ -31,7 +31,7 @@ from incumbent.recipes.standby.rejections import OrderRejections
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import OrderAnswer, RecordKind, encode_record
 from incumbent.recipes.standby.streams import FrameStream
-from incumbent.runtime.clock import wall_ms
+from incumbent.system.clock import wall_ms
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")

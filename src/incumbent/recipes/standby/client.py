@@ -13,9 +13,10 @@ from types import TracebackType
 from typing import Final, NamedTuple, Self
 
 from incumbent.errors import Compacted, EngineUnavailable, IncarnationChanged, InvalidInput, OutcomeUnknown
-from incumbent.recipes.connections.addresses import address_of
-from incumbent.recipes.connections.failures import ConnectFailures
-from incumbent.recipes.connections.security import TlsMismatch
+from incumbent.net.address import Address, address_of
+from incumbent.net.failures import ConnectFailures
+from incumbent.net.security import TlsMismatch
+from incumbent.net.tls import TlsFiles
 from incumbent.recipes.log.messages import first_that_fit
 from incumbent.recipes.standby.frames import (
     ORDER_BYTES_MAX,
@@ -40,8 +41,6 @@ from incumbent.recipes.standby.sequencer import (
     StandbyOutput,
 )
 from incumbent.recipes.standby.streams import FrameStream
-from incumbent.runtime.frames import Address
-from incumbent.runtime.tls import TlsFiles
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")

@@ -6,14 +6,14 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol
 
-from incumbent.recipes.connections.listener import StreamListener
-from incumbent.recipes.connections.security import ConnectionSecurity
+from incumbent.net.address import Address
+from incumbent.net.listener import StreamListener
+from incumbent.net.security import ConnectionSecurity
+from incumbent.net.tls import TlsFiles
 from incumbent.recipes.log.aside import put_aside
 from incumbent.recipes.log.journal import Journal
 from incumbent.recipes.standby.streams import FrameStream
-from incumbent.runtime.frames import Address
-from incumbent.runtime.threads import in_thread
-from incumbent.runtime.tls import TlsFiles
+from incumbent.system.threads import in_thread
 
 
 class ReplicaListener(Protocol):

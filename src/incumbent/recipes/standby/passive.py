@@ -6,6 +6,7 @@ import asyncio
 from typing import Final
 
 from incumbent.errors import IncumbentError, ProtocolViolation
+from incumbent.net.address import Address
 from incumbent.recipes.log.follower import LogFollower
 from incumbent.recipes.log.messages import LogCut, LogRecords
 from incumbent.recipes.standby.cell import StandbyCell
@@ -22,7 +23,6 @@ from incumbent.recipes.standby.frames import (
 from incumbent.recipes.standby.host import StandbyHost
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.streams import FrameStream
-from incumbent.runtime.frames import Address
 
 INBOX_FRAMES_MAX: Final = 64
 """Frames that were read and not taken, above which the connection is not read."""

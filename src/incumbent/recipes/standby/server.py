@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from incumbent.errors import ProtocolViolation
+from incumbent.net.address import Address
 from incumbent.recipes.log.messages import LogAcknowledged, LogPosition
 from incumbent.recipes.standby.active import ActiveReplica
 from incumbent.recipes.standby.cell import StandbyCell
@@ -24,7 +25,6 @@ from incumbent.recipes.standby.frames import (
 )
 from incumbent.recipes.standby.host import ReplicaListener, StandbyHost
 from incumbent.recipes.standby.streams import FrameStream
-from incumbent.runtime.frames import Address
 
 EARLY_FRAMES_MAX: Final = 2
 """A follower says who it is and where its log ends, and then waits."""

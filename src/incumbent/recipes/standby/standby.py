@@ -30,13 +30,15 @@ from incumbent.errors import (
     VersionConflict,
 )
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.leadership.session.lease import Reason
+from incumbent.leadership.rules.leader import Leader
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.leadership.term import Term
-from incumbent.leadership.view.leader import Leader
-from incumbent.leadership.view.watch import follow_group
-from incumbent.recipes.connections.addresses import address_of, advertised_address, listen_address
-from incumbent.recipes.connections.security import TlsMismatch
+from incumbent.leadership.watch import follow_group
+from incumbent.net.address import address_of
+from incumbent.net.listener import advertised_address, listen_address
+from incumbent.net.security import TlsMismatch
+from incumbent.net.tls import TlsFiles
 from incumbent.recipes.engine_needs import check_guarantees
 from incumbent.recipes.log.insync import encode_set
 from incumbent.recipes.log.lineage import TERMS_MAX
@@ -50,7 +52,6 @@ from incumbent.recipes.standby.sequencer import StateMachine, use_rules
 from incumbent.recipes.standby.server import ReplicaServer
 from incumbent.recipes.standby.status import ReplicaStatus
 from incumbent.recipes.tasks import first_end
-from incumbent.runtime.tls import TlsFiles
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")

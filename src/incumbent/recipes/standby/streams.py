@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from incumbent.recipes.connections.streams import MessageStream
+from incumbent.net.streams import MessageStream
 from incumbent.recipes.standby.frames import CODEC, StandbyFrame
 
 

@@ -11,11 +11,11 @@ from incumbent.errors import EngineUnavailable, OutcomeUnknown
 from incumbent.ids import LeaseId, NodeId, Revision
 from incumbent.kv.api import NO_LEASE, Command, Query, Result
 from incumbent.node.api import RequestDone, RequestRefused, RequestResult, RequestUnknown
-from incumbent.runtime.driver import Driver
 from incumbent.sim.kernel import Kernel
 from incumbent.sim.network import SimNetwork
 from incumbent.sim.whole.process import Process
 from incumbent.sim.whole.voter import WholeVoter
+from incumbent.voter.loop.driver import Driver
 
 ATTEMPT_S: Final = 0.4
 PAUSE_S: Final = 0.02

@@ -9,10 +9,10 @@ from typing import Any
 
 from incumbent.consensus.api import DurableRecord, Saved, Snapshot
 from incumbent.ids import Index, NodeId
+from incumbent.net.address import Address
 from incumbent.recipes.log.journal import Journal
 from incumbent.recipes.standby.host import ReplicaListener, StandbyHost
 from incumbent.recipes.standby.streams import FrameStream
-from incumbent.runtime.frames import Address
 from incumbent.sim.disk import SimDisk
 from incumbent.sim.kernel import Kernel
 from incumbent.sim.whole.process import Process

@@ -9,8 +9,8 @@ from functools import partial
 from typing import Any, Final
 
 from incumbent.ids import NodeId
+from incumbent.net.address import Address
 from incumbent.recipes.standby.streams import FrameStream
-from incumbent.runtime.frames import Address
 from incumbent.sim.kernel import Kernel
 from incumbent.sim.network import MS, SimNetwork
 from incumbent.sim.whole.process import Process

@@ -19,10 +19,10 @@ from incumbent.kv.api import NO_LEASE, Command, Query
 from incumbent.kv.state import LoadedMachine
 from incumbent.node.api import Applied, RequestResult
 from incumbent.node.node import Node
-from incumbent.runtime.driver import Driver
-from incumbent.runtime.transport import MessageCodec
 from incumbent.sim.voter import MILLION, SimVoter, VoterHost
 from incumbent.sim.whole.process import Process
+from incumbent.voter.loop.driver import Driver
+from incumbent.voter.transport.network import MessageCodec
 
 
 class WatchedNode(Node):

@@ -1,0 +1,88 @@
+"""Runs `incumbent demo`: reads the options, prints the report, and returns the exit code. Examples print their own."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import sys
+from importlib import import_module
+from pathlib import Path
+
+from incumbent.cli.arguments import ELECTIONS, EXAMPLES
+from incumbent.demo.election.nodes import DemoFailed
+from incumbent.demo.election.run import DemoReport, run_demo
+from incumbent.demo.election.view import SilentView, TerminalView
+from incumbent.errors import InvalidInput
+from incumbent.leadership.connect import connect
+from incumbent.system.clock import BoottimeClock
+from incumbent.system.interrupt import run_interruptibly
+
+
+def demo(arguments: argparse.Namespace) -> int:
+    """Run the demo, and print its report. Returns 0 if the verdict is clean, else 1.
+
+    Raises InvalidInput before anything is started.
+    """
+    if arguments.system != ELECTIONS:
+        return _example(arguments)
+    if arguments.url is not None:
+        raise InvalidInput(
+            "--url", "is not for elections", "leave it out: they run on three nodes of their own"
+        )
+    directory = None if arguments.keep is None else _new_directory(Path(arguments.keep).absolute())
+    seed = int.from_bytes(os.urandom(4)) if arguments.seed is None else arguments.seed
+    view = SilentView() if arguments.json else TerminalView()
+    if not arguments.json and not BoottimeClock.counts_suspend:
+        print(BoottimeClock().describe())
+    try:
+        report = run_interruptibly(run_demo(rounds=arguments.rounds, seed=seed, keep=directory, view=view))
+    except DemoFailed as error:
+        print(f"incumbent: the demo failed: {error}", file=sys.stderr)
+        return 1
+    print(json.dumps(report.as_json(), indent=1) if arguments.json else _summary(report))
+    return 0 if report.clean else 1
+
+
+def _example(arguments: argparse.Namespace) -> int:
+    for flag in ("json", "keep"):
+        if getattr(arguments, flag):
+            raise InvalidInput(f"--{flag}", "is for elections only", "leave it out")
+    if arguments.url is not None:
+        run_interruptibly(_reach(arguments.url))  # processes that cannot reach it would only be waited for
+    given = {flag: getattr(arguments, flag) for flag in ("rounds", "url", "seed")}
+    options = [f"--{flag}={value}" for flag, value in given.items() if value is not None]
+    code: int = import_module(EXAMPLES[arguments.system]).main(options)
+    return code
+
+
+async def _reach(url: str) -> None:
+    async with connect(url):
+        pass
+
+
+def _new_directory(path: Path) -> Path:
+    try:
+        path.mkdir(parents=True, exist_ok=True)
+        if any(path.iterdir()):
+            raise InvalidInput("--keep", f"{path} is not empty", "name a new directory")
+    except OSError as error:
+        raise InvalidInput("--keep", f"{path}: {error.strerror}", "name a new directory") from error
+    return path
+
+
+def _summary(report: DemoReport) -> str:
+    judgement = report.judgement
+    counts = (
+        f"seed {report.seed}: {len(report.failovers)} failovers, {len(report.tokens)} leaderships, "
+        f"{judgement.accepted} writes accepted, {judgement.refused} late writes refused, {judgement.overlaps} overlaps"
+    )
+    lines = [
+        counts,
+        *(f"  {finding.fault}: {finding.explanation}" for finding in judgement.findings),
+        *(f"  missing: {gap}" for gap in judgement.gaps),
+        f"verdict: {judgement.verdict}" + ("" if report.clean else " (not clean)"),
+    ]
+    if report.kept is not None:
+        lines.append(f"histories and logs are in {report.kept}")
+    return "\n".join(lines)

@@ -1,0 +1,43 @@
+"""Ends the guardians of the demo's workers. A guardian outlives its worker, so the demo must end it separately."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Collection
+from contextlib import ExitStack
+from itertools import chain
+from types import TracebackType
+
+from incumbent.run.tree import children
+from incumbent.system.syscalls import has_pidfd, pidfd_open, pidfd_send_signal
+
+
+class GuardianProcesses:
+    """The present children of some processes, to be killed after their parents. Kept as pidfds, because the kernel may reuse a pid."""
+
+    def __init__(self, parents: Collection[int]) -> None:
+        self._stack = ExitStack()
+        self._pidfds: list[int] = []
+        for pid in chain.from_iterable(map(children, parents)) if has_pidfd() else []:
+            try:
+                pidfd = pidfd_open(pid)
+            except OSError:
+                continue  # it is dead
+            self._stack.callback(os.close, pidfd)
+            self._pidfds.append(pidfd)
+
+    def __enter__(self) -> GuardianProcesses:
+        return self
+
+    def __exit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self._stack.close()
+
+    def kill(self) -> None:
+        for pidfd in self._pidfds:
+            try:
+                pidfd_send_signal(pidfd, signal.SIGKILL)
+            except ProcessLookupError:
+                continue  # it is dead

@@ -1,0 +1,167 @@
+"""Watches over one term: asks the engine whether this process still leads, calls the program's health check, and expects
+progress.
+
+Each of the three can end the term, and none ends the session. So an unhealthy leader in one election does not cost the others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable
+from typing import Final
+
+from incumbent.engines.api import Claimed
+from incumbent.errors import IncarnationChanged, IncumbentError, MemberGone, SessionGone, Unsupported
+from incumbent.leadership.campaign.candidate import claim_again_s
+from incumbent.leadership.campaign.leader_policy import LeaderPolicy
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.rules.lease import NS_PER_S, Reason
+from incumbent.leadership.supervision.health_probe import HealthProbe
+from incumbent.leadership.supervision.options import SupervisionOptions
+from incumbent.leadership.support.engine_status import in_words
+from incumbent.leadership.support.environment import BACKOFF_MAX_S, Backoff, log, log_aside
+from incumbent.leadership.term import TermState
+from incumbent.leadership.watch import GroupWatch, renewed_watch
+
+UNCLEAR_PARTS: Final = 3
+"""A leader that checks whether it is still first, and gets only errors, leads on for at most TTL/3."""
+UNCLEAR_ASK_PARTS: Final = 12
+"""During that time it asks at least every TTL/12."""
+LOOK_AGAIN_S_MIN: Final = 0.05
+"""A leader checks at most this often whether it is still first, however often its queue changes."""
+
+
+class TermMonitor:
+    """The monitor of one term. `end` ends the term, from any thread. Call `stop` afterwards."""
+
+    def __init__(
+        self,
+        context: ClientContext,
+        election: str,
+        claimed: Claimed,
+        leader_policy: LeaderPolicy,
+        *,
+        term_state: TermState,
+        supervision: SupervisionOptions,
+        probe: HealthProbe | None,
+        end: Callable[[Reason], object],
+    ) -> None:
+        self.cause = ""  # what the engine said when it ended the term, for people
+        self._context = context
+        self._election = election
+        self._deadlines = context.environment.deadlines
+        self._term_state = term_state
+        self._supervision = supervision
+        self._end = end
+        spawn, name = context.tasks.spawn, f"incumbent-monitor-{election}"
+        self._tasks = [spawn(self._ask_engine(claimed, leader_policy), name)]
+        if probe is not None:
+            self._tasks.append(spawn(self._ask_program(probe), f"{name}-health"))
+        if supervision.progress_timeout is not None:
+            self._expect_progress()
+
+    def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        self._deadlines.clear(self)
+
+    async def _ask_engine(self, claimed: Claimed, leader_policy: LeaderPolicy) -> None:
+        reason = await self._until_ousted(claimed, leader_policy)
+        if reason is not None:
+            self._end(reason)
+
+    async def _until_ousted(self, claimed: Claimed, leader_policy: LeaderPolicy) -> Reason | None:
+        """Check at each change of the queue that our member is still first. Returns why the term must end, or None if it ended
+        otherwise.
+
+        If the engine says no, the term ends at once (P18). If it does not answer, nothing changes: the lease decides. If it
+        answers with an error that does not pass by itself, that is not a yes: the term ends within TTL/3 unless the engine says
+        yes again.
+        """
+        context, rng = self._context, self._context.environment.rng
+        backoff, watch = Backoff(rng), None
+        unclear: Backoff | None = None
+        unclear_until_ns = 0
+        await asyncio.sleep(LOOK_AGAIN_S_MIN)  # many terms are over by then
+        try:
+            while not self._term_state.over:
+                try:
+                    watch = await self._working_watch(watch, backoff)
+                    if await context.ask(lambda: context.engine.claim(claimed.member)) != claimed:
+                        return Reason.SUPERSEDED
+                    unclear = None
+                    due = await leader_policy.look()
+                    if isinstance(due, Reason):
+                        return due
+                    await asyncio.sleep(LOOK_AGAIN_S_MIN)
+                    await watch.wait(min(claim_again_s(rng), math.inf if due is None else due))
+                # A lost session ends the term by itself, with its own reason.
+                except (MemberGone, SessionGone):
+                    return Reason.EVICTED
+                except IncarnationChanged as error:
+                    log.warning("%s: %s", self._election, error)
+                    self.cause = str(error) + context.fix_of_reset
+                    return Reason.ENGINE_RESET
+                except Unsupported as error:
+                    log.error("%s: this process stops leading: %s", self._election, error)
+                    self.cause = str(error)
+                    return Reason.REFUSED
+                except Exception as error:
+                    now_ns = context.environment.clock.now_ns()
+                    if unclear is None:
+                        unclear = Backoff(rng, max_s=min(BACKOFF_MAX_S, context.ttl / UNCLEAR_ASK_PARTS))
+                        unclear_until_ns = now_ns + round(context.ttl / UNCLEAR_PARTS * NS_PER_S)
+                        log.error(
+                            "%s: the engine does not confirm that this process still leads: %r",
+                            self._election,
+                            error,
+                            exc_info=not isinstance(error, IncumbentError),
+                        )
+                    if now_ns >= unclear_until_ns:
+                        log.error("%s: this process stops leading: %r", self._election, error)
+                        self.cause = in_words(error)
+                        return Reason.REFUSED
+                    await unclear.pause()
+            return None
+        finally:
+            if watch is not None:
+                watch.close()
+
+    async def _working_watch(self, watch: GroupWatch | None, backoff: Backoff) -> GroupWatch:
+        if watch is not None and not watch.lost:
+            return watch
+        roster = await self._context.ask(lambda: self._context.engine.roster(self._election))
+        return await renewed_watch(watch, self._context, self._election, roster.cursor, backoff)
+
+    async def _ask_program(self, probe: HealthProbe) -> None:
+        while not self._term_state.over:
+            complaint = await probe.complaint()
+            if complaint is not None:
+                log.error("%s: this process stops leading: `healthy` %s", self._election, complaint)
+                self._end(Reason.UNHEALTHY)
+                return
+            await asyncio.sleep(self._supervision.probe_interval)
+
+    # --- progress: checked on the alarm's thread, because a stuck body may block the event loop ----------------------
+
+    def _expect_progress(self) -> None:
+        self._deadlines.set(self, self._progress_due_ns, self._on_progress_due)
+
+    @property
+    def _progress_due_ns(self) -> int:
+        assert self._supervision.progress_timeout is not None
+        return self._term_state.beat_ns + round(self._supervision.progress_timeout * NS_PER_S)
+
+    def _on_progress_due(self) -> None:
+        if self._term_state.over:
+            return
+        if self._term_state.now_ns() < self._progress_due_ns:
+            self._expect_progress()
+            return
+        self._end(Reason.STUCK)
+        timeout = self._supervision.progress_timeout
+        log_aside(
+            logging.ERROR, "%s: this process stops leading: no progress for %s s", self._election, timeout
+        )

@@ -1,0 +1,262 @@
+"""What operators do with an election, from any process that reaches its engine: no candidacy, no session.
+
+Most operations change one small cell, which every candidate of this package reads before it leads. Another library's candidates
+do not read it; the `Outcome` says if one of them is in the way.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from incumbent.engines.inputs import check_name
+from incumbent.errors import InvalidInput
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.observe import read_settled
+from incumbent.leadership.results import Outcome, ResultCode
+from incumbent.leadership.rules.control import (
+    DRAINED_MAX,
+    REASON_CHARS_MAX,
+    Control,
+    LeaderRequest,
+    Paused,
+    Successor,
+)
+from incumbent.leadership.rules.explanation import Statement, explain
+from incumbent.leadership.rules.history import Record, as_told
+from incumbent.leadership.rules.leader import Candidate, ElectionStatus, candidates_of, find_leader, leader_of
+from incumbent.leadership.rules.lease import EVICTIONS, Reason
+from incumbent.leadership.rules.preference import QueueEntry, obstacle
+from incumbent.leadership.view.dead_members import read_without_dead
+from incumbent.leadership.view.election_state import ElectionState, change_control
+from incumbent.leadership.watch import wait_until
+
+OBEY_S: Final = 10.0
+"""How long an operation waits for the leader to obey, beyond the time that the leader itself was given."""
+
+
+class Operations:
+    """The operations on one election. Made by `Election.operations`.
+
+    Every method may raise EngineUnavailable, Overloaded or OutcomeUnknown, and may be called again.
+    """
+
+    def __init__(self, context: ClientContext, election: str) -> None:
+        self._context = context
+        self.election = election
+
+    # --- reading --------------------------------------------------------------------------------------------------
+
+    async def present(self) -> ElectionStatus:
+        """Return the leader, the candidates and the operators' settings of one moment."""
+        state = await self._look_without_dead()
+        return ElectionStatus(
+            leader=leader_of(state.roster, state.control, state.records),
+            candidates=candidates_of(state.roster, state.control, state.records),
+            control=state.control,
+        )
+
+    async def candidates(self) -> tuple[Candidate, ...]:
+        """Return all candidates in the queue's order, the leader first."""
+        state = await self._look_without_dead()
+        return candidates_of(state.roster, state.control, state.records)
+
+    async def control(self) -> Control:
+        """Return the operators' settings."""
+        return (await self._look()).control
+
+    async def history(self) -> tuple[Record, ...]:
+        """Return the last RECORDS_MAX leaderships, oldest first. Times are wall clock, for people."""
+        return as_told((await self._look(history=True)).records, self._context.environment.wall_ms())
+
+    async def why(self) -> tuple[Statement, ...]:
+        """Explain why there is no leader, or why this one: the most important statement first."""
+        state = await self._look_without_dead()
+        records = as_told(state.records, self._context.environment.wall_ms())
+        return explain(state.queue, state.roster.token, state.control, records)
+
+    # --- settings that stay until they are lifted -------------------------------------------------------------------
+
+    async def pause(self, *, by: str = "", reason: str = "", why: str = "") -> Outcome:
+        """Let no candidate begin to lead until `resume`. A leader goes on (P42). `why` is the old name of `reason`."""
+        reason = reason or why
+        for field, text in (("by", by), ("reason", reason)):
+            if len(text) > REASON_CHARS_MAX:
+                raise InvalidInput(field, f"has {len(text)} characters", f"at most {REASON_CHARS_MAX}")
+        paused = Paused(by, reason, self._context.environment.wall_ms())
+        return await self._say(lambda c: c if c.paused is not None else replace(c, paused=paused))
+
+    async def resume(self) -> Outcome:
+        """End the pause."""
+        return await self._say(lambda c: replace(c, paused=None))
+
+    async def drain(self, candidate: str) -> Outcome:
+        """Keep every candidate of that name from leading until `undrain`. A leader ends its term, also if no candidate follows."""
+        check_name("candidate", candidate)
+
+        def alter(control: Control) -> Control:
+            drained = tuple(sorted({*control.drained, candidate}))
+            if len(drained) > DRAINED_MAX:
+                raise InvalidInput("candidate", f"would be the {len(drained)}th drained", "undrain others")
+            return replace(control, drained=drained)
+
+        return await self._say(alter, candidate)
+
+    async def undrain(self, candidate: str) -> Outcome:
+        """Allow the candidate to lead again."""
+        return await self._say(
+            lambda c: replace(c, drained=tuple(d for d in c.drained if d != candidate)), candidate
+        )
+
+    # --- actions --------------------------------------------------------------------------------------------------
+
+    async def anoint(self, candidate: str) -> Outcome:
+        """Make `candidate` the leader now: candidates in front of it make room, and a leader ends its term.
+
+        Unlike `Election.handover` this does not ask it to warm up. Waits until it is first. If it leaves before, nothing changes.
+        """
+        state = await self._look(history=True)
+        chosen = next((q for q in state.queue if q.candidate == candidate), None)
+        if chosen is None:
+            return Outcome(code=ResultCode.NO_CANDIDATE, candidate=candidate)
+        if _same(_leader(state), chosen):
+            return Outcome(code=ResultCode.ALREADY, candidate=candidate)
+        if chosen.info is None or any(q.info is None for q in state.queue if q.order < chosen.order):
+            return Outcome(code=ResultCode.FOREIGN, candidate=candidate)
+        if obstacle(chosen, state.control) is not None:
+            return Outcome(code=ResultCode.UNABLE, candidate=candidate)
+        successor = Successor(chosen.id, chosen.order, candidate, handover="")
+        await self._say(lambda c: replace(c, successor=successor))
+        if state.control.paused is not None:
+            return Outcome(code=ResultCode.PAUSED, candidate=candidate)
+
+        def became(now: ElectionState) -> ResultCode | None:
+            if _same(_leader(now), chosen):
+                return ResultCode.DONE
+            return None if now.has(chosen) else ResultCode.GONE
+
+        return Outcome(code=await self._until(became, OBEY_S), candidate=candidate)
+
+    async def evict(
+        self, candidate: str, *, force: bool = False, reason: Reason | str = Reason.EVICTED
+    ) -> Outcome:
+        """Remove every candidate of that name. Its process may join again, at the end of the queue.
+
+        A waiting candidate is removed at once. A leader is asked to end its term, and leaves when its work has ended. With
+        `force` it is removed at once: a successor may lead before the old leader notices, and only the token keeps their writes
+        apart.
+
+        `reason` is one of EVICTIONS. The leader's process gets it, and the history shows it. Raises InvalidInput.
+        """
+        if reason not in EVICTIONS:
+            raise InvalidInput("reason", f"is {str(reason)!r}", f"give one of {', '.join(EVICTIONS)}")
+        if force and reason != Reason.EVICTED:
+            raise InvalidInput(
+                "reason", "does not reach a leader that is removed by force", "leave one of them out"
+            )
+        state = await self._look(history=True)
+        found = [q for q in state.queue if q.candidate == candidate]
+        leader = _leader(state)
+        if not found:
+            return Outcome(code=ResultCode.NO_CANDIDATE, candidate=candidate)
+        for one in found:
+            if one != leader or force:
+                await self._context.engine.remove(self.election, one.id, one.order)
+        if leader is None or leader not in found or force:
+            return Outcome(code=ResultCode.DONE, candidate=candidate)
+        if leader.info is None:
+            return Outcome(code=ResultCode.FOREIGN, candidate=candidate)
+        # Last, so that no other candidate of that name follows it.
+        return await self._ask_leader(leader, "evict", str(reason))
+
+    async def resign(self) -> Outcome:
+        """Ask the leader to end its term, and wait until it has left. `evict` can force it."""
+        leader = _leader(await self._look(history=True))
+        if leader is None:
+            return Outcome(code=ResultCode.NO_LEADER)
+        if leader.info is None:
+            return Outcome(code=ResultCode.FOREIGN, candidate=leader.candidate)
+        return await self._ask_leader(leader, "resign")
+
+    async def handover(self, *, to: str | None = None, warm_s: float, drain_s: float) -> Outcome:
+        """Ask the leader to hand over, as `Election.handover` does, and wait for its reply."""
+        before = await self._look(history=True)
+        leader = _leader(before)
+        if leader is None:
+            return Outcome(code=ResultCode.NO_LEADER)
+        if leader.info is None:
+            return Outcome(code=ResultCode.FOREIGN, candidate=leader.candidate)
+        request = os.urandom(8).hex()
+        ask = LeaderRequest(leader.id, leader.order, "handover", request, to or "", warm_s, drain_s)
+        await self._say(lambda c: c if _answered(c, request) else replace(c, ask=ask))
+
+        def answered(state: ElectionState) -> ResultCode | None:
+            answer = state.control.answer
+            if answer is not None and answer.request == request:
+                return ResultCode(answer.refused) if answer.refused else ResultCode.DONE
+            return None if state.has(leader) else ResultCode.TERM_OVER
+
+        def ended(state: ElectionState) -> ResultCode | None:
+            """After the leader has left, its reply and the history say why."""
+            record = next((r for r in state.records if r.token == before.roster.token), None)
+            if record is not None and record.reason == Reason.HANDED_OVER:
+                return ResultCode.DONE
+            return answered(state) if _answered(state.control, request) else None
+
+        code = await self._until(answered, warm_s + drain_s + OBEY_S)
+        if code is ResultCode.TERM_OVER:
+            code = await wait_until(self._context, self.election, ended, self._context.ttl) or code
+        follows = _leader(await self._look(history=True))
+        leads_now = "" if follows is None else follows.candidate
+        return Outcome(code=code, candidate=leads_now if code is ResultCode.DONE else to or leads_now)
+
+    # --- helpers --------------------------------------------------------------------------------------------------
+
+    async def _look(self, *, history: bool = False) -> ElectionState:
+        self._context.check_open()
+        return await (read_settled if history else ClientContext.read_election)(self._context, self.election)
+
+    async def _look_without_dead(self) -> ElectionState:
+        return await read_without_dead(
+            self.election, lambda: self._look(history=True), lambda state: state.roster.members
+        )
+
+    async def _say(self, alter: Callable[[Control], Control], candidate: str = "") -> Outcome:
+        self._context.check_open()
+        changed = False
+
+        def noting(control: Control) -> Control:
+            nonlocal changed
+            after = alter(control)
+            changed = changed or after != control
+            return after
+
+        await change_control(self._context.engine, self.election, self._context.environment.rng, noting)
+        return Outcome(code=ResultCode.DONE if changed else ResultCode.ALREADY, candidate=candidate)
+
+    async def _ask_leader(self, leader: QueueEntry, verb: str, reason: str = "") -> Outcome:
+        ask = LeaderRequest(leader.id, leader.order, verb, os.urandom(8).hex(), reason=reason)
+        await self._say(lambda c: replace(c, ask=ask))
+        code = await self._until(lambda state: None if state.has(leader) else ResultCode.DONE, OBEY_S)
+        return Outcome(code=code, candidate=leader.candidate)
+
+    async def _until(
+        self, result: Callable[[ElectionState], ResultCode | None], timeout_s: float
+    ) -> ResultCode:
+        return await wait_until(self._context, self.election, result, timeout_s) or ResultCode.NOT_YET
+
+
+def _leader(state: ElectionState) -> QueueEntry | None:
+    return find_leader(state.queue, state.roster.token, state.control, state.records)
+
+
+def _same(one: QueueEntry | None, other: QueueEntry) -> bool:
+    """Return whether both are the same member, whatever it says of itself by now."""
+    return one is not None and (one.id, one.order) == (other.id, other.order)
+
+
+def _answered(control: Control, request: str) -> bool:
+    return control.answer is not None and control.answer.request == request

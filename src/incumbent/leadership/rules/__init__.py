@@ -1,0 +1,1 @@
+"""PURE. The rules of an election: lease arithmetic, who leads next, operator settings and history."""

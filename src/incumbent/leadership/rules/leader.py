@@ -1,0 +1,132 @@
+"""PURE. Finds out who leads, and who waits, from an election's queue."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final, Literal, TypeAlias
+
+from incumbent.engines.api import Roster
+from incumbent.leadership.rules.control import NOTHING_SAID, Control
+from incumbent.leadership.rules.history import Record, is_open
+from incumbent.leadership.rules.preference import DecisionReason, QueueEntry, obstacle, queue_of
+
+
+@dataclass(frozen=True, slots=True)
+class Leader:
+    """The leader, as an observer sees it."""
+
+    candidate: str
+    token: int  # 0: another library's candidate, which has no token here
+    value: bytes = b""  # given to campaign(value=…) or proclaim(…)
+
+
+class Unknown(Enum):
+    """There is no contact, so this process does not know who leads. Not the same as None, which means: there is no leader."""
+
+    UNKNOWN = "unknown"
+
+    def __bool__(self) -> Literal[False]:
+        return False
+
+
+UNKNOWN: Final = Unknown.UNKNOWN
+
+Sighting: TypeAlias = Leader | Unknown | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Candidate:
+    """One member of the queue."""
+
+    candidate: str
+    position: int  # 1 is the first of the queue
+    leads: bool
+    priority: int
+    eligible: bool  # by its own `eligible`
+    drained: bool  # by an operator
+    ours: bool  # False: of another library, which obeys no request
+    value: bytes
+    tags: dict[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ElectionStatus:
+    """An election at one moment."""
+
+    leader: Leader | None
+    candidates: tuple[Candidate, ...]
+    control: Control
+
+
+def find_leader(
+    queue: Sequence[QueueEntry], token: int | None, control: Control, records: tuple[Record, ...]
+) -> QueueEntry | None:
+    """Return the queue's leader, or None.
+
+    The first member leads. In a pause, or while it is drained, a first member may also be one that does not begin. It leads only
+    if the history has its beginning. Another library's candidate obeys no pause and needs no token.
+    """
+    if not queue:
+        return None
+    first = queue[0]
+    if first.info is None:
+        return first
+    if token is None:
+        return None
+    if needs_history(queue, control) and not is_open(records, token):
+        return None
+    return first
+
+
+def needs_history(queue: Sequence[QueueEntry], control: Control) -> bool:
+    """Return whether the first member may be one that does not begin. Then only the history shows whether it leads."""
+    if not queue or queue[0].info is None:
+        return False
+    return control.paused is not None or obstacle(queue[0], control) is not None
+
+
+def is_unsettled(roster: Roster, control: Control, records: tuple[Record, ...]) -> bool:
+    """Whether the first member may lead or not, and is about to say which.
+
+    Example: it begins to lead, and a moment later an operator pauses the election. Until its record is in the history, it looks
+    like a candidate that was first only after the pause, and does not begin. That one says `waits`.
+    """
+    queue = queue_of(roster)
+    return (
+        needs_history(queue, control)
+        and roster.token is not None
+        and queue[0].info is not None
+        and queue[0].info.eligible  # a leader is: it says so before it begins
+        and not queue[0].info.waits
+        and all(record.token != roster.token for record in records)
+    )
+
+
+def leader_of(
+    roster: Roster, control: Control = NOTHING_SAID, records: tuple[Record, ...] = ()
+) -> Leader | None:
+    """Return the leader, or None."""
+    first = find_leader(queue_of(roster), roster.token, control, records)
+    return None if first is None else Leader(first.candidate, roster.token or 0, first.value)
+
+
+def candidates_of(roster: Roster, control: Control, records: tuple[Record, ...]) -> tuple[Candidate, ...]:
+    """Return all candidates in the queue's order."""
+    queue = queue_of(roster)
+    leader = find_leader(queue, roster.token, control, records)
+    return tuple(
+        Candidate(
+            candidate=one.candidate,
+            position=position,
+            leads=one == leader,
+            priority=one.priority,
+            eligible=obstacle(one, NOTHING_SAID) is not DecisionReason.INELIGIBLE,
+            drained=obstacle(one, control) is DecisionReason.DRAINED,
+            ours=one.info is not None,
+            value=one.value,
+            tags={} if one.info is None else one.info.tags,
+        )
+        for position, one in enumerate(queue, 1)
+    )

@@ -1,0 +1,230 @@
+"""PURE. The rules for who leads next: lead, wait, or make room.
+
+- Only the first member of the queue may lead. So a preference can do one thing: a less preferred candidate leaves and joins again
+  at the end. No candidate is ever put in front, so tokens always rise.
+- A candidate that may not lead (drained, not eligible) makes room only for one behind it that may. If no candidate may lead, all
+  stay where they are, and none moves in circles.
+- A candidate makes room only for a strictly higher priority, so equals never change places.
+- A leader makes room for a higher priority only after it has led for `preempt_delay`, so there is at most one pre-emption in each
+  such period (P43).
+
+The arguments are the queue at one revision, the operators' settings, and times. The result is a decision with a reason.
+`candidate_policy` and `leader_policy` carry it out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+import msgspec
+
+from incumbent.engines.api import Roster
+from incumbent.errors import InvalidInput
+from incumbent.leadership.results import ResultCode
+from incumbent.leadership.rules.control import Control, Successor
+from incumbent.leadership.rules.lease import NS_PER_S, Reason
+from incumbent.leadership.rules.member_value import PRIORITY_MAX, CandidateInfo, read_member
+
+YIELDS_MAX: Final = 3
+"""After making room for a higher priority this often in a row, the first candidate leads. Otherwise a preferred candidate that
+never leads could leave the election without a leader."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Preference:
+    """By which rules a candidate is preferred. The defaults prefer none.
+
+    - `priority`: of the eligible candidates, the one with the highest leads next.
+    - `eligible`: called on the event loop before each election; must not block. False: this candidate does not lead for now. A
+      leader goes on.
+    - `preempt_delay`: seconds after which this leader makes room for a higher priority; None: never. Use the same value for all
+      candidates.
+    - `stickiness`: a priority must be higher by more than this to replace this leader.
+    - `warm_up`: awaited before this candidate takes over by a hand-over, while the leader still works. If it fails or takes too
+      long, the leader stays.
+    - `tags`: texts for observers, such as zone or version.
+    """
+
+    priority: int = 0
+    eligible: Callable[[], bool] | None = None
+    preempt_delay: float | None = None
+    stickiness: int = 0
+    warm_up: Callable[[], Awaitable[object]] | None = None
+    tags: Mapping[str, str] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        if not -PRIORITY_MAX <= self.priority <= PRIORITY_MAX:
+            raise InvalidInput("priority", f"is {self.priority}", f"at most {PRIORITY_MAX} either way")
+        if self.stickiness < 0:
+            raise InvalidInput("stickiness", f"is {self.stickiness}", "0 or more")
+        if self.preempt_delay is not None and not 0 < self.preempt_delay < float("inf"):
+            raise InvalidInput("preempt_delay", f"is {self.preempt_delay}", "more than 0 seconds, or None")
+        try:
+            msgspec.convert(dict(self.tags), dict[str, str])
+        except msgspec.ValidationError as error:
+            raise InvalidInput("tags", f"are not texts: {error}", "give texts by texts") from error
+
+
+class DecisionReason(StrEnum):
+    """Why a candidate leads, waits or makes room. The values are stable."""
+
+    FIRST = "first"  # it is first and may lead
+    BEHIND = "behind"  # another candidate is in front
+    PAUSED = "paused"  # no candidate begins to lead until an operator resumes the election
+    DRAINED = "drained"  # an operator drained this candidate
+    INELIGIBLE = "ineligible"  # its `eligible` says that it is not to lead
+    OTHER_NAMED = "other_named"  # another one was named to lead next
+    LESS_PREFERRED = "less_preferred"  # a candidate that may lead has a higher priority
+
+
+class QueueEntry(NamedTuple):
+    """One member of the queue, decoded."""
+
+    id: str
+    order: int
+    candidate: str
+    info: CandidateInfo | None  # None: a candidate of another library, which obeys no request
+    value: bytes
+
+    @property
+    def priority(self) -> int:
+        return 0 if self.info is None else self.info.priority
+
+
+class Lead(NamedTuple):
+    code: DecisionReason = DecisionReason.FIRST
+
+
+class KeepPlace(NamedTuple):
+    code: DecisionReason
+    at_ns: int | None = None  # look again at this time, even if nothing changes
+
+
+class Yield(NamedTuple):
+    code: DecisionReason
+    to: str  # the candidate for which room is made
+
+
+REASONS: Final[Mapping[DecisionReason, Reason]] = {
+    DecisionReason.DRAINED: Reason.DRAINED,
+    DecisionReason.OTHER_NAMED: Reason.HANDED_OVER,
+    DecisionReason.LESS_PREFERRED: Reason.PREEMPTED,
+}
+"""Why the term of a leader that makes room is over."""
+
+
+def queue_of(roster: Roster) -> tuple[QueueEntry, ...]:
+    return tuple(QueueEntry(entry.id, entry.order, *read_member(entry)) for entry in roster.members)
+
+
+def obstacle(one: QueueEntry, control: Control) -> DecisionReason | None:
+    """Return why this candidate may not lead even if it is first. Nothing is known of another library's candidate."""
+    if one.info is None:
+        return None
+    if one.candidate in control.drained:
+        return DecisionReason.DRAINED
+    return None if one.info.eligible else DecisionReason.INELIGIBLE
+
+
+def named(queue: Sequence[QueueEntry], successor: Successor | None, control: Control) -> QueueEntry | None:
+    """Return the member that an operator or a hand-over named to lead next, if it is still in the queue and may lead."""
+    if successor is None:
+        return None
+    found = next((q for q in queue if (q.id, q.order) == (successor.id, successor.order)), None)
+    return None if found is None or obstacle(found, control) else found
+
+
+def may_begin(
+    queue: Sequence[QueueEntry], me: QueueEntry, control: Control, *, yielded: int = 0
+) -> Lead | KeepPlace | Yield:
+    """Decide for a candidate that is first and does not lead yet. `yielded`: how often in a row it made room for a higher
+    priority."""
+    if control.paused is not None:
+        return KeepPlace(DecisionReason.PAUSED)
+    able = [q for q in queue if q != me and obstacle(q, control) is None]
+    mine = obstacle(me, control)
+    if mine is not None:
+        return Yield(mine, able[0].candidate) if able else KeepPlace(mine)
+    chosen = named(queue, control.successor, control)
+    if chosen is not None:
+        return Lead() if chosen == me else Yield(DecisionReason.OTHER_NAMED, chosen.candidate)
+    best = max(able, key=lambda q: q.priority, default=me)
+    if best.priority > me.priority and yielded < YIELDS_MAX:
+        return Yield(DecisionReason.LESS_PREFERRED, best.candidate)
+    return Lead()
+
+
+def may_stay(queue: Sequence[QueueEntry], me: QueueEntry, control: Control) -> KeepPlace | Yield:
+    """Decide for a candidate with others in front: does it make room for one behind it now, so that that one is next when the
+    leader ends?"""
+    if control.paused is not None:
+        return KeepPlace(DecisionReason.BEHIND)
+    behind = [q for q in queue if q.order > me.order and obstacle(q, control) is None]
+    chosen = named(queue, control.successor, control)
+    if chosen is not None:
+        return (
+            Yield(DecisionReason.OTHER_NAMED, chosen.candidate)
+            if chosen in behind
+            else KeepPlace(DecisionReason.BEHIND)
+        )
+    if behind and obstacle(me, control) is None:
+        best = max(behind, key=lambda q: q.priority)
+        if best.priority > me.priority:
+            return Yield(DecisionReason.LESS_PREFERRED, best.candidate)
+    return KeepPlace(DecisionReason.BEHIND)
+
+
+def may_go_on(
+    queue: Sequence[QueueEntry],
+    me: QueueEntry,
+    control: Control,
+    preference: Preference,
+    *,
+    elected_ns: int,
+    now_ns: int,
+) -> Lead | KeepPlace | Yield:
+    """Decide for a leader: does it make room? A KeepPlace says when to look again. In a pause a leader always goes on, because no
+    candidate could follow."""
+    if control.paused is not None:
+        return Lead()
+    able = [q for q in queue if q != me and obstacle(q, control) is None]
+    if me.candidate in control.drained:
+        # Also if no candidate follows: an operator drains a candidate to switch it off.
+        return Yield(DecisionReason.DRAINED, able[0].candidate if able else "")
+    chosen = named(queue, control.successor, control)
+    if (
+        chosen is not None
+        and chosen != me
+        and control.successor is not None
+        and not control.successor.handover
+    ):
+        return Yield(DecisionReason.OTHER_NAMED, chosen.candidate)
+    # Another library's candidate has no priority, so no leader stops for it.
+    best = max((q for q in able if q.info is not None), key=lambda q: q.priority, default=me)
+    if preference.preempt_delay is None or best.priority <= me.priority + preference.stickiness:
+        return Lead()
+    due_ns = elected_ns + round(preference.preempt_delay * NS_PER_S)
+    return (
+        Yield(DecisionReason.LESS_PREFERRED, best.candidate)
+        if now_ns >= due_ns
+        else KeepPlace(DecisionReason.LESS_PREFERRED, due_ns)
+    )
+
+
+def successor_of(
+    queue: Sequence[QueueEntry], me: QueueEntry, control: Control, to: str | None
+) -> QueueEntry | ResultCode:
+    """Return the candidate to which leader `me` can hand over: the first of that name, or the one with the highest priority.
+    Otherwise, why there is none."""
+    if control.paused is not None:
+        return ResultCode.PAUSED
+    others = [q for q in queue if q != me and to in (None, q.candidate)]
+    able = [q for q in others if obstacle(q, control) is None]
+    if not able:
+        return ResultCode.UNABLE if others else ResultCode.NO_CANDIDATE
+    chosen = max(able, key=lambda q: q.priority)
+    between = [q for q in queue if me.order < q.order < chosen.order]
+    return ResultCode.FOREIGN if any(q.info is None for q in between) else chosen

@@ -1,0 +1,1 @@
+"""Networking shared by voters, engines and recipes: addresses, TLS, framing, listeners and an HTTP client."""

@@ -1,0 +1,213 @@
+"""Mutual TLS: both sides of every connection show a certificate of the same authority. Certificates are reloaded when their files
+change. Open connections keep the old ones.
+
+The certificate of a voter has the DNS name ``NODE.CLUSTER.incumbent`` among its subject alternative names. Wildcards and the common name do
+not count. So a client cannot pose as a voter, a voter cannot pose as another one, and a voter of another cluster is refused. Rules of
+access use the names in a client's certificate.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Callable
+from dataclasses import dataclass, fields
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from incumbent.errors import InvalidInput
+from incumbent.net.address import Address
+from incumbent.net.expiry import ExpiryWarning, own_certificate
+from incumbent.system.threads import connect_by_name
+from incumbent.text import get_logger
+
+LOOK_INTERVAL_S: Final = 1.0
+"""The shortest time between two checks of the files."""
+DOMAIN: Final = "incumbent"
+_NOT_TLS: Final = (
+    "WRONG_VERSION_NUMBER",
+    "HTTP_REQUEST",
+    "UNEXPECTED_EOF_WHILE_READING",
+    "RECORD_LAYER_FAILURE",
+)
+P = TypeVar("P", bound=asyncio.Protocol)
+logger: Final = get_logger("incumbent")
+
+
+@dataclass(frozen=True, slots=True)
+class TlsFiles:
+    """Paths of PEM files. `certificate` can hold a chain. `ca` holds the authorities that this side trusts."""
+
+    certificate: Path
+    key: Path
+    ca: Path
+
+    def __post_init__(self) -> None:
+        for field in fields(self):  # accept strings too
+            object.__setattr__(self, field.name, Path(getattr(self, field.name)))
+
+    @classmethod
+    def of(cls, certificate: str | None, key: str | None, ca: str | None) -> TlsFiles | None:
+        """Needs all three, or none. Raises InvalidInput, naming the missing one."""
+        said = {"tls_certificate": certificate, "tls_key": key, "tls_ca": ca}
+        if not any(said.values()):
+            return None
+        for field, value in said.items():
+            if not value:
+                raise InvalidInput(field, "is missing", f"give all of {', '.join(said)}, or none of them")
+        return cls(Path(certificate or ""), Path(key or ""), Path(ca or ""))
+
+
+class Tls:
+    """The TLS contexts of one process, as a server and as a client. Raises InvalidInput if the files cannot be used."""
+
+    def __init__(self, files: TlsFiles) -> None:
+        self.files = files
+        self._stamps = _stamps(files)
+        self._looked_s = 0.0
+        self._server, self._client = _load(files)
+        self._expiry = ExpiryWarning(files.certificate, self._server, self._client)
+
+    def server(self) -> ssl.SSLContext:
+        self._look()
+        return self._server
+
+    def client(self) -> ssl.SSLContext:
+        self._look()
+        return self._client
+
+    def own_names(self) -> frozenset[str] | None:
+        """The DNS names in this process's certificate; None if its own CA file does not verify it."""
+        try:
+            return _dns_names(own_certificate(self._server, self._client))
+        except ssl.SSLCertVerificationError:
+            return None
+
+    def reload(self) -> bool:
+        """Read the files again. Returns False if they cannot be used: the log says why, and the old certificates stay."""
+        self._stamps = _stamps(self.files)
+        try:
+            self._server, self._client = _load(self.files)
+        except InvalidInput as error:
+            logger.error("the old certificate stays in use, because the new one cannot be used: %s", error)
+            return False
+        self._expiry = ExpiryWarning(self.files.certificate, self._server, self._client)
+        logger.info("certificates were read again: %s", self.files.certificate)
+        return True
+
+    def _look(self) -> None:
+        now_s = asyncio.get_running_loop().time()
+        if now_s - self._looked_s >= LOOK_INTERVAL_S:
+            self._looked_s = now_s
+            if _stamps(self.files) != self._stamps:
+                self.reload()
+            self._expiry.check()
+
+
+def voter_name(node: str, cluster: str) -> str:
+    """The DNS name that this voter's certificate needs."""
+    return f"{node}.{cluster}.{DOMAIN}"
+
+
+def names_of(transport: asyncio.BaseTransport) -> frozenset[str] | None:
+    """The DNS names in the other side's certificate, in lower case; None without TLS."""
+    if transport.get_extra_info("ssl_object") is None:
+        return None
+    return _dns_names(transport.get_extra_info("peercert") or {})
+
+
+def _dns_names(certificate: dict[str, Any]) -> frozenset[str]:
+    return frozenset(value.lower() for kind, value in certificate.get("subjectAltName", ()) if kind == "DNS")
+
+
+async def dial(make: Callable[[], P], address: Address, tls: Tls | None) -> asyncio.Transport:
+    """Connect, with a TLS handshake if `tls` is given. Raises OSError with a readable reason. The caller must check the certificate with
+    `examine_certificate` or `examine_voter` once the hello has arrived."""
+    loop = asyncio.get_running_loop()
+    secured: dict[str, Any] = {} if tls is None else {"ssl": tls.client(), "server_hostname": ""}
+    host, port = address
+    try:
+        transport, _ = await connect_by_name(
+            lambda at: loop.create_connection(make, at, port, **secured), host
+        )
+    except ssl.SSLError as error:
+        raise ConnectionError(explain(error)) from error
+    return transport
+
+
+async def accept(
+    make: Callable[[], P], sock: socket.socket, tls: Tls | None, seconds: float
+) -> asyncio.Transport:
+    """Take over an accepted connection, with a TLS handshake if `tls` is given. Raises OSError as `dial` does."""
+    loop = asyncio.get_running_loop()
+    if tls is None:
+        transport, _ = await loop.connect_accepted_socket(make, sock)
+        return transport
+    try:
+        transport, _ = await loop.connect_accepted_socket(
+            make, sock, ssl=tls.server(), ssl_handshake_timeout=seconds, ssl_shutdown_timeout=seconds
+        )
+    except ssl.SSLError as error:
+        raise ConnectionError(explain(error)) from error
+    return transport
+
+
+def explain(error: BaseException) -> str:
+    """A readable reason for a failed handshake, which names the side with the wrong certificate."""
+    if not isinstance(error, ssl.SSLError):
+        return str(error) or type(error).__name__
+    reason = (error.reason or "").upper()
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"the other side's certificate is refused: {error.verify_message} (tls_ca says whom this side trusts)"
+    if reason in _NOT_TLS:
+        return "the other side does not speak TLS (tls_certificate, tls_key and tls_ca are to be given on both sides, or on none)"
+    if "PEER_DID_NOT_RETURN" in reason or "CERTIFICATE_REQUIRED" in reason:
+        return "the side that connects must show a certificate (tls_certificate)"
+    if "ALERT" in reason:
+        return f"the other side refuses this one's certificate (tls_certificate): {reason.lower().replace('_', ' ')}"
+    return f"TLS failed: {error}"
+
+
+def _load(files: TlsFiles) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = (
+        False  # the certificate names the voter and not its host, and `examine_certificate` checks it
+    )
+    for context in (server, client):
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        context.verify_mode = ssl.CERT_REQUIRED
+        try:
+            context.load_cert_chain(files.certificate, files.key, password=_no_password)
+        except (OSError, ssl.SSLError) as error:
+            raise InvalidInput(
+                "tls_certificate",
+                f"{files.certificate} with {files.key} cannot be used: {error}",
+                "give a PEM certificate and its unencrypted PEM key (tls_key)",
+            ) from error
+        try:
+            context.load_verify_locations(files.ca)
+        except (OSError, ssl.SSLError) as error:
+            raise InvalidInput(
+                "tls_ca", f"{files.ca} cannot be used: {error}", "give PEM certificates"
+            ) from error
+    server.num_tickets = 0  # a resumed session could outlast a replaced certificate
+    return server, client
+
+
+def _no_password() -> str:
+    """Without this, OpenSSL asks for the key's password at the terminal."""
+    return ""
+
+
+def _stamps(files: TlsFiles) -> tuple[tuple[int, int, int] | None, ...]:
+    return tuple(_stamp(getattr(files, field.name)) for field in fields(files))
+
+
+def _stamp(path: Path) -> tuple[int, int, int] | None:
+    try:
+        found = path.stat()
+    except OSError:
+        return None
+    return found.st_mtime_ns, found.st_size, found.st_ino

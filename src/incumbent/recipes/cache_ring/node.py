@@ -1,0 +1,226 @@
+"""A cache whose keys are shared out by an elected coordinator: each key is served by one node, or for a moment by none.
+
+    ring = CacheRing(cluster, "sessions", node="a", address="10.0.0.7:9000")
+    async with ring.join():
+        ...
+        slot = await ring.admit(key, epoch)     # raises NotOwner, which says where to ask
+        value = await look_up(key)
+        slot.check()                            # after each wait, before the answer
+
+A node serves a slot while the newest view that it knows gives it the slot, and its own lease holds. So a node that is cut off stops before
+another one may begin.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import aclosing, asynccontextmanager, suppress
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+
+from incumbent.engines.api import Roster
+from incumbent.errors import InvalidInput, MemberGone, NotOwner
+from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.rules.member_value import member_value, read_member
+from incumbent.leadership.term import Term
+from incumbent.recipes.cache_ring.slots import (
+    SLOT_NODES_MAX,
+    SLOTS,
+    WEIGHT_MAX,
+    SlotNode,
+    SlotView,
+    cache_bytes,
+    decode_slots,
+    encode_slots,
+    plan,
+    slot_of,
+)
+from incumbent.recipes.engine_needs import check_cell, check_guarantees
+from incumbent.recipes.lasting_member import LastingMember, membership_id
+from incumbent.recipes.planned_cell import PlannedCell
+from incumbent.text import get_logger
+
+logger = get_logger(__name__)
+
+SLOTS_CELL: Final = "slots"
+CATCH_UP_S: Final = 1.0
+"""How long a request waits for this node to see a newer view."""
+
+
+class _Said(msgspec.Struct, frozen=True, array_like=True):
+    """What a node says of itself."""
+
+    address: str
+    weight: int
+    zone: str
+    seen: int = 0  # it has stopped all that views up to this version have it give away
+
+
+@dataclass(frozen=True, slots=True)
+class ServedSlot:
+    """This node serves the slot now. `epoch` changes when it lost the slot in between: values that were kept under another epoch, or read
+    from behind the cache since then, are void."""
+
+    ring: CacheRing
+    key: bytes
+    number: int
+    epoch: int
+
+    def check(self) -> None:
+        """Raises NotOwner when this node does not serve the slot any more, or does so again."""
+        if self.ring.serve(self.key).epoch != self.epoch:
+            raise self.ring.refusal(self.key)
+
+
+class CacheRing:
+    """One node of the cache called `name`.
+
+    - `node`: its name; `address`: where clients reach it, for them to read.
+    - `weight`: its share of the keys beside the weights of the others.
+    - `zone`: further copies of a key (`view.copies`) go to nodes of other zones first.
+
+    Raises InvalidInput.
+    """
+
+    def __init__(
+        self, cluster: Cluster, name: str, *, node: str, address: str = "", weight: int = 1, zone: str = ""
+    ) -> None:
+        if not 1 <= weight <= WEIGHT_MAX:
+            raise InvalidInput("weight", f"is {weight}", f"give 1 to {WEIGHT_MAX}")
+        check_guarantees(f"cache {name}", cluster.guarantees)
+        needed = cache_bytes(len(f"{node}{address}{zone}".encode()))
+        check_cell("address", needed, cluster.guarantees, "give a shorter one, and shorter names")
+        self.address = address
+        self.view = SlotView()
+        """The newest that this node knows."""
+        self._context = context_of(cluster)
+        self._election = cluster.election(name, candidate=node, fenced=True)
+        self._group = cluster.election(f"membership/{name}", candidate=node).name
+        self._cell = PlannedCell(self._context, self._election.name, self._group, SLOTS_CELL, decode_slots)
+        self._node = node
+        self._said = _Said(address, weight, zone)
+        self._member: LastingMember | None = None
+        self._encoded = (self.view, encode_slots(self.view))  # for clients that are refused
+        self._changed = asyncio.Event()  # set and replaced with each view
+
+    @asynccontextmanager
+    async def join(self) -> AsyncGenerator[None, None]:
+        """Be a node of the cache while the block runs, and its coordinator when elected."""
+        self._member = LastingMember(self._context, self._group, self._value())
+        tasks = []
+        try:
+            await self._member.begin()
+            tasks = [
+                asyncio.ensure_future(self._follow()),
+                asyncio.ensure_future(self._election.run(self._coordinate)),
+            ]
+            for task in tasks:
+                task.add_done_callback(self._report)
+            yield
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+            await self._member.end()
+            self._member = None
+
+    def serve(self, key: bytes) -> ServedSlot:
+        """The key's slot, which this node serves at this moment. Raises NotOwner, which says where to ask."""
+        slot = slot_of(key)
+        if self.view.serves(slot, self._here):
+            return ServedSlot(self, key, slot, self.view.owners[slot].epoch)
+        raise self.refusal(key)
+
+    def epoch_of(self, slot: int) -> int | None:
+        """The epoch in which this node serves the slot now, or None. For programs that map keys to slots
+        themselves. Raises InvalidInput."""
+        if not 0 <= slot < SLOTS:
+            raise InvalidInput("slot", f"is {slot}", f"pass 0 to {SLOTS - 1}")
+        return self.view.owners[slot].epoch if self.view.serves(slot, self._here) else None
+
+    def refusal(self, key: bytes, *, behind: bool = False) -> NotOwner:
+        """The error that tells a client where to ask, with the view of this node."""
+        if self._encoded[0] is not self.view:
+            self._encoded = (self.view, encode_slots(self.view))
+        owner = self.view.asked(key)
+        address = "" if owner is None else owner.address
+        return NotOwner(key, address, self.view.at(key).epoch, behind=behind, view=self._encoded[1])
+
+    async def admit(self, key: bytes, epoch: int) -> ServedSlot:
+        """As `serve`, for a request of a client whose view gives the key's slot this epoch. Waits for a slot that is moving to this node.
+
+        Raises NotOwner for an older epoch, so that the client takes the new view, and for a newer one that this node does not see in time.
+        """
+        slot = slot_of(key)
+        if self._awaits(slot, epoch):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CATCH_UP_S):
+                    while self._awaits(slot, epoch):
+                        await self._changed.wait()
+        served = self.serve(key)
+        if served.epoch != epoch:
+            raise self.refusal(key, behind=served.epoch < epoch)
+        return served
+
+    def _awaits(self, slot: int, epoch: int) -> bool:
+        one = self.view.owners[slot]
+        return one.epoch < epoch or (one.next != "" and one.next == self._here)
+
+    @property
+    def _here(self) -> str:
+        return "" if self._member is None else self._member.id
+
+    def views(self) -> AsyncGenerator[SlotView, None]:
+        """Yields the view as it is now, if there is one, and then each newer one. For nodes and clients alike."""
+        return self._cell.values()
+
+    def _report(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            logger.error("cache %s: %s follows no view any more: %r", self._election.name, self._node, error)
+
+    def _value(self) -> bytes:
+        return member_value(self._node, msgspec.msgpack.encode(self._said))
+
+    async def _follow(self) -> None:
+        """Take each new view. From that moment on nothing is served that the view gives away; then say so."""
+        async with aclosing(self.views()) as views:
+            async for view in views:
+                self.view = view
+                changed, self._changed = self._changed, asyncio.Event()
+                changed.set()
+                member = self._member
+                # By the name: this member's id is not known while its lease has lapsed, and the view does not come again.
+                asked = {view.nodes[one.node].name for one in view.owners if one.next}
+                if member is not None and self._node in asked:
+                    self._said = msgspec.structs.replace(self._said, seen=view.version)
+                    with suppress(MemberGone):
+                        await member.say(self._value())
+
+    async def _coordinate(self, term: Term) -> None:
+        """Keep the view equal to the members, for as long as the term holds."""
+
+        def planned(before: SlotView | None, roster: Roster) -> bytes | None:
+            wanted = plan(before or SlotView(), *_nodes(roster), term.token)
+            return None if wanted is None else encode_slots(wanted)
+
+        await self._cell.keep(term, planned)
+
+
+def _nodes(roster: Roster) -> tuple[dict[str, SlotNode], dict[str, int]]:
+    """The members that are nodes, and which view each has seen. One node too many gets no slots until another one leaves."""
+    nodes: dict[str, SlotNode] = {}
+    seen: dict[str, int] = {}
+    for entry in roster.members:
+        if len(nodes) == SLOT_NODES_MAX:
+            logger.warning("a cache has more than %d nodes: the newest ones serve nothing", SLOT_NODES_MAX)
+            break
+        name, _, metadata = read_member(entry)
+        with suppress(msgspec.MsgspecError):  # a member of another kind
+            said = msgspec.msgpack.decode(metadata, type=_Said)
+            id_ = membership_id(entry.order, entry.id)
+            nodes[id_] = SlotNode(id_, name, said.address, said.weight, said.zone)
+            seen[id_] = said.seen
+    return nodes, seen

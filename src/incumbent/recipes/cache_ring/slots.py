@@ -1,0 +1,199 @@
+"""Which node owns which slot of a cache, and how slots move. PURE.
+
+A key belongs to one of SLOTS slots, and a slot to one node. A slot moves between living nodes in two steps, so that it has no owner for a
+moment and never two:
+
+1. The view says "a owns it, b is next". a stops serving it, and says which view it has seen.
+2. The view says "b owns it".
+
+What a dead node owned gets another owner in one step: its session is over, and it served only while its lease held.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import Counter
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from incumbent.errors import InvalidInput
+
+SLOTS: Final = 4096
+MOVES_MAX: Final = 256
+"""Slots that move between living nodes at one time. The others are served meanwhile."""
+SLOT_NODES_MAX: Final = 256
+WEIGHT_MAX: Final = 1000
+_FORMAT: Final = 1
+
+
+def slot_of(key: bytes) -> int:
+    """The same in every release and on every platform."""
+    return zlib.crc32(key) % SLOTS
+
+
+class SlotNode(msgspec.Struct, frozen=True, array_like=True):
+    """A node as it joined. A node that lost its session and joined again is another one."""
+
+    id: str  # of this membership
+    name: str
+    address: str = ""
+    weight: int = 1  # its share of the slots, beside those of the others
+    zone: str = ""
+
+
+class SlotOwner(msgspec.Struct, frozen=True, array_like=True):
+    node: str  # its id; "" for none
+    epoch: int  # the version of the view that made it the owner
+    next: str = ""  # the id of the node that the slot moves to
+    asked: int = 0  # the version of the view that asked for the move
+
+
+class SlotView(msgspec.Struct, frozen=True, kw_only=True):
+    """All slots at one version. A higher version replaces a lower one, also after the engine was restored from a backup."""
+
+    version: int = 0
+    nodes: dict[str, SlotNode] = {}
+    owners: tuple[SlotOwner, ...] = (SlotOwner("", 0),) * SLOTS
+
+    def at(self, key: bytes) -> SlotOwner:
+        """Who owns the key's slot. Send its `epoch` with every request."""
+        return self.owners[slot_of(key)]
+
+    def owner(self, key: bytes) -> SlotNode | None:
+        """The node that has `key`. None: there is no node."""
+        return self.nodes.get(self.at(key).node)
+
+    def asked(self, key: bytes) -> SlotNode | None:
+        """The node to ask for `key`: its owner, or the next one while the slot moves."""
+        one = self.at(key)
+        return self.nodes.get(one.next or one.node)
+
+    def serves(self, slot: int, node: str) -> bool:
+        """Whether the node with this id may answer for the slot, if its lease holds."""
+        one = self.owners[slot]
+        return node != "" and one.node == node and not one.next
+
+    def copies(self, key: bytes, count: int) -> tuple[SlotNode, ...]:
+        """The owner, then nodes for further copies: those of other zones first."""
+        first = self.owner(key)
+        if first is None:
+            return ()
+        rest = sorted(
+            (node for node in self.nodes.values() if node != first), key=lambda node: _draw(key, node.name)
+        )
+        chosen, zones = [first], {first.zone}
+        for other_zone in (True, False):
+            for node in rest:
+                if len(chosen) < count and node not in chosen and (node.zone not in zones) == other_zone:
+                    chosen.append(node)
+                    zones.add(node.zone)
+        return tuple(chosen[:count])
+
+
+def plan(
+    view: SlotView, nodes: Mapping[str, SlotNode], seen: Mapping[str, int], token: int
+) -> SlotView | None:
+    """The next view, or None when this one is right. `seen` says up to which version each node has stopped what it gives away. `token`
+    is the coordinator's: versions rise with it when the view before is lost.
+
+    A slot moves only when its owner is gone or has more than its share, so a new node gets its share and nothing else moves.
+    """
+    version = max(view.version + 1, token)
+    owners, shares = list(view.owners), _shares(nodes, len(view.owners))
+    has = Counter(one.next or one.node for one in owners if (one.next or one.node) in nodes)
+    hungry = sorted(
+        (node for node in nodes if has[node] < shares[node]), key=lambda node: has[node] - shares[node]
+    )
+
+    def receiver() -> str:
+        while hungry and has[hungry[0]] >= shares[hungry[0]]:
+            hungry.pop(0)
+        return hungry[0] if hungry else ""
+
+    moving = 0
+    for slot, one in enumerate(owners):
+        if one.node not in nodes:  # its owner is gone, and so is what it served
+            node = one.next if one.next in nodes else receiver()
+            if node != one.next:
+                has[node] += 1
+            owners[slot] = SlotOwner(node, version)
+        elif one.next and one.next not in nodes:
+            has[one.node] += 1
+            owners[slot] = SlotOwner(one.node, version)  # it may have stopped: it begins anew
+        elif one.next and seen.get(one.node, 0) >= one.asked:
+            owners[slot] = SlotOwner(one.next, version)
+        elif one.next:
+            moving += 1
+    for slot, one in enumerate(owners):
+        if (
+            moving < MOVES_MAX
+            and one.node
+            and not one.next
+            and has[one.node] > shares[one.node]
+            and (to := receiver())
+        ):
+            owners[slot] = SlotOwner(one.node, one.epoch, to, version)
+            has[one.node] -= 1
+            has[to] += 1
+            moving += 1
+    if tuple(owners) == view.owners and dict(nodes) == view.nodes:
+        return None
+    return SlotView(version=version, nodes=dict(nodes), owners=tuple(owners))
+
+
+def _shares(nodes: Mapping[str, SlotNode], slots: int) -> dict[str, int]:
+    """How many of the slots each node should own. They add up to all."""
+    total, given, shares, before = sum(node.weight for node in nodes.values()), 0, {}, 0
+    for name in sorted(nodes):
+        before += nodes[name].weight
+        shares[name] = slots * before // total - given
+        given += shares[name]
+    return shares
+
+
+def _draw(key: bytes, name: str) -> int:
+    return zlib.crc32(name.encode(), zlib.crc32(key))
+
+
+class _SlotCell(msgspec.Struct, array_like=True):
+    """A cell's value: owners that are alike and next to each other stand once, with their number."""
+
+    format: int
+    version: int
+    nodes: dict[str, SlotNode]
+    runs: list[tuple[int, SlotOwner]]
+
+
+def encode_slots(view: SlotView) -> bytes:
+    """Raises InvalidInput for too many nodes."""
+    if len(view.nodes) > SLOT_NODES_MAX:
+        raise InvalidInput("nodes", f"are {len(view.nodes)}", f"use at most {SLOT_NODES_MAX} for one cache")
+    runs: list[tuple[int, SlotOwner]] = []
+    for one in view.owners:
+        if runs and runs[-1][1] == one:
+            runs[-1] = (runs[-1][0] + 1, one)
+        else:
+            runs.append((1, one))
+    return zlib.compress(msgspec.msgpack.encode(_SlotCell(_FORMAT, view.version, view.nodes, runs)), 1)
+
+
+def decode_slots(value: bytes) -> SlotView:
+    """Raises InvalidInput when `value` is something else, or comes from a later release."""
+    try:
+        found = msgspec.msgpack.decode(zlib.decompress(value), type=_SlotCell)
+        slots = sum(max(count, 0) for count, _ in found.runs)
+        if found.format != _FORMAT or slots != SLOTS:
+            raise ValueError(f"format {found.format}, {slots} slots")
+        owners = tuple(owner for count, owner in found.runs for _ in range(count))
+    except (zlib.error, ValueError) as error:
+        raise InvalidInput(
+            "name", f"its cell holds no slots ({error})", "use another name for the cache"
+        ) from error
+    return SlotView(version=found.version, nodes=found.nodes, owners=owners)
+
+
+def cache_bytes(node: int) -> int:
+    """The size of the largest view, if each node's names and address take `node` bytes."""
+    return SLOT_NODES_MAX * (node + 64) + SLOTS * 24

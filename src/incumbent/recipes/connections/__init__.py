@@ -1,1 +1,0 @@
-"""Connections between the processes of a recipe. `streams`: frames on one connection. `listener`: takes connections."""

@@ -1,0 +1,419 @@
+"""Partitions that are each led by one of their in-sync replicas, for programs that copy their data themselves.
+
+    partitions = Partitions(cluster, "orders", node="broker-1", partitions=12, replicas=3, minimum=2)
+    async with partitions.join():
+        async for change in partitions.changes():
+            if change.leads:
+                start_serving(change.partitions, epoch=change.epoch)
+
+What the program does, so that no acknowledged record is lost:
+
+- Send `epoch` with every record. A replica refuses those of an older epoch than it has heard of, because a former leader may go on until it
+  hears of the next one.
+- Acknowledge a record when all of `in_sync` have it, and they are `minimum` or more.
+- A follower that has caught up is asked from then on, and counts towards the minimum when `changes` names it in sync.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
+from typing import Any, Final
+
+import msgspec
+
+from incumbent.engines.api import Roster
+from incumbent.errors import EngineError, InvalidInput, MemberGone, NotOwner
+from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.rules import control
+from incumbent.leadership.rules.member_value import member_value, read_member
+from incumbent.leadership.term import Term
+from incumbent.leadership.watch import read_within_ttl
+from incumbent.recipes.engine_needs import check_cell, check_guarantees
+from incumbent.recipes.lasting_member import LastingMember, membership_id
+from incumbent.recipes.partitions.plan import (
+    InSyncReport,
+    NodeRemoval,
+    PartitionMember,
+    check_removal,
+    plan_partitions,
+    reported_partitions,
+)
+from incumbent.recipes.partitions.table import (
+    PARTITION_NODES_MAX,
+    PartitionChange,
+    PartitionRules,
+    PartitionTable,
+    decode_partitions,
+    encode_partitions,
+    partition_changes,
+    partitions_bytes,
+)
+from incumbent.recipes.planned_cell import PlannedCell
+from incumbent.text import get_logger
+
+logger = get_logger(__name__)
+
+PARTITIONS_CELL: Final = "partitions"
+NAME_BYTES_MAX: Final = 64
+LEASE_LOOKS: Final = 10
+"""How often in a TTL `changes` looks whether the lease still holds."""
+DRAIN_POLL_S: Final = 1.0
+"""How often a node checks whether an operator has drained it."""
+
+
+class Partitions:
+    """One node of the partitions called `name`.
+
+    - `node`: its name, which it keeps over restarts; `address`: where clients reach it, for them to read.
+    - `partitions`, `replicas`, `minimum`: how many there are, how many nodes have a copy of each, and how many of these must be in sync before
+      a record counts. All nodes give the same, and they stay.
+    - `disk`: names the copies that the node has. Draw another one when it starts with none. By default it never loses them.
+    - `unclean`: this node may lead partitions although it may lack acknowledged records, when no replica has them all.
+
+    The engine remembers who is in sync. If it was restored from a backup, or its state was deleted, compare the copies before nodes start.
+
+    Raises InvalidInput.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        name: str,
+        *,
+        node: str,
+        partitions: int,
+        replicas: int = 3,
+        minimum: int = 2,
+        address: str = "",
+        disk: str = "",
+        unclean: bool = False,
+    ) -> None:
+        rules = PartitionRules(partitions=partitions, replicas=replicas, minimum=minimum)
+        rules.check()
+        for field, text in (("node", node), ("address", address), ("disk", disk)):
+            if len(text.encode()) > NAME_BYTES_MAX:
+                raise InvalidInput(field, f"has {len(text.encode())} bytes", f"give at most {NAME_BYTES_MAX}")
+        guarantees = cluster.guarantees
+        check_guarantees(f"partitions {name}", guarantees)
+        needed = partitions_bytes(replicas, max(len(node.encode()), len(disk.encode())))
+        check_cell("replicas", needed, guarantees, "give fewer, or shorter names of nodes and disks")
+        self.table = PartitionTable(rules=rules)
+        """The newest that this node knows."""
+        self.coordinates = False
+        """Whether this node writes the table."""
+        self._context = context_of(cluster)
+        self._election = cluster.election(name, candidate=node, fenced=True)
+        self._group = cluster.election(f"membership/{name}", candidate=node).name
+        self._cell = PlannedCell(
+            self._context, self._election.name, self._group, PARTITIONS_CELL, decode_partitions
+        )
+        self._node = node
+        self._said = PartitionMember(address, disk or "first", unclean)
+        self._member: LastingMember | None = None
+        self._changed = asyncio.Event()  # set and replaced with each table
+        self._unsaid = asyncio.Event()  # `_said` has changed
+        self._drained_by = set[str]()
+        self._one_report = asyncio.Lock()
+
+    @property
+    def id(self) -> str:
+        """Names this process to leaders, who report it by this id; "" while its lease does not hold."""
+        return "" if self._member is None else self._member.id
+
+    @asynccontextmanager
+    async def join(self) -> AsyncGenerator[None, None]:
+        """Be a node while the block runs, and the coordinator when elected. Raises InvalidInput if the others have other rules."""
+        await self._agree()
+        self._said = msgspec.structs.replace(self._said, drains=False, heard=0, report=None, removes=())
+        self._drained_by.clear()
+        await self._read_drained()
+        self._unsaid.clear()
+        self._member = LastingMember(self._context, self._group, self._value())
+        tasks = []
+        try:
+            await self._member.begin()
+            tasks = [
+                asyncio.ensure_future(self._follow()),
+                asyncio.ensure_future(self._keep_saying()),
+                asyncio.ensure_future(self._report_idleness()),
+                asyncio.ensure_future(self._report_blocked_writes()),
+                asyncio.ensure_future(self._repair_value()),
+                asyncio.ensure_future(self._obey_operator()),
+                asyncio.ensure_future(self._election.run(self._coordinate)),
+            ]
+            for task in tasks:
+                task.add_done_callback(self._log_failure)
+            yield
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+            member, self._member = self._member, None
+            self._wake()
+            await member.end()
+
+    async def until_named(self) -> None:
+        """Wait until the table names this process, and no other one of this node."""
+        await self._until(self._is_named)
+
+    async def changes(self) -> AsyncGenerator[PartitionChange, None]:
+        """Yields what this node leads and follows, and then what is new. Leaders move between living nodes only while all take their changes."""
+        told, served = msgspec.structs.replace(self.table, version=0, groups=(), exceptions={}), False
+        while True:
+            changed, table, serves = self._changed, self.table, self._is_named()
+            if table is not told or serves != served:
+                for change in partition_changes(self._node, told, table, served=served, serves=serves):
+                    yield change
+                told, served = table, serves
+            if table.moved > self._said.heard:
+                self._say_soon(heard=table.version)
+            await self._news(changed)
+
+    def check(self, partition: int, epoch: int) -> None:
+        """Raises NotOwner unless this node leads the partition in this epoch, at this moment. Call it after each wait, before the answer."""
+        state = self.table.at(partition)
+        if state.leader != self._node or state.epoch != epoch or not self._is_named():
+            leader = self.table.nodes.get(state.leader)
+            address = "" if leader is None or state.leader == self._node else leader.address
+            raise NotOwner(b"%d" % partition, address, state.epoch, behind=epoch > state.epoch)
+
+    async def report(
+        self, follower: str, *, in_sync: bool, epoch: int, partitions: Sequence[int] | None = None
+    ) -> None:
+        """As leader, say that the follower with this `id` has every committed record, or that it has fallen behind. Returns when that is
+        decided: `table.at(partition).in_sync` says whether it counts.
+
+        - `epoch`: the one in which this node leads them. If it has lost a partition since, the report does not count for that one.
+        - `partitions`: by default all that it leads. At most 1,000 can differ from the others of their groups. Beyond that a follower that has
+          caught up in some does not count there, and one that has fallen behind in some does not count in the whole group.
+
+        Raises InvalidInput, MemberGone.
+        """
+        async with self._one_report:
+            groups, single = reported_partitions(self.table, partitions)
+            number = 1 if self._said.report is None else self._said.report.number + 1
+            report = InSyncReport(number, follower, in_sync, epoch, groups, single)
+            self._said = msgspec.structs.replace(self._said, report=report)
+            await self._say()
+            await self._until(lambda: self._is_named() and self.table.nodes[self._node].decided >= number)
+
+    async def drain(self) -> None:
+        """Give away all that others can lead, and return when this node leads nothing. It stays in sync, and gets nothing back before
+        `lead_again`, or the next block of `join`. If others lack records, this waits for them: set a timeout."""
+        self._set_drained("program", drains=True)
+        await self._say()
+        await self._until(lambda: not self.table.leads(self._node))
+
+    async def lead_again(self) -> None:
+        """Take back what this node gave away with `drain`, wherever it is in sync."""
+        self._set_drained("program", drains=False)
+        await self._say()
+
+    async def remove(self, node: str) -> None:
+        """Give up a node that never comes back, and return when others are to have its copies. What it alone had stays away until a node is started
+        with `unclean`. If its name joins again, that is a new node.
+
+        Raises InvalidInput while the node lives, and while there are fewer than `replicas` others.
+        """
+        await self._until(lambda: self.table.version > 0)
+        check_removal(self.table, node)
+        self._said = msgspec.structs.replace(self._said, removes=(*self._said.removes, node))
+        try:
+            await self._say()
+            await self._until(lambda: node not in self.table.nodes or self.table.nodes[node].id != "")
+        finally:
+            left = tuple(name for name in self._said.removes if name != node)
+            self._said = msgspec.structs.replace(self._said, removes=left)
+        await self._say()
+        if node in self.table.nodes:
+            raise InvalidInput("node", f"{node} lives", "stop it first")
+
+    def hear(self, table: PartitionTable) -> None:
+        """Take a table from the coordinator's node, sooner than from the engine. It must name this process: so it is of the same engine."""
+        named = table.nodes.get(self._node)
+        if named is not None and named.id == self.id != "":
+            self._hear(table)
+
+    def tables(self) -> AsyncGenerator[PartitionTable, None]:
+        """Yields the table as it is now, if there is one, and then each newer one. For clients too."""
+        return self._cell.values()
+
+    # --- what runs meanwhile
+
+    def _log_failure(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            logger.error(
+                "%s: a task of %s failed; restart the node: %r", self._election.name, self._node, error
+            )
+
+    def _is_named(self) -> bool:
+        """Whether the table means this process, and not an earlier one of this node; and the lease holds."""
+        known = self.table.nodes.get(self._node)
+        return known is not None and self.id != "" and known.id == self.id
+
+    def _hear(self, table: PartitionTable) -> None:
+        """The coordinator knows what it wrote before it reads that."""
+        if table.version > self.table.version:
+            self.table = table
+            self._wake()
+
+    def _wake(self) -> None:
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
+
+    async def _until(self, done: Callable[[], bool]) -> None:
+        while not done():
+            if self._member is None:
+                raise MemberGone("the block of `join` ended meanwhile")
+            await self._news(self._changed)
+
+    async def _news(self, changed: asyncio.Event) -> None:
+        """Wait for the next table, or until it is time to look at the lease."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._context.ttl / LEASE_LOOKS):
+                await changed.wait()
+
+    async def _say(self) -> None:
+        if self._member is None:
+            raise MemberGone("call this in the block of `join`")
+        await self._member.say(self._value())
+
+    def _value(self) -> bytes:
+        return member_value(self._node, msgspec.msgpack.encode(self._said))
+
+    def _say_soon(self, **fields: Any) -> None:
+        said, self._said = self._said, msgspec.structs.replace(self._said, **fields)
+        if said != self._said:
+            self._unsaid.set()
+
+    async def _keep_saying(self) -> None:
+        while True:
+            await self._unsaid.wait()
+            self._unsaid.clear()
+            await self._say()
+
+    async def _repair_value(self) -> None:
+        """An update that timed out may still arrive after a later one, and would hide a report permanently."""
+        context = self._context
+        while True:
+            await asyncio.sleep(context.ttl)
+            roster = await read_within_ttl(context, self._group, lambda: context.engine.roster(self._group))
+            for entry in roster.members if roster else ():
+                if membership_id(entry.order, entry.id) == self.id and entry.value != self._value():
+                    self._unsaid.set()
+
+    def _set_drained(self, by: str, *, drains: bool) -> None:
+        self._drained_by = self._drained_by | {by} if drains else self._drained_by - {by}
+        self._say_soon(drains=bool(self._drained_by))
+
+    async def _obey_operator(self) -> None:
+        """Polls, because a watch would cost a read at every change of the table, during a failover."""
+        while True:
+            await asyncio.sleep(DRAIN_POLL_S)
+            await self._read_drained()
+
+    async def _read_drained(self) -> None:
+        engine, name = self._context.engine, self._election.name
+        with suppress(EngineError):  # the election reads the same cell, and reports errors
+            cell = await read_within_ttl(
+                self._context, name, lambda: engine.read_cell(name, control.CONTROL_CELL)
+            )
+            if cell is not None:
+                self._set_drained("operator", drains=self._node in control.read(cell).drained)
+
+    async def _report_blocked_writes(self) -> None:
+        """Log each reason once, when it has lasted for a TTL."""
+        why = logged = ""
+        while True:
+            await asyncio.sleep(self._context.ttl)
+            table = self.table
+            up = [name for name, one in table.nodes.items() if one.id]
+            before, why = why, table.why_blocked(up) if table.groups and table.blocked else ""
+            if why == before != logged:
+                logged = why
+                if why:
+                    logger.warning(
+                        "%s: writes are blocked in %d partitions: %s", self._election.name, table.blocked, why
+                    )
+
+    async def _report_idleness(self) -> None:
+        """Say once why this node leads nothing, when that lasts."""
+        before = why = ""
+        while not why or why != before:
+            await asyncio.sleep(self._context.ttl)
+            before, why = why, self._why_idle()
+        logger.warning("%s: %s leads nothing: %s", self._election.name, self._node, why)
+
+    def _why_idle(self) -> str:
+        known = self.table.nodes.get(self._node)
+        if known is not None and self.id not in ("", known.id):
+            return f"another process called {self._node} lives; give each node a name of its own"
+        if self.table.version and not self.table.groups:
+            return self.table.why_blocked([name for name, one in self.table.nodes.items() if one.id])
+        return ""
+
+    async def _agree(self) -> None:
+        """The first node writes the rules, and the others compare theirs."""
+        ours = self.table.rules
+        table = await self._cell.begin(encode_partitions(PartitionTable(rules=ours)))
+        for field in ours.__struct_fields__:
+            theirs = getattr(table.rules, field)
+            if getattr(ours, field) != theirs:
+                raise InvalidInput(field, f"is {getattr(ours, field)}", f"give {theirs} like the other nodes")
+        if self._node not in table.nodes and len(table.nodes) >= PARTITION_NODES_MAX:
+            raise InvalidInput(
+                "node", f"is one more than {PARTITION_NODES_MAX}", "give it the name of a former node"
+            )
+
+    async def _follow(self) -> None:
+        async with aclosing(self._cell.values()) as tables:
+            async for table in tables:
+                self._hear(table)
+
+    def _plan(
+        self, table: PartitionTable, members: Mapping[str, PartitionMember], token: int
+    ) -> PartitionTable | None:
+        return plan_partitions(table, members, token)
+
+    async def _coordinate(self, term: Term) -> None:
+        """Keep the table equal to the members, for as long as the term holds."""
+
+        def planned(before: PartitionTable | None, roster: Roster) -> bytes | None:
+            table = before or PartitionTable(rules=self.table.rules)
+            wanted = self._plan(table, members_of(roster), term.token)
+            if wanted is None:
+                return None
+            if wanted.forced > table.forced:
+                logger.warning(
+                    "%s: acknowledged records may be lost in %d partitions, whose leaders were forced",
+                    self._election.name,
+                    wanted.forced - table.forced,
+                )
+            return encode_partitions(wanted)
+
+        self.coordinates = True
+        try:
+            await self._cell.keep(term, planned, self._hear)
+        finally:
+            self.coordinates = False
+
+
+def members_of(roster: Roster) -> dict[str, PartitionMember]:
+    """What each node says. Of two processes of one node the later one counts if it has the former one's disk and address: the node was started
+    again. Else it waits until the former one's session is over. It may be a machine that was replaced, and is switched on again."""
+    members: dict[str, PartitionMember] = {}
+    removed = list[str]()
+    for entry in roster.members:
+        name, _, value = read_member(entry)
+        with suppress(msgspec.MsgspecError):
+            removed.append(msgspec.msgpack.decode(value, type=NodeRemoval).removes)
+        with suppress(msgspec.MsgspecError):  # a member of another kind
+            said = msgspec.msgpack.decode(value, type=PartitionMember)
+            former = members.get(name, said)
+            if (former.disk, former.address) == (said.disk, said.address):
+                members[name] = msgspec.structs.replace(said, id=membership_id(entry.order, entry.id))
+    return {
+        name: msgspec.structs.replace(one, removes=(*one.removes, *removed)) for name, one in members.items()
+    }

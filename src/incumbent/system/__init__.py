@@ -1,0 +1,1 @@
+"""Operating-system primitives: clocks, threads, processes, locks and files. Nothing here knows about elections."""

@@ -1,0 +1,51 @@
+"""Identifies processes by pid and start time, because a pid can be used again."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from incumbent.errors import Unsupported
+from incumbent.system.syscalls import has_pidfd, pidfd_open
+
+STAT_START_TIME = 19
+"""The position of starttime after the closing bracket of the command's name; see proc(5), field 22."""
+
+
+def process_start_ticks(pid: int) -> int | None:
+    """The start time of a process, in clock ticks since boot. With the pid it identifies the process within one boot.
+
+    None if there is no such process, or no /proc.
+    """
+    try:
+        stat = Path(f"/proc/{pid}/stat").read_bytes()  # the name of a command can hold any bytes
+    except OSError:
+        return None
+    # The name can hold blanks and brackets, so split at the last closing bracket.
+    return int(stat.rpartition(b")")[2].split()[STAT_START_TIME])
+
+
+def open_pidfd(pid: int, start_ticks: int) -> int | None:
+    """A descriptor that becomes readable when this process is dead. The caller must close it.
+
+    None if the process is dead already, and another one may have its pid. Raises Unsupported if the kernel has no pidfd: then only the TTL
+    protects.
+    """
+    if not has_pidfd():
+        raise Unsupported(
+            "this platform has no pidfd, so a process's death cannot be proven; the TTL alone protects"
+        )
+    try:
+        pidfd = pidfd_open(pid)
+    except ProcessLookupError:
+        return None
+    except OSError as error:
+        raise Unsupported(f"pidfd_open failed, so a process's death cannot be proven: {error}") from error
+    # Read the start time after opening: from then on the descriptor cannot refer to another process.
+    now = process_start_ticks(pid)
+    # None: /proc hides the processes of other users, which proves nothing. If another process has the pid now, the descriptor reports the
+    # death too late and never too early. The TTL ends before that.
+    if now is not None and now != start_ticks:
+        os.close(pidfd)
+        return None
+    return pidfd

@@ -1,0 +1,1 @@
+"""The clients of a built-in cluster, for applications and for operators."""

@@ -1,0 +1,431 @@
+"""Sends requests to the leader of the cluster, and finds it again after each election.
+
+A command is sent at most once. If its result is unknown, the caller decides what to do. Reads and renewals can be repeated without harm,
+so this module repeats them. The event loop's time only decides when to give up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Mapping, Sequence
+from functools import partial
+from random import Random
+from typing import TYPE_CHECKING, Final, assert_never
+
+from incumbent.consensus.api import Role
+from incumbent.errors import (
+    EngineUnavailable,
+    InvalidInput,
+    NotAllowed,
+    OutcomeUnknown,
+    Overloaded,
+    ProtocolViolation,
+    StateDiverged,
+    Unsupported,
+    WatchLost,
+)
+from incumbent.ids import LeaseId, Revision, name_of
+from incumbent.kv.api import NO_LEASE, Command, Query, Result
+from incumbent.net.address import Address
+from incumbent.net.tls import Tls
+from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestUnknown
+from incumbent.ports import report_retry
+from incumbent.voter.client.voter_connection import AnswerOutcome, VoterConnection
+from incumbent.voter.transport.connection import LIMITS, NetworkLimits
+from incumbent.voter.transport.frames import (
+    AnswerDone,
+    AnswerRefused,
+    AnswerUnknown,
+    Hello,
+    LeaderAnnounced,
+    Read,
+    Renew,
+    Request,
+    Submit,
+    encoded_bytes,
+)
+
+if TYPE_CHECKING:  # a guardian's helper process is a client without a voter, and need not load one
+    from incumbent.voter.loop.driver import Driver
+
+BACKOFF_MIN_S: Final = 0.002
+BACKOFF_MAX_S: Final = 0.25
+REDIRECTS_MAX: Final = 3
+"""How many hints to follow without a pause. Two voters can name each other as the leader, so there is a limit."""
+ATTEMPT_TIMEOUT_S: Final = 1.0
+"""A read or renewal without an answer for this long is sent to another voter."""
+STANDBY_CHECK_S: Final = 0.5
+"""The shortest time between two checks for a second connection."""
+SILENCE_GRACE_S: Final = 0.02
+"""When another leader is known, how long the former leader may take to refuse a request; nothing more, if it has not answered a probe for so
+long by then. A former leader that has announced the new one is alive: it has `ATTEMPT_TIMEOUT_S`, because its disk may be slow."""
+NS_PER_S: Final = 1_000_000_000
+CALL_ROOM_BYTES: Final = 32
+"""The bytes that a call's frame adds to its request."""
+
+
+class ClusterClient:
+    """Asks the local voter if it leads, else the leader over the network. Its methods can be cancelled, and called concurrently in one event loop."""
+
+    def __init__(
+        self,
+        addresses: Mapping[str, Address],
+        cluster: str,
+        local: Driver | None = None,
+        *,
+        limits: NetworkLimits = LIMITS,
+        tls: Tls | None = None,
+        secrets: Sequence[str] = (),
+    ) -> None:
+        self._addresses = dict(addresses)
+        self._cluster = cluster
+        self._local = local
+        self._limits = limits
+        self._tls = tls
+        self._secrets = tuple(secrets)
+        self._random = Random(os.urandom(16))
+        self._hint: str | None = None  # the name of the leader, as far as it is known
+        self._last_leader: str | None = None  # the same, but kept when it did not answer
+        self._callers: dict[str, asyncio.Task[VoterConnection]] = {}
+        self._asked: dict[
+            asyncio.Future[AnswerOutcome], str
+        ] = {}  # requests sent to a supposed leader, with its name
+        self._prober: asyncio.TimerHandle | None = (
+            None  # set while requests to a supposed leader have no answer
+        )
+        self._news = asyncio.Event()  # replaced at each news of another leader
+        self._term = 0  # the term of the newest leader that a voter announced
+        self._terms: dict[str, int] = {}  # by voter, the term of the leader that it announced last
+        self._standby_checked_s = 0.0
+        self._follower: asyncio.Task[None] | None = None
+        self._closed = False
+
+    async def submit(self, command: Command, *, timeout: float) -> Result:
+        """Have `command` applied, and return its result.
+
+        Raises EngineUnavailable if the command was not and will not be applied; OutcomeUnknown if it may have been applied or may still be;
+        Overloaded; InvalidInput if it is too large; NotAllowed.
+        """
+        return await self._call(Submit(command), timeout)
+
+    async def read(self, query: Query, *, lease: LeaseId = NO_LEASE, timeout: float) -> Result:
+        """A linearizable read. Raises EngineUnavailable; Overloaded; InvalidInput if the answer is too large."""
+        return await self._call(Read(query, lease), timeout)
+
+    async def renew(self, lease: LeaseId, *, patience: float = 0.0, timeout: float) -> Result:
+        """Extend a lease by its full TTL. The holder must count the TTL from before this call. With `patience` seconds, the renewal can share a
+        heartbeat round with others, which costs the nodes less.
+
+        Raises EngineUnavailable; OutcomeUnknown if the lease may have been extended; Overloaded.
+        """
+        return await self._call(Renew(lease, round(patience * NS_PER_S)), timeout)
+
+    async def watch(self, key: bytes, end: bytes | None, after: Revision) -> AsyncIterator[None]:
+        """Yield after changes in a key range that are newer than `after`, as the leader or another voter applies them. Raises WatchLost, also if
+        no voter is reached; Overloaded."""
+        name = self._choose(None)
+        try:
+            async with asyncio.timeout(ATTEMPT_TIMEOUT_S):
+                caller = await self._caller(name)
+        except (EngineUnavailable, TimeoutError) as error:
+            self._hint = None
+            raise WatchLost(f"voter {name} was not reached") from error
+        async for _ in caller.watch(key, end, after):
+            yield None
+
+    @property
+    def addresses(self) -> Mapping[str, Address]:
+        """The addresses of the voters, as far as they are known."""
+        return self._addresses
+
+    def _on_hello(self, hello: Hello) -> None:
+        """Members change, and each voter's hello has the present addresses."""
+        if hello.members:
+            members = {name_of(member) for member in hello.members}
+            known = {name: address for name, address in hello.addresses if name in members}
+            if known:
+                self._addresses = known
+
+    async def close(self) -> None:
+        """Close the connection to each voter. Open requests end with OutcomeUnknown."""
+        self._closed = True
+        tasks = [*self._callers.values(), *([self._follower] if self._follower else [])]
+        callers = [t.result() for t in self._callers.values() if t.done() and _dialled(t)]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, *(caller.close() for caller in callers), return_exceptions=True)
+
+    # one call
+
+    async def _call(self, request: Request, seconds: float) -> Result:
+        if encoded_bytes(request) > self._limits.frame_bytes_max - CALL_ROOM_BYTES:
+            raise _too_large(request)
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + seconds
+        backoff = BACKOFF_MIN_S
+        redirects = 0
+        maybe_applied = False
+        avoid: str | None = None
+        trouble = "no voter is known"
+        self._follow_local()
+        while not self._closed and (remaining := deadline - loop.time()) > 0:
+            news = self._news
+            name = self._choose(avoid)
+            outcome = await self._attempt(name, request, remaining)
+            avoid = name
+            match outcome:
+                case AnswerDone(result):
+                    self._hint = self._last_leader = name
+                    self._keep_standby()
+                    return result
+                case AnswerUnknown():
+                    if self._hint == name:
+                        self._hint = None
+                    if isinstance(request, Submit):
+                        raise OutcomeUnknown(f"the command was sent to {name}, and no answer came")
+                    maybe_applied = maybe_applied or isinstance(request, Renew)
+                    trouble = f"{name} did not answer"
+                case AnswerRefused():
+                    trouble = f"{name} refused: {outcome.reason}"
+                    if self._redirected(name, outcome, request) and redirects < REDIRECTS_MAX:
+                        redirects += 1
+                        avoid = None
+                        continue
+                    if outcome.reason is RefusedReason.LEASE_EXPIRING:
+                        avoid = None  # this is the leader, but the lease's expiry is still undecided
+                case str():
+                    trouble = outcome
+                case _:
+                    assert_never(outcome)
+            report_retry(EngineUnavailable(trouble))
+            await self._pause(news, min(deadline - loop.time(), self._random.uniform(backoff / 2, backoff)))
+            backoff = min(2 * backoff, BACKOFF_MAX_S)
+            redirects = 0
+        if maybe_applied:
+            raise OutcomeUnknown(f"no answer within {seconds} s: {trouble}")
+        raise EngineUnavailable(f"no leader answered within {seconds} s: {trouble}")
+
+    def _redirected(self, name: str, refused: AnswerRefused, request: Request) -> bool:
+        """Handle a refusal. Returns True if it names another voter to ask. Raises the errors that only the caller can handle."""
+        match refused.reason:
+            case RefusedReason.OVERLOADED:
+                detail = refused.detail or "it has as many requests in flight as it takes"
+                raise Overloaded(f"voter {name} refuses: {detail}")
+            case RefusedReason.DIVERGED:
+                raise StateDiverged(f"voter {name} says that no majority of the nodes has the same state")
+            case RefusedReason.NOT_ALLOWED:
+                raise NotAllowed(f"no rule of voter {name} admits this client there (see [[allow]])")
+            case RefusedReason.LEVEL:
+                raise Unsupported(
+                    f"voter {name} says that not every member can read such a command: upgrade all nodes"
+                )
+            case RefusedReason.TOO_LARGE:
+                raise _too_large(request)
+            case RefusedReason.LEASE_EXPIRING | RefusedReason.TRANSFERRING:
+                return False
+            case RefusedReason.NOT_LEADER:
+                self._hint = None if refused.leader is None else name_of(refused.leader)
+                self._last_leader = self._hint or self._last_leader
+                if self._hint is not None and refused.address is not None:
+                    self._addresses.setdefault(self._hint, refused.address)
+                return self._hint is not None and self._hint != name
+            case _:
+                raise ProtocolViolation(f"voter {name} refuses with an unexpected reason: {refused.reason}")
+
+    def _choose(self, avoid: str | None) -> str:
+        """The voter to ask: this process's own voter if it leads, else the known leader, else any voter but `avoid`, which has just failed. The
+        former leader has probably died, and a voter with an open connection answers sooner."""
+        local = self._running_local()
+        if local is not None:
+            if local.leadership.role is Role.LEADER:
+                return name_of(local.me)
+            leader = _leader_known_to(local)
+            if leader is not None and leader != avoid and leader in self._addresses:
+                return leader
+        if self._hint is not None and self._hint != avoid and self._hint in self._addresses:
+            return self._hint
+        others = [name for name in self._addresses if name not in (avoid, self._last_leader)]
+        connected = [name for name in others if self._open_caller(name)]
+        return self._random.choice(connected or others or list(self._addresses))
+
+    async def _attempt(self, name: str, request: Request, seconds: float) -> AnswerOutcome | str:
+        """Send the request to `name` once. Returns a text that says why, if the request was certainly not sent."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + (seconds if isinstance(request, Submit) else min(seconds, ATTEMPT_TIMEOUT_S))
+        local = self._running_local()
+        try:
+            if local is not None and name == name_of(local.me):
+                return await _ask_local(local, request, deadline)
+            caller = self._open_caller(name)
+            if caller is None:
+                async with asyncio.timeout_at(deadline):
+                    caller = await self._caller(name)
+        except TimeoutError:
+            return f"voter {name} was not reached in time"
+        except (EngineUnavailable, Overloaded) as error:
+            return str(error)
+        future = caller.ask(request)
+        # Only a leader can leave a request without an answer. Other voters refuse it, however slowly, and a refusal is better than an unknown result.
+        if name == (self._last_leader if local is None else _leader_known_to(local)):
+            self._asked[future] = name
+            if self._prober is None:
+                self._prober = loop.call_later(SILENCE_GRACE_S, self._probe)
+        overdue = loop.call_at(deadline, _give_up, future)
+        try:
+            return await future
+        finally:
+            overdue.cancel()
+            self._asked.pop(future, None)
+
+    def _open_caller(self, name: str) -> VoterConnection | None:
+        task = self._callers.get(name)
+        if task is None or not task.done() or not _dialled(task):
+            return None
+        caller = task.result()
+        return caller if caller.is_open else None
+
+    async def _caller(self, name: str) -> VoterConnection:
+        return await asyncio.shield(self._connection_to(name))
+
+    def _connection_to(self, name: str) -> asyncio.Task[VoterConnection]:
+        """The open connection to `name`. Concurrent callers share one attempt to dial."""
+        task = self._callers.get(name)
+        if task is not None and task.done() and not (_dialled(task) and task.result().is_open):
+            task = None
+        if task is None:
+            on_led = partial(self._on_led, name) if self._local is None else None
+            address = self._addresses[name]
+            dial = VoterConnection.dial(
+                self._cluster, address, self._limits, self._on_hello, on_led, self._tls, self._secrets
+            )
+            task = self._callers[name] = asyncio.create_task(dial, name=f"incumbent calls {name}")
+            task.add_done_callback(_dialled)
+        return task
+
+    async def _pause(self, news: asyncio.Event, seconds: float) -> None:
+        try:
+            async with asyncio.timeout(max(0.0, seconds)):
+                await news.wait()
+        except TimeoutError:
+            pass
+
+    # who leads, without a voter of our own
+
+    def _keep_standby(self) -> None:
+        """Keep a connection to a second voter. It announces the next leader if the present one vanishes without a word."""
+        now_s = asyncio.get_running_loop().time()
+        if self._local is not None or now_s - self._standby_checked_s < STANDBY_CHECK_S:
+            return
+        self._standby_checked_s = now_s
+        others = [name for name in self._addresses if name != self._hint]
+        if others and not any(self._open_caller(name) for name in others):
+            self._connection_to(self._random.choice(others))
+
+    def _on_led(self, voter: str, led: LeaderAnnounced) -> None:
+        """A voter announces a leader. Requests to a former leader stop waiting."""
+        self._terms[voter] = led.term
+        name = name_of(led.leader)
+        if led.term < self._term or (led.term == self._term and name == self._hint):
+            return
+        self._term = led.term
+        if led.address is not None:
+            self._addresses.setdefault(name, led.address)
+        self._hint = self._last_leader = name
+        news, self._news = self._news, asyncio.Event()
+        news.set()
+        for future, former in list(self._asked.items()):
+            if (
+                former != name
+                and (caller := self._open_caller(former))
+                and caller.silent_for(SILENCE_GRACE_S)
+            ):
+                _give_up(future)
+        loop = asyncio.get_running_loop()
+        loop.call_later(SILENCE_GRACE_S, self._give_up_on_former, name, led.term, False)
+        loop.call_later(ATTEMPT_TIMEOUT_S, self._give_up_on_former, name, led.term, True)
+
+    def _probe(self) -> None:
+        """Ask leaders that owe an answer whether they are alive. Then their silence is known as soon as another voter leads."""
+        self._prober = None
+        for name in set(self._asked.values()):
+            if (caller := self._open_caller(name)) is not None:
+                caller.probe()
+        if self._asked and not self._closed:
+            self._prober = asyncio.get_running_loop().call_later(SILENCE_GRACE_S, self._probe)
+
+    def _give_up_on_former(self, leader: str, term: int, alive: bool) -> None:  # noqa: FBT001  - called by a timer
+        """Give up requests to leaders before `term`: their results are unknown. `alive`: also to voters that know of that term."""
+        for future, name in list(self._asked.items()):
+            if name != leader and term == self._term and (alive or self._terms.get(name, -1) < term):
+                _give_up(future)
+
+    # what the local voter knows
+
+    def _running_local(self) -> Driver | None:
+        return self._local if self._local is not None and not self._local.ended else None
+
+    def _follow_local(self) -> None:
+        local = self._running_local()
+        if local is not None and self._follower is None:
+            self._follower = asyncio.create_task(self._follow(local), name="incumbent follows the leader")
+
+    async def _follow(self, local: Driver) -> None:
+        """When the local voter learns of another leader, requests to the former one stop waiting."""
+        while not local.ended:
+            await local.leadership_changed()
+            news, self._news = self._news, asyncio.Event()
+            news.set()
+            self._give_up_on_others(_leader_known_to(local))
+
+    def _give_up_on_others(self, leader: str | None) -> None:
+        """Give up requests to former leaders: they may have been done, and no answer will come."""
+        for future, name in list(self._asked.items()):
+            if leader is not None and leader != name:
+                _give_up(future)
+
+
+def _leader_known_to(local: Driver) -> str | None:
+    leader = local.leadership.leader
+    return None if leader is None else name_of(leader)
+
+
+async def _ask_local(local: Driver, request: Request, deadline: float) -> AnswerOutcome:
+    match request:
+        case Submit(command):
+            future = local.submit(command)
+        case Read(query, lease):
+            future = local.read(query, lease=lease)
+        case Renew(lease, patience_ns):
+            future = local.renew(lease, patience_ns)
+        case _:
+            assert_never(request)
+    try:
+        async with asyncio.timeout_at(deadline):
+            outcome = await future
+    except TimeoutError:
+        return AnswerUnknown()
+    match outcome:
+        case RequestDone(result):
+            return AnswerDone(result)
+        case RequestRefused(reason, leader, detail):
+            return AnswerRefused(reason, leader, detail=detail)
+        case RequestUnknown():
+            return AnswerUnknown()
+        case _:
+            assert_never(outcome)
+
+
+def _give_up(future: asyncio.Future[AnswerOutcome]) -> None:
+    if not future.done():
+        future.set_result(AnswerUnknown())
+
+
+def _dialled(task: asyncio.Task[VoterConnection]) -> bool:
+    return not task.cancelled() and task.exception() is None
+
+
+def _too_large(request: Request) -> InvalidInput:
+    if isinstance(request, Read):
+        return InvalidInput("query", "its answer is too large for one frame", "ask for a smaller range")
+    return InvalidInput("command", f"is too large, {encoded_bytes(request)} bytes", "write less in one step")

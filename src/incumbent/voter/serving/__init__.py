@@ -1,0 +1,1 @@
+"""The server side of client calls, watches and operator requests."""

@@ -1,0 +1,186 @@
+"""Answers the calls and watches of clients. `client` and `voter_connection` are the side that asks.
+
+A client can send many calls at once, and gets the answers in any order. The number of open calls is limited, per connection and in all:
+beyond the limit a call is answered OVERLOADED. If the result of a command is not known, the answer is Unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Final, assert_never
+
+from incumbent.errors import ProtocolViolation
+from incumbent.ids import name_of
+from incumbent.kv.api import KvResultCode, ReportDigest
+from incumbent.net.address import Address
+from incumbent.net.tls import voter_name
+from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestResult, RequestUnknown
+from incumbent.voter.loop.driver import Driver
+from incumbent.voter.serving.remote_watches import RemoteWatches
+from incumbent.voter.transport.access import AccessRules
+from incumbent.voter.transport.connection import LIMITS, FrameConnection, NetworkLimits
+from incumbent.voter.transport.frames import (
+    AnswerDone,
+    AnswerRefused,
+    AnswerUnknown,
+    Call,
+    CallAnswer,
+    Follow,
+    Frame,
+    LeaderAnnounced,
+    Ping,
+    Pong,
+    Read,
+    Renew,
+    Request,
+    Submit,
+    Unwatch,
+    Watch,
+    WatchOver,
+    encoded_bytes,
+)
+
+ANSWER_ROOM_BYTES: Final = 32
+"""The bytes that the answer's frame adds to the result."""
+
+
+class CallServer:
+    """Passes the calls of all client connections to the driver, which exists once the cluster is formed."""
+
+    def __init__(
+        self,
+        addresses: Mapping[str, Address],
+        limits: NetworkLimits = LIMITS,
+        access: AccessRules | None = None,
+    ) -> None:
+        self.driver: Driver | None = None
+        self._addresses = addresses
+        self._limits = limits
+        self._access = access or AccessRules("", ())
+        self._in_flight = 0
+        self._watches = RemoteWatches(limits.watches_max)
+        self._followers: set[FrameConnection] = set()
+
+    def on_frame(self, connection: FrameConnection, frame: Frame) -> None:
+        """Handle one frame of a client. Raises ProtocolViolation on a frame that clients must not send."""
+        match frame:
+            case Call():
+                self._on_call(connection, frame)
+            case Watch() if not self._access.may_look(connection.who, frame.key, frame.end):
+                why = "no rule admits this client to that election"
+                _send(connection, WatchOver(frame.id, why, not_allowed=True))
+            case Watch():
+                self._watches.begin(connection, frame, self.driver)
+            case Unwatch():
+                self._watches.stop(connection, frame.id)
+            case Follow():
+                self._followers.add(connection)
+                if (led := self._led()) is not None:
+                    _send(connection, led)
+            case Ping():
+                _send(connection, Pong())
+            case _:
+                raise ProtocolViolation("a client calls and watches, and does nothing else")
+
+    def close(self) -> None:
+        """End every watch. The network closes the connections."""
+        self._watches.close()
+
+    async def tell_followers(self, driver: Driver) -> None:
+        """Tell clients of each new leader. A client that waits for a dead leader then stops waiting."""
+        while not driver.ended:
+            await driver.leadership_changed()
+            self._followers = {connection for connection in self._followers if connection.is_open}
+            if (led := self._led()) is not None:
+                for connection in self._followers:
+                    _send(connection, led)
+
+    def _led(self) -> LeaderAnnounced | None:
+        if self.driver is None or self.driver.leadership.leader is None:
+            return None
+        leadership = self.driver.leadership
+        assert leadership.leader is not None
+        return LeaderAnnounced(
+            leadership.term, leadership.leader, self._addresses.get(name_of(leadership.leader))
+        )
+
+    def _on_call(self, connection: FrameConnection, frame: Call) -> None:
+        if self.driver is None or self.driver.ended:
+            _answer(connection, frame.id, AnswerRefused(RefusedReason.NOT_LEADER))
+            return
+        if (
+            isinstance(frame.request, Renew)
+            and (result := self.driver.renew_alone(frame.request.lease)) is not None
+        ):
+            _hold_session(connection)
+            _answer(connection, frame.id, AnswerDone(result))
+            return
+        # Half of the calls are reserved for clients with a session: other clients must not delay their renewals.
+        total_max = self._limits.calls_total_max // (1 if connection.holds_session else 2)
+        if connection.calls_in_flight >= self._limits.calls_in_flight_max or self._in_flight >= total_max:
+            _answer(connection, frame.id, AnswerRefused(RefusedReason.OVERLOADED))
+            return
+        if not self._may(connection, frame.request):
+            _answer(connection, frame.id, AnswerRefused(RefusedReason.NOT_ALLOWED))
+            return
+        connection.calls_in_flight += 1
+        self._in_flight += 1
+        self.driver.call(frame.request, partial(self._on_outcome, connection, frame))
+
+    def _may(self, connection: FrameConnection, request: Request) -> bool:
+        match request:
+            case Submit(ReportDigest(voter)):
+                # Two different digests can stop a node. So a node can report only its own digest.
+                names, hello = connection.names, connection.hello
+                return names is None or (
+                    hello is not None and voter_name(name_of(voter), hello.cluster).lower() in names
+                )
+            case Submit(command):
+                return self._access.may_ask(connection.who, command)
+            case Read(query):
+                return self._access.may_ask(connection.who, query)
+            case Renew():
+                return True
+            case _:
+                assert_never(request)
+
+    def _on_outcome(self, connection: FrameConnection, call: Call, outcome: RequestResult) -> None:
+        connection.calls_in_flight -= 1
+        self._in_flight -= 1
+        match outcome:
+            case RequestDone(result):
+                if isinstance(call.request, Renew) and result.code is KvResultCode.OK:
+                    _hold_session(connection)
+                answer: AnswerDone | AnswerRefused | AnswerUnknown = AnswerDone(result)
+                most = self._limits.frame_bytes_max - ANSWER_ROOM_BYTES
+                if result.results and encoded_bytes(answer) > most:
+                    # A read changed nothing, so it can be refused. A command was applied, so its result is unknown to the client.
+                    was_read = isinstance(call.request, Read)
+                    answer = AnswerRefused(RefusedReason.TOO_LARGE) if was_read else AnswerUnknown()
+            case RequestRefused(reason, leader, detail):
+                address = None if leader is None else self._addresses.get(name_of(leader))
+                answer = AnswerRefused(reason, leader, address, detail)
+            case RequestUnknown():
+                answer = AnswerUnknown()
+            case _:
+                assert_never(outcome)
+        _answer(connection, call.id, answer)
+
+
+def _hold_session(connection: FrameConnection) -> None:
+    connection.holds_session = True
+    if connection.on_session is not None:
+        connection.on_session()
+
+
+def _answer(
+    connection: FrameConnection, call: int, outcome: AnswerDone | AnswerRefused | AnswerUnknown
+) -> None:
+    _send(connection, CallAnswer(call, outcome))
+
+
+def _send(connection: FrameConnection, frame: Frame) -> None:
+    if connection.is_open and not connection.send(frame):
+        # The client does not read its answers. If the connection closes, the client knows that the results are unknown to it.
+        connection.abort()

@@ -1,0 +1,74 @@
+"""The watches of clients. A client is told that something changed, and reads what."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from incumbent.errors import Overloaded, ProtocolViolation, WatchLost
+from incumbent.voter.transport.connection import FrameConnection
+from incumbent.voter.transport.frames import Watch, WatchOver, WatchWoken
+
+if TYPE_CHECKING:
+    from incumbent.voter.loop.driver import Driver
+
+
+class RemoteWatches:
+    """Each watch is a task. It ends with its connection, when the client ends it, or with the driver. A wake-up takes a few bytes, and several
+    changes share one. So a slow client costs little, and one that never reads loses its connection when the write buffer is full."""
+
+    def __init__(self, per_connection_max: int) -> None:
+        self._max = per_connection_max
+        self._tasks: dict[FrameConnection, dict[int, asyncio.Task[None]]] = {}
+
+    def begin(self, connection: FrameConnection, watch: Watch, driver: Driver | None) -> None:
+        """Start a watch. Raises ProtocolViolation if the client uses an id twice."""
+        mine = self._tasks.get(connection)
+        if mine is None:
+            mine = self._tasks[connection] = {}
+            closing = asyncio.create_task(self._end_with(connection), name="incumbent ends watches")
+            mine[-1] = closing
+        if watch.id in mine or watch.id < 0:
+            raise ProtocolViolation(f"watch {watch.id} is open already, or is not an id")
+        if driver is None or driver.ended:
+            connection.send(WatchOver(watch.id, "this node is in no formed cluster, or has stopped"))
+        elif len(mine) > self._max:
+            connection.send(
+                WatchOver(watch.id, f"{self._max} watches are open here already", overloaded=True)
+            )
+        else:
+            task = asyncio.create_task(self._follow(connection, watch, driver), name="incumbent watches")
+            mine[watch.id] = task
+            task.add_done_callback(lambda _: mine.pop(watch.id, None))
+
+    def stop(self, connection: FrameConnection, id: int) -> None:  # noqa: A002  - the watch's id
+        """End a watch. It may have ended already, which the client could not know."""
+        task = self._tasks.get(connection, {}).get(id)
+        if task is not None and id >= 0:
+            task.cancel()
+
+    def close(self) -> None:
+        for tasks in self._tasks.values():
+            for task in tasks.values():
+                task.cancel()
+
+    async def _end_with(self, connection: FrameConnection) -> None:
+        try:
+            await connection.closed.wait()
+        finally:
+            for task in list(self._tasks.pop(connection).values()):
+                if task is not asyncio.current_task():
+                    task.cancel()
+
+    async def _follow(self, connection: FrameConnection, watch: Watch, driver: Driver) -> None:
+        try:
+            async for _ in driver.watch(
+                watch.key, watch.end, watch.after, holds_session=connection.holds_session
+            ):
+                if not connection.send(WatchWoken(watch.id)):
+                    connection.abort()
+                    return
+        except WatchLost as error:
+            connection.send(WatchOver(watch.id, str(error)))
+        except Overloaded as error:
+            connection.send(WatchOver(watch.id, str(error), overloaded=True))

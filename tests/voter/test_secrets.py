@@ -1,0 +1,144 @@
+"""A client's secret goes to voters alone, and an upgrade node by node goes on meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from incumbent.engines.cluster.remote import open_remote
+from incumbent.errors import IncumbentError
+from incumbent.ids import LeaseId
+from incumbent.kv.api import LeaseGrant
+from incumbent.net.address import Address
+from incumbent.net.framing import LENGTH_BYTES
+from incumbent.voter.client.operator import OperatorConnection
+from incumbent.voter.client.voter_connection import VoterConnection
+from incumbent.voter.transport.access import AccessRule
+from incumbent.voter.transport.connection import LIMITS
+from incumbent.voter.transport.frames import Submit
+from incumbent.voter.voter import VoterConfig
+from tests.voter.cluster import CLUSTER, Cluster
+
+SECRET = "a secret of enough characters"
+FAST = replace(LIMITS, connect_timeout_s=0.3)
+# As release 0.1.0 sends them.
+OLD_CLIENT = ["hello", [1, 1], "client", CLUSTER, "", "", [], None, [], [], [], [SECRET], 1]
+OLD_VOTER = [
+    "hello", [1, 1], "peer", CLUSTER, "a", "aaaaaaaaaaaa", ["a"], ["a.aaaaaaaaaaaa"], [], ["a.aaaaaaaaaaaa"],
+    [["a", ["127.0.0.1", 7001]]], [], 1,
+]  # fmt: skip
+OLD_CALL = ["call", 1, ["submit", ["put", b"group\0orders\0m\0x", b"v", 0]]]
+
+
+def frame(content: list[Any]) -> bytes:
+    body = msgspec.msgpack.encode(content)
+    return len(body).to_bytes(LENGTH_BYTES, "big") + body
+
+
+async def read(reader: asyncio.StreamReader) -> list[Any]:
+    length = int.from_bytes(await reader.readexactly(LENGTH_BYTES), "big")
+    found: list[Any] = msgspec.msgpack.decode(await reader.readexactly(length))
+    return found
+
+
+@asynccontextmanager
+async def listener(*says: list[Any]) -> AsyncIterator[tuple[Address, list[list[Any]]]]:
+    """Says this to whoever dials, and keeps what it hears."""
+    heard: list[list[Any]] = []
+    serving: set[asyncio.Task[None]] = set()
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"".join(map(frame, says)))
+        with suppress(OSError, EOFError):
+            while True:
+                heard.append(await read(reader))
+        writer.transport.abort()
+
+    def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        serving.add(asyncio.create_task(serve(reader, writer)))
+
+    server = await asyncio.start_server(accept, "127.0.0.1", 0)
+    try:
+        yield server.sockets[0].getsockname(), heard
+    finally:
+        server.close()
+        await asyncio.gather(*serving)
+
+
+@pytest.mark.parametrize(
+    "says",
+    [[], [[*OLD_VOTER[:3], "other", *OLD_VOTER[4:]]], [OLD_CLIENT]],
+    ids=["nothing", "another cluster", "a client"],
+)
+async def test_only_a_voter_of_the_cluster_is_shown_a_secret(says: list[list[Any]]) -> None:
+    async with listener(*says) as (address, heard):
+        with pytest.raises(IncumbentError):
+            await VoterConnection.dial(CLUSTER, address, FAST, secrets=(SECRET,))
+        async with asyncio.timeout(5):
+            with pytest.raises(IncumbentError):
+                async with OperatorConnection.dial(CLUSTER, address, secrets=(SECRET,)):
+                    pass
+    assert heard
+    assert SECRET not in str(heard)
+
+
+async def test_a_voter_of_the_first_release_is_shown_it_before_anything_is_asked() -> None:
+    """That release takes the secrets of a client's newest hello."""
+    async with listener(OLD_VOTER) as (address, heard):
+        caller = await VoterConnection.dial(CLUSTER, address, LIMITS, secrets=(SECRET,))
+        caller.ask(Submit(LeaseGrant(LeaseId(1), 1)))
+        async with asyncio.timeout(5):
+            while len(heard) < 3:
+                await asyncio.sleep(0.01)
+        caller.abort()
+    first, second, call = heard
+    assert (first[0], first[2], first[11]) == ("hello", "client", [])
+    assert (second[0], second[2], second[11]) == ("hello", "client", [SECRET])
+    assert call[0] == "call"
+
+
+class Restricted(Cluster):
+    def config(self, name: str) -> VoterConfig:
+        return replace(super().config(name), allow=(AccessRule("orders", secret=SECRET),))
+
+
+async def test_a_client_of_the_first_release_is_admitted(tmp_path: Path) -> None:
+    """It shows its secret in its first hello."""
+    one = Restricted(tmp_path, "a")
+    await one.start()
+    try:
+        await one.leader()
+        for secrets, outcome in (([SECRET], "done"), ([], "refused")):
+            reader, writer = await asyncio.open_connection(*one.addresses["a"])
+            writer.write(frame([*OLD_CLIENT[:11], secrets, 1]) + frame(OLD_CALL))
+            while (answer := await read(reader))[0] == "hello":
+                pass
+            writer.transport.abort()
+            assert answer[:2] == ["answer", 1]
+            assert answer[2][0] == outcome
+    finally:
+        await one.stop()
+
+
+async def test_a_secret_that_leaves_the_host_in_the_clear_is_told(caplog: pytest.LogCaptureFixture) -> None:
+    """For one release: then it stays here, unless the URL says that it may go."""
+    beyond = [
+        *OLD_VOTER[:10],
+        [["a", ["192.0.2.1", 7001]]],
+        [],
+        1,
+    ]  # an address for documentation: nothing is there
+    for says, insecure, told in ((beyond, False, True), (beyond, True, False), (OLD_VOTER, False, False)):
+        caplog.clear()
+        async with listener(says) as (address, _):
+            engine = await open_remote([address], CLUSTER, None, (SECRET,), insecure=insecure)
+            await engine.close()
+        assert ("insecure=1" in caplog.text) is told
+        assert SECRET not in caplog.text
