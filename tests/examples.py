@@ -14,6 +14,8 @@ from typing import Any, Final, NamedTuple
 
 ROOT: Final = Path(__file__).parent.parent
 PAGES: Final = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+EXAMPLE_PAGES: Final = sorted([*ROOT.glob("docs/frameworks/*.md"), *ROOT.glob("docs/tutorials/*.md")])
+"""The programs of these pages are also files in `examples/`."""
 
 
 class Program(NamedTuple):
@@ -31,6 +33,16 @@ def programs(page: Path) -> Iterator[Program]:
     for text in blocks(page, "python"):
         if named := re.match(r"# (\w+\.py)\n", text):
             yield Program(page, named[1], text)
+
+
+def example_files() -> dict[Path, str]:
+    """The last version of each program on its page. Django's only block is a fragment of a settings file."""
+    return {
+        ROOT / "examples" / page.stem / program.name: program.text
+        for page in EXAMPLE_PAGES
+        for program in programs(page)
+        if page.stem != "django"
+    }
 
 
 def blocks(page: Path, *languages: str) -> list[str]:
@@ -57,3 +69,9 @@ async def run(fragment: str, *replaced: tuple[str, str], **names: Any) -> dict[s
     if running is not None:
         await running
     return names
+
+
+if __name__ == "__main__":
+    for file, source in example_files().items():
+        file.parent.mkdir(exist_ok=True)
+        file.write_text(source)

@@ -10,14 +10,19 @@ from pathlib import Path
 
 import pytest
 
-from tests.examples import PAGES, ROOT, Program, programs
+from tests.examples import EXAMPLE_PAGES, PAGES, ROOT, Program, example_files, programs
 
-OWN_TESTS = [ROOT / "README.md", ROOT / "docs/tutorial.md", ROOT / "examples/deployment/README.md"]
+OWN_TESTS = [ROOT / "README.md", ROOT / "docs/tutorial.md", ROOT / "docs/deployment.md", *EXAMPLE_PAGES]
 EVERY = [each for page in PAGES if page not in OWN_TESTS for each in programs(page)]
 
 
 def test_there_are_some() -> None:
     assert {program.name for program in EVERY} >= {"scheduler.py", "blocking_scheduler.py"}
+
+
+def test_example_files_match_their_pages() -> None:
+    """To update the files after a change of a page: python -m tests.examples"""
+    assert {path: path.read_text() for path in ROOT.glob("examples/*/*.py")} == example_files()
 
 
 @pytest.mark.slow

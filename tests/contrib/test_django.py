@@ -22,7 +22,7 @@ from tests.examples import ROOT, blocks, programs
 from tests.servers.pgbouncer import pgbouncer
 from tests.servers.postgres import PRIMARY, USER, postgres
 
-README = ROOT / "examples/django/README.md"
+README = ROOT / "docs/frameworks/django.md"
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}
 MANAGE = """
 import os, sys

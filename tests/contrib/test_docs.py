@@ -1,4 +1,4 @@
-"""The pages beside the examples of frameworks: each one's programs run as pasted."""
+"""The programs in the framework guides run as pasted."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ import pytest
 from tests.contrib.server import UVICORN, Server
 from tests.examples import ROOT, blocks, programs
 
-EXAMPLES = ROOT / "examples"
+GUIDES = ROOT / "docs/frameworks"
 
 
 def test_the_tests_of_a_leader_pass(tmp_path) -> None:
-    for program in programs(EXAMPLES / "pytest/README.md"):
+    for program in programs(GUIDES / "pytest.md"):
         program.save(tmp_path)
     run = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(tmp_path)]
     said = subprocess.run(run, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=50)
@@ -26,7 +26,7 @@ def test_the_tests_of_a_leader_pass(tmp_path) -> None:
 
 @pytest.mark.slow
 def test_one_worker_cleans_up(tmp_path) -> None:
-    (program,) = programs(EXAMPLES / "fastapi/README.md")
+    (program,) = programs(GUIDES / "fastapi.md")
     program.save(tmp_path)
     server = Server(tmp_path)
     with server.running(*UVICORN.split(), "shop:app") as process:
@@ -43,7 +43,7 @@ def test_one_worker_cleans_up(tmp_path) -> None:
 
 @pytest.mark.slow
 def test_one_scheduler_reports(tmp_path) -> None:
-    (program,) = programs(EXAMPLES / "apscheduler/README.md")
+    (program,) = programs(GUIDES / "apscheduler.md")
     program.save(tmp_path)
     server = Server(tmp_path)
     with server.running("reports") as one, server.running("reports") as two:
@@ -55,7 +55,7 @@ def test_one_scheduler_reports(tmp_path) -> None:
 
 @pytest.mark.slow
 def test_the_tasks_of_two_beats_are_sent_once(tmp_path) -> None:
-    page = EXAMPLES / "celery/README.md"
+    page = GUIDES / "celery.md"
     (program,) = programs(page)
     text = program.text.replace("/tmp/", f"{tmp_path}/")
     (tmp_path / program.name).write_text(text)

@@ -23,7 +23,7 @@ from tests.contrib.server import Server
 from tests.examples import ROOT, blocks, programs
 from tests.servers.apiservers import ADMIN, VERBS, ApiServers, api_servers, user
 
-README = ROOT / "examples/kubernetes/README.md"
+README = ROOT / "docs/frameworks/kubernetes.md"
 SLICES = "/apis/discovery.k8s.io/v1/namespaces/my-app/endpointslices"
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 

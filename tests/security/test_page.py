@@ -60,7 +60,7 @@ def test_a_sentence_without_a_test_is_found() -> None:
 
 
 def test_the_rules_on_the_page_are_taken(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (node,) = blocks(ROOT / "examples" / "deployment" / "README.md", "toml")
+    (node,) = blocks(ROOT / "docs/deployment.md", "toml")
     (rules,) = blocks(PAGE, "toml")
     (tmp_path / "billing.secret").write_text("0123456789abcdef")
     (tmp_path / "node.toml").write_text(node + rules.replace("/etc/incumbent/billing", f"{tmp_path}/billing"))

@@ -20,7 +20,7 @@ from incumbent.cli.options import OPTIONS
 from tests.examples import ROOT, blocks
 from tests.surroundings.programs import PACKAGES, SRC, installed
 
-PAGE = ROOT / "examples/deployment/README.md"
+PAGE = ROOT / "docs/deployment.md"
 UNITS = [text for text in blocks(PAGE, "ini") if "[Service]" in text]
 
 

@@ -1,1 +1,0 @@
-"""Programs that use incumbent as its users do. Each runs with one command."""

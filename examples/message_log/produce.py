@@ -1,0 +1,20 @@
+# produce.py
+import asyncio
+import json
+import sys
+import zlib
+
+from incumbent.recipes.partition_logs import PartitionClient
+
+
+async def main(messages):
+    async with PartitionClient("orders", ["127.0.0.1:7001", "127.0.0.1:7002"]) as client:
+        for message in messages:
+            partition = zlib.crc32(message.encode()) % 3
+            offset = json.loads(await client.ask(partition, json.dumps({"append": message}).encode()))
+            print(
+                f"{message}: partition {partition}, offset {offset}, from {client.table.at(partition).leader}"
+            )
+
+
+asyncio.run(main(sys.argv[1:]))
