@@ -14,7 +14,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -23,12 +23,11 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.nodes import cpu_s, memory_mib, running
 from bench.report import machine, parser
+from bench.workloads import IDLE_TTL_S, each, keep
 
 from incumbent.engines.cluster import connect
 
-TTL_S: Final = 10.0
 SETTLE_S: Final = 2.0
-IN_FLIGHT: Final = 64
 SEGMENTS: Final = re.compile(r"data_segs_out:(\d+)")
 OWNER: Final = re.compile(r"pid=(\d+),")
 
@@ -66,37 +65,11 @@ async def observed(processes: Processes, seconds: float) -> dict[str, Any]:
     }
 
 
-async def keep(renewals: Sequence[Callable[[], Awaitable[object]]], ttl_s: float = TTL_S) -> None:
-    """Each of them once in a third of the ttl, evenly, and none waiting for another."""
-    period_s = ttl_s / 3
-
-    async def again(renew: Callable[[], Awaitable[object]], offset_s: float) -> None:
-        await asyncio.sleep(offset_s)
-        while True:
-            began = time.monotonic()
-            await renew()
-            await asyncio.sleep(period_s - (time.monotonic() - began))
-
-    async with asyncio.TaskGroup() as group:
-        for number, renew in enumerate(renewals):
-            group.create_task(again(renew, period_s * number / len(renewals)))
-
-
-async def each(numbers: range, do: Callable[[int], Awaitable[object]]) -> None:
-    at = iter(numbers)
-
-    async def work() -> None:
-        for number in at:
-            await do(number)
-
-    await asyncio.gather(*(work() for _ in range(IN_FLIGHT)))
-
-
 @asynccontextmanager
 async def ours(directory: Path, elections: int, sessions: int) -> AsyncIterator[Processes]:
     async with running(directory) as nodes:
         engine = await connect(nodes.url)
-        made = [await engine.open_session(TTL_S, f"{time.time_ns()}-{n}") for n in range(sessions)]
+        made = [await engine.open_session(IDLE_TTL_S, f"{time.time_ns()}-{n}") for n in range(sessions)]
         keeping = asyncio.create_task(keep([lambda s=s: engine.renew(s) for s in made]))  # type: ignore[misc]
         await each(range(elections), lambda n: engine.join(made[n % sessions], f"election/{n}", "r", b""))
         yield nodes.processes

@@ -27,7 +27,8 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.nodes import Nodes, running
 from bench.report import machine, parser
-from bench.throughput import CANDIDATES, IN_FLIGHT, Ours, Step, run
+from bench.throughput import Ours
+from bench.workloads import CANDIDATES, IN_FLIGHT, Step, run
 
 from incumbent.engines.cluster import connect
 from incumbent.errors import IncumbentError

@@ -21,7 +21,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 from bench.failover import Fault, one
 from bench.nodes import Nodes, running
 from bench.report import case, parser, show
-from bench.throughput import run
+from bench.workloads import run
 
 from incumbent.consensus.api import Envelope
 from incumbent.consensus.protocols import PROTOCOLS

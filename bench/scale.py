@@ -22,9 +22,10 @@ from typing import Any, Final
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.failover import Fault, one
-from bench.idle import each, keep, segments_between
+from bench.idle import segments_between
 from bench.nodes import Nodes, memory_mib, running
 from bench.report import machine, parser
+from bench.workloads import each, keep
 
 from incumbent.engines.api import CellWrite, Engine, Session
 from incumbent.engines.cluster import connect

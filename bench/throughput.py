@@ -13,15 +13,16 @@ import asyncio
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench import canned
 from bench.nodes import CLUSTER, Nodes, running
 from bench.report import case, parser, show
+from bench.workloads import CANDIDATES, IN_FLIGHT, Step, cases
 
 from incumbent.engines.api import Claimed, Engine, Session
 from incumbent.engines.cluster import connect
@@ -32,26 +33,9 @@ from incumbent.kv.api import PutKey
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.transport.frames import Renew, Request, Submit
 
-IN_FLIGHT: Final = (1, 16, 64)
-CANDIDATES: Final = 16
 VALUE: Final = b"v" * 100
 RIVALS: Final = ("etcd", "zookeeper")
 TTL_S: Final = 60.0
-
-Step = Callable[[], Awaitable[int]]
-"""Does something and says how many that were."""
-
-
-class Subject(Protocol):
-    """Who is measured: each makes the step of one worker. No `renewer`: there is nothing to renew."""
-
-    @property
-    def renewer(self) -> Callable[[int], Awaitable[Step]] | None: ...
-    @property
-    def cpu_s(self) -> Callable[[], float]: ...
-    async def writer(self, worker: int) -> Step: ...
-    async def acquirer(self, worker: int) -> Step: ...
-    async def candidate(self, worker: int) -> Step: ...
 
 
 class Ours:
@@ -116,48 +100,6 @@ class Ours:
             return 1
 
         return step
-
-
-async def run(steps: list[Step], seconds: float) -> tuple[float, list[float]]:
-    """Everybody steps again and again. Gives a rate and every step's duration in ms."""
-    samples: list[float] = []
-    done = 0
-
-    async def work(step: Step, until: float) -> None:
-        nonlocal done
-        while (began := time.perf_counter()) < until:
-            did = await step()
-            done += did  # not in one: `done` would be read before the step
-            samples.append(1000 * (time.perf_counter() - began))
-
-    began = time.perf_counter()
-    await asyncio.gather(*(work(step, began + seconds) for step in steps))
-    return done / (time.perf_counter() - began), samples
-
-
-async def cases(who: str, subject: Subject, seconds: float) -> list[dict[str, Any]]:
-    rows: list[dict[str, Any]] = []
-
-    async def one(name: str, make: Callable[[int], Awaitable[Step]], workers: int) -> None:
-        steps = [await make(worker) for worker in range(workers)]
-        servers, client = subject.cpu_s(), time.process_time()
-        began = time.perf_counter()
-        rate, samples = await run(steps, seconds)
-        took = time.perf_counter() - began
-        shares = {
-            "per_s": round(rate, 1),
-            "servers_cpu": round((subject.cpu_s() - servers) / took, 2),
-            "client_cpu": round((time.process_time() - client) / took, 2),
-        }
-        rows.append(case(f"{who} {name} {workers}", samples, **shares))
-
-    for workers in IN_FLIGHT:
-        await one("write", subject.writer, workers)
-        if subject.renewer is not None:
-            await one("renew", subject.renewer, workers)
-        await one("acquire_release", subject.acquirer, workers)
-    await one("contended", subject.candidate, CANDIDATES)
-    return rows
 
 
 async def canned_cases(nodes: Nodes, subject: Ours, seconds: float) -> list[dict[str, Any]]:

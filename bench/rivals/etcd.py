@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from bench.nodes import cpu_s
 from bench.report import case
+from bench.workloads import each, keep, run
 from tests.servers.etcd import VERSION, Etcd
 from tests.servers.packages import debian, libraries, wheel
 
@@ -214,8 +215,6 @@ class Load:
         )
 
     async def _acquire(self, name: str, workers: int, seconds: float, *, shared: bool) -> dict[str, Any]:
-        from bench.throughput import run
-
         client = Client(self._server.clients[self._server.wait()])
         steps: list[Callable[[], Awaitable[int]]] = []
         for worker in range(workers):
@@ -259,7 +258,6 @@ async def held(
     directory: Path, elections: int, sessions: int
 ) -> AsyncIterator[Mapping[str, subprocess.Popen[bytes]]]:
     """See ``bench/idle.py``: so many keys, each alone under its prefix, with so many leases."""
-    from bench.idle import each, keep
     from tests.servers.etcd import etcd
 
     with etcd(directory) as server:

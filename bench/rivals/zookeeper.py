@@ -17,8 +17,9 @@ from pathlib import Path
 from subprocess import Popen
 from typing import Any, Final
 
+from bench import workloads
 from bench.nodes import cpu_s
-from bench.throughput import Step
+from bench.workloads import Step, each, keep
 from tests.servers.spaces import Spaces
 from tests.servers.zookeeper import ZooKeeper
 
@@ -208,7 +209,7 @@ def _exactly(connection: socket.socket, count: int) -> bytes:
 
 
 class Load:
-    """See `bench.throughput.Subject`. There are no leases to be renewed: a session lives by its connection's pings."""
+    """See `bench.workloads.Subject`. There are no leases to be renewed: a session lives by its connection's pings."""
 
     renewer = None
 
@@ -267,16 +268,14 @@ class Load:
 
 async def cases(directory: Path, seconds: float) -> list[dict[str, Any]]:
     """ZooKeeper with three members, as it comes, asked through its leader."""
-    from bench import throughput
-
     with running(directory, None, AS_IT_COMES) as server:
         address = server.clients[server.wait()]
         clients = [await Client.connect(address) for _ in range(CONNECTIONS)]
         load = Load(server, clients)
-        await throughput.run(
-            [await load.writer(worker) for worker in range(max(throughput.IN_FLIGHT))], WARM_UP_S
+        await workloads.run(
+            [await load.writer(worker) for worker in range(max(workloads.IN_FLIGHT))], WARM_UP_S
         )
-        rows = await throughput.cases("zookeeper", load, seconds)
+        rows = await workloads.cases("zookeeper", load, seconds)
         for client in clients:
             client.close()
     return [{**row, "client": "jute by hand, asyncio"} for row in rows]
@@ -285,8 +284,6 @@ async def cases(directory: Path, seconds: float) -> list[dict[str, Any]]:
 @asynccontextmanager
 async def held(directory: Path, elections: int, sessions: int) -> AsyncIterator[Mapping[str, Popen[bytes]]]:
     """See ``bench/idle.py``: so many ephemeral nodes, each with a parent of its own, of so many sessions."""
-    from bench.idle import each, keep
-
     with running(directory, None, AS_IT_COMES) as server:
         addresses = list(server.clients.values())
         clients = [await Client.connect(addresses[number % 3]) for number in range(sessions)]
