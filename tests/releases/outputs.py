@@ -117,7 +117,8 @@ async def elections(directory):
     async def settled(terms, candidates):
         history = await election.operations.history()
         ended = len(history) >= terms and all(record.gap_ms is not None for record in history[1:])
-        delivered = events.count("elected") >= terms and events.count("ended") >= terms - 1
+        ends = events.count("lost") + events.count("released")
+        delivered = events.count("elected") >= terms and ends >= terms - 1
         return ended and delivered and len(await election.candidates()) == candidates
 
     async with AsyncExitStack() as stack:
