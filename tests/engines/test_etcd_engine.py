@@ -369,8 +369,10 @@ async def test_who_leads_on_a_full_etcd_can_resign(tmp_path: Path) -> None:
             session, leader = await joined(engine, "g")
             second_session, second = await joined(engine, "g")
             with pytest.raises(OutcomeUnknown, match="alarm disarm"):
-                for _ in range(20):
-                    await engine.write_cells("g", [CellWrite("c", bytes(100_000), None)], None)
+                async with asyncio.timeout(PATIENCE_S):
+                    while True:  # etcd updates its size only when its backend commits, every 100 ms
+                        await engine.write_cells("g", [CellWrite("c", bytes(100_000), None)], None)
+                        await asyncio.sleep(0.02)
             assert isinstance(await engine.claim(second), Waiting)
             await engine.leave(leader)
             await first(engine, second)
