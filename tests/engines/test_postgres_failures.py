@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import secrets
 import signal
 import time
@@ -385,7 +386,7 @@ async def test_the_doctor_names_what_is_wrong(server: Postgres, url: str) -> Non
         "postgresql-fsync-off": Severity.FAULT,
         "postgresql-no-synchronous-standby": Severity.FAULT,
     }
-    assert examination.server.startswith(f"PostgreSQL {server.version}.")
+    assert re.fullmatch(rf"PostgreSQL {re.escape(server.version)}\b.*, 1 server", examination.server)
     with postgres(standby="asynchronous") as pair:
         (finding,) = (await registry.examine(pair.url())).findings
         assert finding.code == "postgresql-asynchronous-standby"
