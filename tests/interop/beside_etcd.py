@@ -39,7 +39,7 @@ class EtcdCtl(Foreign):
     def resign(self) -> None:
         self.record("ended", self._token, self.process, CLOCK.now_ns())
         self._process.terminate()
-        self._process.communicate()
+        self._reap()
         self.start()
 
     def _listen(self, process: subprocess.Popen[str], known_as: str) -> None:

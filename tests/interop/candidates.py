@@ -61,7 +61,7 @@ class Candidate:
         self._sleep()  # between a look at the clock and the kill it would act on
         killed_ns = CLOCK.now_ns()
         self._process.kill()
-        self._process.communicate()
+        self._reap()
         self._recorder.record(HistoryEventKind.KILLED.value, time_ns=killed_ns, process=self.process)
         self.start()
 
@@ -86,7 +86,7 @@ class Candidate:
     def close(self) -> None:
         with GuardianProcesses([self._process.pid]) as kin:  # guardians
             self._process.kill()
-            self._process.communicate()
+            self._reap()
             kin.kill()
         self._recorder.close()
         self.relay.close()
@@ -98,6 +98,9 @@ class Candidate:
     def said(self) -> str:
         """On its standard error, for a test that fails."""
         return f"{self.name}: {self._log.read_text()[-1000:]}"
+
+    def _reap(self) -> None:
+        self._process.communicate()
 
     def _sleep(self) -> None:
         """It is stopped when this returns, and not a moment later."""
@@ -139,7 +142,12 @@ class Foreign(Candidate):
 
     def start(self) -> None:
         super().start()
-        threading.Thread(target=self._listen, args=(self._process, self.process), daemon=True).start()
+        self._reader = threading.Thread(target=self._listen, args=(self._process, self.process), daemon=True)
+        self._reader.start()
+
+    def _reap(self) -> None:
+        self._reader.join()  # before its pipe and the history are closed
+        super()._reap()
 
     def _listen(self, process: subprocess.Popen[str], known_as: str) -> None:
         assert process.stdout is not None

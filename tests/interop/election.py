@@ -13,6 +13,7 @@ from typing import Final
 from incumbent.check.history import HistoryEvent, HistoryEventKind, parse
 from tests.interop.candidates import OURS, Candidate
 from tests.interop.judge import Verdict, judge
+from tests.lines import complete_lines
 
 HOLD_S: Final = 0.3
 """So long each leader leads before something happens to it."""
@@ -55,17 +56,18 @@ class Election:
         """Each kind of candidate, as the leader."""
         met = Counter[tuple[str, Fault]]()
         wanted = {(each.kind, fault) for each in self._candidates.values() for fault in _faults_of(each)}
-        leader = self._until_led()
+        term = self._until_led()
         while missing := wanted - met.keys():
             time.sleep(HOLD_S)
+            leader = self._candidates[term.candidate]
             # What this leader has met already costs nothing: it hands on to one that has not.
             fault = next((fault for fault in Fault if (leader.kind, fault) in missing), Fault.RESIGN)
             met[leader.kind, fault] += 1
-            leader = self._after(fault, leader)
+            term = self._after(fault, term)
 
-    def _after(self, fault: Fault, leader: Candidate) -> Candidate:
-        """Who leads then."""
-        began = self._history.newest()
+    def _after(self, fault: Fault, began: HistoryEvent) -> HistoryEvent:
+        """Inject a fault into the leader of a term, which may have ended by now. Return a later term."""
+        leader = self._candidates[began.candidate]
         undo: Callable[[], None] | None = None
         match fault:
             case Fault.RESIGN:
@@ -98,15 +100,15 @@ class Election:
         """Now that all are well: who leads resigns, for as long as somebody has not led. Returns who was left out."""
         left, end = set(self._candidates), time.monotonic() + PATIENCE_S
         while True:
-            leader = self._until_led()
-            left.discard(leader.name)
+            term = self._until_led()
+            left.discard(term.candidate)
             if not left or time.monotonic() > end:
                 return sorted(left)
             time.sleep(HOLD_S)
-            self._after(Fault.RESIGN, leader)
+            self._after(Fault.RESIGN, term)
 
-    def _until_led(self, *, above: int = 0) -> Candidate:
-        """The leader, once one has a token above that."""
+    def _until_led(self, *, above: int = 0) -> HistoryEvent:
+        """Wait for a term with a higher token, and return its start."""
 
         def leads() -> bool:
             leader = self._history.leader()
@@ -115,7 +117,7 @@ class Election:
         if not until(leads, PATIENCE_S):
             said = "\n".join(each.said() for each in self._candidates.values())
             raise AssertionError(f"nobody leads with a token above {above}\n{said}")
-        return self._candidates[self._history.newest().candidate]
+        return self._history.newest()
 
 
 class History:
@@ -125,7 +127,7 @@ class History:
         self._path = path
 
     def events(self) -> Sequence[HistoryEvent]:
-        return parse(self._path.read_text().splitlines())
+        return parse(complete_lines(self._path))
 
     def newest(self) -> HistoryEvent:
         """The beginning of the leadership with the highest token."""
