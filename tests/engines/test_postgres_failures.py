@@ -211,10 +211,9 @@ async def test_what_no_standby_has_is_not_acknowledged() -> None:
                 await engine.renew(session)
             joining = asyncio.create_task(engine.open_session(60.0, secrets.token_hex(16)))
             waits = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'BEGIN%'"
-            for _ in range(50):
+            while not joining.done():
                 await asyncio.sleep(0.02)
-                if len(await asyncio.to_thread(server.ask, waits)) > 1:  # that of the renewal before, too
-                    break
+                await asyncio.to_thread(server.ask, waits)
             with pytest.raises(OutcomeUnknown, match="stopped waiting"):
                 await joining
             server.go_on(STANDBY)
@@ -251,7 +250,7 @@ async def test_a_promoted_standby_that_lacks_rows_is_noticed() -> None:
         hosts = ",".join(f"{host}:{port}" for host, port in server.addresses.values())
         async with opened(f"postgresql://postgres@{hosts}/postgres?timeout=1&standby=asynchronous") as engine:
             early, early_lead = await lead(engine, "early")
-            await asyncio.sleep(0.3)
+            server.until_replicated()
             server.part()
             await engine.renew(early)
             late, late_lead = await lead(engine, "late")

@@ -21,6 +21,7 @@ from incumbent.demo.election.recorder import CLOCK, Recorder, process_name
 from tests.interop.judge import Trouble
 from tests.interop.ours import ELECTION
 from tests.interop.relay import Relay
+from tests.servers import family
 
 ROOT: Final = Path(__file__).parents[2]
 OURS: Final = "ours"
@@ -58,7 +59,7 @@ class Candidate:
 
     def kill(self) -> None:
         """And start it again."""
-        self._sleep()  # between a look at the clock and the kill it would act on
+        family.pause(self._process.pid)  # between a look at the clock and the kill it would act on
         killed_ns = CLOCK.now_ns()
         self._process.kill()
         self._reap()
@@ -66,7 +67,7 @@ class Candidate:
         self.start()
 
     def stop(self) -> None:
-        self._sleep()
+        family.pause(self._process.pid)
         self._since_ns = CLOCK.now_ns()
         self._recorder.record(HistoryEventKind.STOPPED.value, process=self.process)
 
@@ -101,12 +102,6 @@ class Candidate:
 
     def _reap(self) -> None:
         self._process.communicate()
-
-    def _sleep(self) -> None:
-        """It is stopped when this returns, and not a moment later."""
-        self._process.send_signal(signal.SIGSTOP)
-        while Path(f"/proc/{self._process.pid}/stat").read_text().rpartition(")")[2].split()[0] not in "TZ":
-            time.sleep(0.0001)
 
 
 class Ours(Candidate):

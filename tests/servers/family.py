@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -28,6 +29,19 @@ def stop(pid: int) -> None:
     while new := [one for one in family(pid) if one not in stopped]:
         _send(new, signal.SIGSTOP)
         stopped.update(new)
+
+
+def pause(pid: int) -> None:
+    """Stop one child process, and wait for all its threads, so that none acts or is in the middle of a write."""
+
+    def runs(thread: Path) -> bool:
+        with suppress(OSError):  # it has ended
+            return (thread / "stat").read_text().rpartition(")")[2].split()[0] not in "TZX"
+        return False
+
+    os.kill(pid, signal.SIGSTOP)
+    while any(map(runs, Path(f"/proc/{pid}/task").iterdir())):
+        time.sleep(0.0001)
 
 
 def go_on(pid: int) -> None:

@@ -140,6 +140,11 @@ class Postgres:
             self.ask("SELECT pg_reload_conf()", name=of)
             self.until("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'", of)
 
+    def until_replicated(self) -> None:
+        """Wait until the standby has received everything that is committed now."""
+        ((position,),) = self.ask("SELECT pg_current_wal_flush_lsn()::text")
+        self.until(f"SELECT 1 FROM pg_stat_replication WHERE flush_lsn >= '{position}'")
+
     def part(self) -> None:
         """The standby follows no more, although both run."""
         self.ask("ALTER SYSTEM SET primary_conninfo = ''", name=STANDBY)
