@@ -6,13 +6,11 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from incumbent.errors import InvalidInput
 from incumbent.ids import DEFAULT_PROTOCOL
-
-if TYPE_CHECKING:
-    from incumbent.net.address import Address
+from incumbent.net.address import Address, address_of
 
 DEFAULT_CLUSTER: Final = "incumbent"
 ENVIRONMENT_PREFIX: Final = "INCUMBENT_"
@@ -24,21 +22,12 @@ MS: Final = 1_000_000
 
 def parse_address(field: str, text: str) -> Address:
     """``host:port``, an IPv6 address in brackets. Raises InvalidInput."""
-    host, colon, port = text.rpartition(":")
-    if host.startswith("[") and host.endswith("]"):
-        host = host[1:-1]
-    elif ":" in host:
-        host = ""
-    if not (
-        host and colon and port.isascii() and port.isdigit() and len(port) <= 5 and 0 <= int(port) <= 65_535
-    ):
-        raise InvalidInput(field, f"{text[:80]!r} is not an address", "write host:port")
-    return host, int(port)
+    return address_of(field, text, needs_brackets=True)
 
 
 def parse_named(field: str, text: str) -> tuple[str, Address]:
     """``name=host:port``. Raises InvalidInput."""
-    name, equals, address = text.partition("=")
+    name, equals, address = text.strip().partition("=")
     if not name or not equals:
         raise InvalidInput(field, f"{text[:80]!r} is not a node", "write name=host:port")
     return name, parse_address(field, address)

@@ -8,6 +8,7 @@ from typing import Final
 from urllib.parse import parse_qsl, unquote
 
 from incumbent.errors import InvalidInput
+from incumbent.net.address import split_address
 
 SECRET_OPTIONS: Final = frozenset({"password", "secret", "token", "key_password", "sslpassword"})
 REDACTED: Final = "***"
@@ -129,18 +130,10 @@ def _written_scheme(url: str) -> str:
 
 
 def _host(text: str) -> Host:
-    if text.startswith("["):  # an IPv6 address has colons of its own
-        name, bracket, port = text[1:].partition("]")
-        readable = bool(bracket) and port[:1] in ("", ":")
-        port = port[1:]
-    else:
-        name, _, port = text.partition(":")
-        readable = True
-    if not readable or not name or (port and not (port.isascii() and port.isdigit())):
-        raise _bad_url("has an unreadable host")
-    if port and not 0 < int(port) < 1 << 16:
-        raise _bad_url("has a port outside 1 to 65535")
-    return Host(name, int(port) if port else None)
+    found = split_address(text)
+    if found is None or found[1] == 0:
+        raise _bad_url("has an unreadable host, or a port outside 1 to 65535")
+    return Host(*found)
 
 
 def _bad_url(problem: str) -> InvalidInput:

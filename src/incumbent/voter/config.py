@@ -14,14 +14,13 @@ from incumbent.consensus.api import Timing
 from incumbent.consensus.protocols import protocol_named
 from incumbent.errors import InvalidInput
 from incumbent.ids import DEFAULT_PROTOCOL, DiskId, make_node_id
-from incumbent.net.address import Address, is_loopback
+from incumbent.net.address import PORT_MAX, Address, is_loopback, show_address
 from incumbent.net.tls import TlsFiles
 from incumbent.node.limits import Limits
 from incumbent.voter.transport.access import AccessRule
 
 VOTERS_MAX: Final = 7
 NAME_CHARACTERS_MAX: Final = 64
-PORT_MAX: Final = (1 << 16) - 1
 BACKLOG: Final = 1024
 """The number of connections that wait in the kernel until they are accepted. Beyond it, the client's system tries again after a second."""
 COMMIT_DELAY_NS: Final = 1_000_000
@@ -111,7 +110,7 @@ def check_config(config: VoterConfig) -> None:
     if config.tls is None and not config.insecure and not is_loopback(config.listen_address[0]):
         raise InvalidInput(
             "listen",
-            f"{_shown(config.listen_address)} is not loopback, and there is no TLS",
+            f"{show_address(config.listen_address)} is not loopback, and there is no TLS",
             "give tls_certificate, tls_key and tls_ca, listen on 127.0.0.1, or set insecure if you trust every host of the network",
         )
     _check_timing(config.timing)
@@ -126,12 +125,12 @@ def bind(address: Address) -> socket.socket:
         if error.errno == errno.EADDRINUSE:
             raise InvalidInput(
                 "listen",
-                f"{_shown(address)} is in use",
+                f"{show_address(address)} is in use",
                 "stop the process that listens there, or choose another port",
             ) from error
         reason = os.strerror(error.errno) if error.errno is not None and error.errno > 0 else str(error)
         raise InvalidInput(
-            "listen", f"{_shown(address)} cannot be bound: {reason}", "use an address of this host"
+            "listen", f"{show_address(address)} cannot be bound: {reason}", "use an address of this host"
         ) from error
 
 
@@ -148,7 +147,7 @@ def _check_address(what: str, address: Address) -> None:
     host, port = address
     if not host or not 1 <= port <= PORT_MAX:
         raise InvalidInput(
-            what, f"{_shown(address)} is not an address", f"give host:port, port 1 to {PORT_MAX}"
+            what, f"{show_address(address)} is not an address", f"give host:port, port 1 to {PORT_MAX}"
         )
 
 
@@ -167,8 +166,3 @@ def _check_timing(timing: Timing) -> None:
             f"{timing.adaptive_max_ns} ns is not above the least election timeout",
             "make it larger, or leave it out: the timeouts do not grow then",
         )
-
-
-def _shown(address: Address) -> str:
-    host, port = address
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

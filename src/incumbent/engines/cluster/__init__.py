@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 from incumbent.engines.api import Engine
 from incumbent.engines.url import EngineUrl
 from incumbent.errors import InvalidInput
+from incumbent.net.address import Address, address_of
 
 if TYPE_CHECKING:
     from incumbent.net.tls import TlsFiles
@@ -135,20 +136,15 @@ def _tls(url: EngineUrl) -> TlsFiles | None:
     return TlsFiles.of(*(url.options.get(option) for option in TLS_OPTIONS))
 
 
-def _peers(text: str) -> dict[str, tuple[str, int]]:
-    voters: dict[str, tuple[str, int]] = {}
+def _peers(text: str) -> dict[str, Address]:
+    voters: dict[str, Address] = {}
     for peer in text.split(","):
-        name, at, address = peer.partition("@")
-        host, colon, port = address.rpartition(":")
-        if host.startswith("[") and host.endswith("]"):  # an IPv6 address, which contains colons
-            host = host[1:-1]
-        elif ":" in host:
-            host = ""
-        if not (name and at and host and colon and port.isascii() and port.isdigit() and len(port) <= 5):
+        name, at, address = peer.strip().partition("@")
+        if not (name and at):
             raise InvalidInput("peers", f"{peer[:80]!r} is not a voter", "write each as name@host:port")
         if name in voters:
             raise InvalidInput("peers", f"{name[:80]!r} comes twice", "name each voter once")
-        voters[name] = host, int(port)
+        voters[name] = address_of("peers", address, needs_brackets=True)
     return voters
 
 

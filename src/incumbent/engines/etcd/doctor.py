@@ -17,12 +17,13 @@ from incumbent.engines.etcd.gateway import ALARM, Gateway
 from incumbent.engines.etcd.history import EtcdHistory
 from incumbent.engines.etcd.layout import EtcdLayout, lease_for
 from incumbent.engines.etcd.refusals import Json
-from incumbent.engines.etcd.settings import Address, EtcdSettings, show_address
+from incumbent.engines.etcd.settings import EtcdSettings
 from incumbent.engines.etcd.store import NO_SPACE_FIX, EtcdStore
 from incumbent.engines.etcd.versions import findings_of, version_of
 from incumbent.engines.examination import Examination, Finding, Severity, plain_text
 from incumbent.errors import EngineUnavailable, NotAllowed, OutcomeUnknown, Overloaded, Unsupported
 from incumbent.kv.api import Range, Txn
+from incumbent.net.address import Address, show_address
 
 TTL_STEP_S: Final = 1.0
 CLOCK: Final = (

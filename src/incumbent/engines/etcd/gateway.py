@@ -16,7 +16,7 @@ import msgspec
 from incumbent.engines.etcd.history import EtcdHistory
 from incumbent.engines.etcd.login import LOGIN_S_MAX, Login
 from incumbent.engines.etcd.refusals import EtcdRefusal, Json, RefusalReason, answer_of, reason_of
-from incumbent.engines.etcd.settings import Address, EtcdSettings, TlsContext, show_address
+from incumbent.engines.etcd.settings import EtcdSettings, TlsContext
 from incumbent.engines.etcd.wire import header_of
 from incumbent.errors import (
     EngineUnavailable,
@@ -27,6 +27,7 @@ from incumbent.errors import (
     ProtocolViolation,
     Unsupported,
 )
+from incumbent.net.address import Address, show_address
 from incumbent.net.http import LOST, HttpClient, HttpConnection, ResponseHead, keep_alive
 from incumbent.ports import report_retry
 from incumbent.system.threads import connect_by_name

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from incumbent.engines.etcd.layout import EtcdLayout
 from incumbent.engines.url import EngineUrl
 from incumbent.errors import InvalidInput
+from incumbent.net.address import Address as Address
+from incumbent.net.address import show_address as show_address
 from incumbent.text import get_logger
 
 if TYPE_CHECKING:
@@ -25,8 +27,6 @@ CALL_TIMEOUT_S: Final = 5.0
 LOOK_INTERVAL_S: Final = 1.0
 """How often the certificate files are checked for changes."""
 logger: Final = get_logger("incumbent")
-Address: TypeAlias = tuple[str, int]
-"""Host and port."""
 
 
 class EtcdSettings(msgspec.Struct, frozen=True, array_like=True):
@@ -98,12 +98,6 @@ class TlsContext:
             if file.exists()
             for found in [file.stat()]
         ]
-
-
-def show_address(address: Address) -> str:
-    """The address as in a URL."""
-    host, port = address
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def parse(url: str) -> tuple[EtcdSettings, EtcdLayout, float]:
