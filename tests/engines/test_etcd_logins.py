@@ -12,10 +12,9 @@ import pytest
 
 import incumbent
 from incumbent.engines import registry
-from incumbent.engines.etcd import parse
 from incumbent.engines.etcd.engine import EtcdEngine
 from incumbent.engines.etcd.login import Login
-from incumbent.engines.etcd.settings import EtcdSettings, TlsContext
+from incumbent.engines.etcd.settings import EtcdSettings
 from incumbent.errors import EngineUnavailable, NotAllowed, SessionGone
 from tests.engines.etcd_engines import (
     PATIENCE_S,
@@ -259,22 +258,13 @@ async def test_tls_both_ways(tmp_path: Path) -> None:
                 await engine.renew(session)
             former = engine._gateway._clients
             authority.issue("client", into=client)
-            engine._gateway._context._looked_s = 0.0
+            engine._gateway._files._reloader._looked_s = 0.0
             assert (await engine.roster("g")).members == ()  # over new connections
             assert engine._gateway._clients is not former
         expired = authority.issue("client", expired=True)
         files = f"?tls_ca={authority.file}&tls_certificate={expired.certificate}&tls_key={expired.key}&timeout=0.5"
         with pytest.raises(EngineUnavailable):
             await registry.connect(service.url(path=f"/t{files}"))
-        context = TlsContext(parse(service.url(path=f"/t{files}"))[0])
-        before = context.current()
-        authority.issue("client", into=expired)
-        context._looked_s = 0.0
-        assert context.current() is not before
-        renewed = context.current()
-        expired.certificate.write_text("garbage")
-        context._looked_s = 0.0
-        assert context.current() is renewed
         stranger = Authority(tmp_path / "other")
         for wrong in (
             f"?tls_ca={stranger.file}&tls_certificate={client.certificate}&tls_key={client.key}",

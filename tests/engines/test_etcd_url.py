@@ -36,7 +36,7 @@ def test_a_url_is_taken_apart() -> None:
         ("etcd://a?tsl=1", "url"),
         ("etcd://a?tls=yes", "tls"),
         ("etcd://a?tls=0&tls_ca=x", "tls"),
-        ("etcd://a?tls_certificate=x", "tls_certificate"),
+        ("etcd://a?tls_key=x", "tls_certificate"),
         ("etcd://a?names=raw", "names"),
         ("etcd://a?timeout=0", "url"),
         ("etcd://a/b%00c", "url"),

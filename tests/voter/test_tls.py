@@ -197,7 +197,7 @@ def _look_again(voter: Voter) -> bool:
     tls = voter._formation.tls
     assert tls is not None
     known = tls.server()
-    tls._looked_s = 0.0
+    tls._contexts._looked_s = 0.0
     return tls.server() is not known
 
 
@@ -278,7 +278,7 @@ async def test_an_expiring_certificate_is_told_once_a_day(
     tls = Tls(files)
     if not days:
         now_s = time.time()
-        monkeypatch.setattr("incumbent.net.expiry.time.time", lambda: now_s + 2 * 86_400)
+        monkeypatch.setattr("incumbent.net.tls.time.time", lambda: now_s + 2 * 86_400)
     tls.server()
     tls.client()
     assert len(caplog.messages) == (1 if says else 0)

@@ -1,8 +1,70 @@
-"""The TLS context with which an engine's client checks its server."""
+"""The TLS options of a URL, and the context with which an engine's client checks its server."""
 
 from __future__ import annotations
 
 import ssl
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+from incumbent.errors import InvalidInput
+from incumbent.net.tls import Reloader
+
+TLS_FILE_OPTIONS: Final = ("tls_ca", "tls_certificate", "tls_key")
+TLS_OPTIONS: Final = ("tls", *TLS_FILE_OPTIONS)
+
+
+@dataclass(frozen=True)
+class ClientTls:
+    """Paths of PEM files. They are first read by `context`."""
+
+    ca: str = ""  # empty: the system's authorities
+    certificate: str | None = None
+    key: str | None = None
+
+    @classmethod
+    def from_options(cls, options: Mapping[str, str]) -> ClientTls | None:
+        """Read TLS_OPTIONS. None: no TLS. Raises InvalidInput."""
+        ca, certificate, key = files = [options.get(name, "") for name in TLS_FILE_OPTIONS]
+        if key and not certificate:
+            raise InvalidInput(
+                "tls_certificate", "is missing", "name the certificate that tls_key belongs to"
+            )
+        match options.get("tls", "1" if any(files) else "0"):
+            case "1":
+                # Without tls_key, the key is in the certificate's file.
+                return cls(ca, certificate or None, key or certificate or None)
+            case "0" if not any(files):
+                return None
+            case other:
+                raise InvalidInput("tls", f"{other[:20]!r} does not fit", "write tls=1, or leave it out")
+
+    def context(self) -> ssl.SSLContext:
+        """The context for a new connection; another object after the files changed. Raises InvalidInput until they have loaded once."""
+        return self._reloader.current()
+
+    @cached_property
+    def _reloader(self) -> Reloader[ssl.SSLContext]:
+        return Reloader((Path(file) for file in (self.certificate, self.key, self.ca) if file), self._load)
+
+    def _load(self) -> ssl.SSLContext:
+        try:
+            context = checking_context(self.ca or None)
+        except OSError as error:  # includes ssl.SSLError
+            raise _unusable("tls_ca", error) from error
+        if self.certificate:
+            try:
+                context.load_cert_chain(self.certificate, self.key)
+            except OSError as error:
+                raise _unusable("tls_certificate", error) from error
+        return context
+
+
+def _unusable(option: str, error: OSError) -> InvalidInput:
+    fix = "name a readable PEM file" + ("" if option == "tls_ca" else ", and its key with tls_key")
+    return InvalidInput(option, f"the TLS file cannot be used: {error}", fix)
 
 
 def checking_context(authorities: str | None = None, *, inline: str | None = None) -> ssl.SSLContext:

@@ -1,5 +1,5 @@
 """Mutual TLS: both sides of every connection show a certificate of the same authority. Certificates are reloaded when their files
-change. Open connections keep the old ones.
+change. Open connections keep the old ones. The clients of other servers (`engines/tls.py`) use the same `Reloader`.
 
 The certificate of a voter has the DNS name ``NODE.CLUSTER.incumbent`` among its subject alternative names. Wildcards and the common name do
 not count. So a client cannot pose as a voter, a voter cannot pose as another one, and a voter of another cluster is refused. Rules of
@@ -11,19 +11,23 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address
-from incumbent.net.expiry import ExpiryWarning, own_certificate
 from incumbent.system.threads import connect_by_name
 from incumbent.text import get_logger
 
 LOOK_INTERVAL_S: Final = 1.0
 """The shortest time between two checks of the files."""
+DAY_S: Final = 86_400.0
+WARN_BEFORE_S: Final = 30 * DAY_S
+CERTIFICATE_HAS_EXPIRED: Final = 10
+"""X509_V_ERR_CERT_HAS_EXPIRED of OpenSSL."""
 DOMAIN: Final = "incumbent"
 _NOT_TLS: Final = (
     "WRONG_VERSION_NUMBER",
@@ -32,6 +36,7 @@ _NOT_TLS: Final = (
     "RECORD_LAYER_FAILURE",
 )
 P = TypeVar("P", bound=asyncio.Protocol)
+T = TypeVar("T")
 logger: Final = get_logger("incumbent")
 
 
@@ -59,50 +64,118 @@ class TlsFiles:
         return cls(Path(certificate or ""), Path(key or ""), Path(ca or ""))
 
 
-class Tls:
-    """The TLS contexts of one process, as a server and as a client. Raises InvalidInput if the files cannot be used."""
+class Reloader(Generic[T]):
+    """Holds what `load` makes of `files`, and loads it again when they change, so that a renewal needs no restart.
 
-    def __init__(self, files: TlsFiles) -> None:
-        self.files = files
-        self._stamps = _stamps(files)
+    `load` raises InvalidInput if the files cannot be used. The first time, the caller gets that error.
+    """
+
+    def __init__(self, files: Iterable[Path], load: Callable[[], T]) -> None:
+        self.files = tuple(files)
+        self._load = load
+        self._stamps = _stamps(self.files)  # before loading, so that a change in between is noticed
         self._looked_s = 0.0
-        self._server, self._client = _load(files)
-        self._expiry = ExpiryWarning(files.certificate, self._server, self._client)
+        self._loaded = load()
 
-    def server(self) -> ssl.SSLContext:
-        self._look()
-        return self._server
-
-    def client(self) -> ssl.SSLContext:
-        self._look()
-        return self._client
-
-    def own_names(self) -> frozenset[str] | None:
-        """The DNS names in this process's certificate; None if its own CA file does not verify it."""
-        try:
-            return _dns_names(own_certificate(self._server, self._client))
-        except ssl.SSLCertVerificationError:
-            return None
+    def current(self) -> T:
+        now_s = time.monotonic()
+        if now_s - self._looked_s >= LOOK_INTERVAL_S:
+            self._looked_s = now_s
+            if _stamps(self.files) != self._stamps:
+                self.reload()
+        return self._loaded
 
     def reload(self) -> bool:
         """Read the files again. Returns False if they cannot be used: the log says why, and the old certificates stay."""
         self._stamps = _stamps(self.files)
         try:
-            self._server, self._client = _load(self.files)
+            self._loaded = self._load()
         except InvalidInput as error:
             logger.error("the old certificate stays in use, because the new one cannot be used: %s", error)
             return False
-        self._expiry = ExpiryWarning(self.files.certificate, self._server, self._client)
-        logger.info("certificates were read again: %s", self.files.certificate)
+        logger.info("certificates were read again: %s", self.files[0])
         return True
 
-    def _look(self) -> None:
-        now_s = asyncio.get_running_loop().time()
-        if now_s - self._looked_s >= LOOK_INTERVAL_S:
-            self._looked_s = now_s
-            if _stamps(self.files) != self._stamps:
-                self.reload()
-            self._expiry.check()
+
+class Tls:
+    """The TLS contexts of one process, as a server and as a client. Raises InvalidInput if the files cannot be used."""
+
+    def __init__(self, files: TlsFiles) -> None:
+        self.files = files
+        self._contexts = Reloader((files.certificate, files.key, files.ca), self._load_contexts)
+
+    def server(self) -> ssl.SSLContext:
+        return self._current()[0]
+
+    def client(self) -> ssl.SSLContext:
+        return self._current()[1]
+
+    def own_names(self) -> frozenset[str] | None:
+        """The DNS names in this process's certificate; None if its own CA file does not verify it."""
+        try:
+            return _dns_names(own_certificate(*self._contexts.current()))
+        except ssl.SSLCertVerificationError:
+            return None
+
+    def reload(self) -> bool:
+        """See `Reloader.reload`."""
+        return self._contexts.reload()
+
+    def _load_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+        server, client = _load(self.files)
+        self._expiry = ExpiryWarning(self.files.certificate, server, client)
+        return server, client
+
+    def _current(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+        contexts = self._contexts.current()
+        self._expiry.check()
+        return contexts
+
+
+class ExpiryWarning:
+    """Logs one warning a day, from WARN_BEFORE_S before the certificate expires: no new connection is possible after that."""
+
+    def __init__(self, certificate: Path, server: ssl.SSLContext, client: ssl.SSLContext) -> None:
+        self._certificate = certificate
+        self._expires_s = expiry_of(server, client)
+        self._warned_s = 0.0
+
+    def check(self) -> None:
+        """Warn if it is time to."""
+        now_s = time.time()
+        if self._expires_s is None or now_s < max(self._expires_s - WARN_BEFORE_S, self._warned_s + DAY_S):
+            return
+        self._warned_s = now_s
+        days = int((self._expires_s - now_s) / DAY_S)
+        when = f"expires in {days} days" if now_s < self._expires_s else "has expired"
+        logger.warning(
+            "the certificate %s %s: renew it, or new connections will fail", self._certificate, when
+        )
+
+
+def expiry_of(server: ssl.SSLContext, client: ssl.SSLContext) -> float | None:
+    """When the certificate of `server` expires, in seconds since 1970; 0 if it has. None if `client` does not trust its authority."""
+    try:
+        certificate = own_certificate(server, client)
+    except ssl.SSLCertVerificationError as error:
+        return 0.0 if error.verify_code == CERTIFICATE_HAS_EXPIRED else None
+    return float(ssl.cert_time_to_seconds(certificate["notAfter"])) if certificate else None
+
+
+def own_certificate(server: ssl.SSLContext, client: ssl.SSLContext) -> dict[str, Any]:
+    """The certificate of `server`. Raises SSLCertVerificationError if `client` rejects it.
+
+    Python reads only the certificates of other sides, so the two contexts shake hands in memory.
+    """
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    dialling = client.wrap_bio(to_client, to_server)
+    accepting = server.wrap_bio(to_server, to_client, server_side=True)
+    for side in (dialling, accepting, dialling):
+        try:
+            side.do_handshake()
+        except ssl.SSLWantReadError:
+            continue  # the other side's turn
+    return dialling.getpeercert() or {}
 
 
 def voter_name(node: str, cluster: str) -> str:
@@ -201,8 +274,8 @@ def _no_password() -> str:
     return ""
 
 
-def _stamps(files: TlsFiles) -> tuple[tuple[int, int, int] | None, ...]:
-    return tuple(_stamp(getattr(files, field.name)) for field in fields(files))
+def _stamps(files: Iterable[Path]) -> tuple[tuple[int, int, int] | None, ...]:
+    return tuple(map(_stamp, files))
 
 
 def _stamp(path: Path) -> tuple[int, int, int] | None:

@@ -17,15 +17,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from incumbent.engines.api import Engine
+from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address, address_of
+from incumbent.net.tls import TlsFiles
 
 if TYPE_CHECKING:
-    from incumbent.net.tls import TlsFiles
     from incumbent.voter.config import VoterConfig
 
-TLS_OPTIONS: Final = ("tls_certificate", "tls_key", "tls_ca")
 # Repeats node.limits.SETTABLE_LIMITS, because the guardian imports this package and must stay small.
 LIMIT_OPTIONS: Final = (
     "sessions_max", "stored_bytes_max", "watches_max", "snapshot_entries", "snapshot_bytes", "log_tail_entries",
@@ -131,9 +131,16 @@ def parse(url: str) -> VoterConfig:
 
 
 def _tls(url: EngineUrl) -> TlsFiles | None:
-    from incumbent.net.tls import TlsFiles
-
-    return TlsFiles.of(*(url.options.get(option) for option in TLS_OPTIONS))
+    tls = ClientTls.from_options(url.options)
+    if tls is None:
+        return None
+    # Both sides show a certificate, so the system's authorities are never enough.
+    files = TlsFiles.of(tls.certificate, tls.key, tls.ca)
+    if files is None:
+        raise InvalidInput(
+            "tls_certificate", "is missing", "a cluster needs tls_certificate, tls_key and tls_ca"
+        )
+    return files
 
 
 def _peers(text: str) -> dict[str, Address]:

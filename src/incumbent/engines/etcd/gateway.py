@@ -7,6 +7,7 @@ EngineUnavailable means certainly not done, OutcomeUnknown means sent and not an
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
@@ -16,8 +17,9 @@ import msgspec
 from incumbent.engines.etcd.history import EtcdHistory
 from incumbent.engines.etcd.login import LOGIN_S_MAX, Login
 from incumbent.engines.etcd.refusals import EtcdRefusal, Json, RefusalReason, answer_of, reason_of
-from incumbent.engines.etcd.settings import EtcdSettings, TlsContext
+from incumbent.engines.etcd.settings import EtcdSettings
 from incumbent.engines.etcd.wire import header_of
+from incumbent.engines.tls import ClientTls
 from incumbent.errors import (
     EngineUnavailable,
     InvalidInput,
@@ -55,8 +57,8 @@ class Gateway:
             root  # prefix of this client's keys, named in the error when the user has no right to them
         )
         self.closed = False
-        self._context = TlsContext(settings)
-        self._tls = self._context.current()
+        self._files = None if settings.tls is None else ClientTls(*settings.tls)
+        self._tls = self._context()
         self._clients = self._connect()
         self._places = {each: asyncio.Semaphore(CONNECTIONS_MAX) for each in settings.endpoints}
         self._at = 0  # index of the endpoint that is asked first
@@ -173,7 +175,7 @@ class Gateway:
         connection: HttpConnection | None = None
         try:
             async with asyncio.timeout(ATTEMPT_S):
-                (host, port), tls = endpoint, self._context.current()
+                (host, port), tls = endpoint, self._context()
                 name = None if tls is None else host
                 reader, writer = await connect_by_name(
                     lambda at: asyncio.open_connection(at, port, ssl=tls, server_hostname=name), host
@@ -308,13 +310,16 @@ class Gateway:
 
     async def _client(self, endpoint: Address) -> HttpClient:
         """HTTP clients with the present certificates."""
-        tls = self._context.current()
+        tls = self._context()
         if tls is not self._tls:
             former, self._tls = self._clients, tls
             self._clients = self._connect()
             for client in former.values():
                 await client.close()  # closes idle connections; requests under way finish
         return self._clients[endpoint]
+
+    def _context(self) -> ssl.SSLContext | None:
+        return None if self._files is None else self._files.context()
 
     def _connect(self) -> dict[Address, HttpClient]:
         return {each: HttpClient(*each, self._tls) for each in self.settings.endpoints}

@@ -7,14 +7,12 @@ import ssl
 from dataclasses import dataclass, field
 from typing import Final
 
-from incumbent.engines.tls import checking_context
+from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl
 from incumbent.errors import InvalidInput
+from incumbent.text import get_logger
 
-OPTIONS: Final = (
-    *("accept", "namespace", "timeout"),
-    *("tls", "tls_ca", "tls_certificate", "tls_key"),
-)
+OPTIONS: Final = ("accept", "namespace", "timeout", *TLS_OPTIONS)
 ADVISORY: Final = "advisory"
 _NAMESPACE: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}")
 
@@ -33,10 +31,7 @@ class RedisSettings:
     namespace: str
     timeout_s: float
     advisory: bool  # the caller accepts weak promises, and checks tokens
-    tls: bool
-    tls_ca: str | None
-    tls_certificate: str | None
-    tls_key: str | None
+    tls: ClientTls | None
 
     @classmethod
     def parse(cls, url: str) -> RedisSettings:
@@ -56,24 +51,24 @@ class RedisSettings:
         accept = parsed.options.get("accept", "")
         if accept not in ("", ADVISORY):
             raise InvalidInput("url", f"accept={accept!r} is not known", f"use accept={ADVISORY}")
-        files = [parsed.options.get(name) for name in ("tls_ca", "tls_certificate", "tls_key")]
-        tls = parsed.options.get("tls", "1" if any(files) else "0")
-        if tls not in ("0", "1") or (tls == "0" and any(files)):
-            raise InvalidInput("url", f"tls={tls!r} does not fit the other options", "use tls=1")
         host = parsed.hosts[0]
         return cls(
             url, str(parsed), host.name, host.port or 6379, int(database), parsed.user, parsed.password, namespace,
-            parsed.seconds("timeout", 5.0), accept == ADVISORY, tls == "1", *files,
+            parsed.seconds("timeout", 5.0), accept == ADVISORY, _tls(parsed),
         )  # fmt: skip
 
     def context(self) -> ssl.SSLContext | None:
         """None: no TLS. Raises InvalidInput for files that cannot be read."""
-        if not self.tls:
-            return None
-        try:
-            context = checking_context(self.tls_ca)
-            if self.tls_certificate is not None:
-                context.load_cert_chain(self.tls_certificate, self.tls_key)
-        except OSError as error:
-            raise InvalidInput("url", f"a TLS file cannot be used: {error}", "name PEM files") from error
-        return context
+        return None if self.tls is None else self.tls.context()
+
+
+def _tls(url: EngineUrl) -> ClientTls | None:
+    options = dict(url.options)
+    if options.get("tls_key") and not options.get("tls_certificate"):
+        # Up to 0.2.0 such a key only turned TLS on.
+        get_logger("incumbent").warning(
+            "tls_key is ignored without tls_certificate: add one, or remove the key"
+        )
+        del options["tls_key"]
+        options.setdefault("tls", "1")
+    return ClientTls.from_options(options)

@@ -4,7 +4,7 @@
 
 The path is the node below which everything lies (``/incumbent`` when there is none): the election ``scheduler`` queues at
 ``/services/scheduler``, where kazoo's Election and Lock queue too. Optional: ``layout=curator``, to queue with Curator's
-candidates instead; ``tls_ca``, ``tls_certificate`` and ``tls_key``, PEM files.
+candidates instead; ``tls=1``, or the PEM files ``tls_ca``, ``tls_certificate`` and ``tls_key``.
 """
 
 from __future__ import annotations

@@ -14,8 +14,9 @@ from incumbent.engines.examination import Examination, Finding, Severity, plain_
 from incumbent.engines.zookeeper import wire
 from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.session_connection import attach, dial
-from incumbent.engines.zookeeper.settings import Address, ZooKeeperSettings, parse
+from incumbent.engines.zookeeper.settings import ZooKeeperSettings, parse
 from incumbent.errors import EngineUnavailable, SessionGone
+from incumbent.net.address import Address
 
 ASK_TIMEOUT_S: Final = 3.0
 ANSWER_BYTES_MAX: Final = 65536
@@ -164,7 +165,7 @@ def _about_access(settings: ZooKeeperSettings) -> Iterator[Finding]:
         )
         yield Finding(Severity.INFO, "open-to-all", words)
     if settings.tls is None:
-        fix = "give tls_ca, and the port that is ZooKeeper's secureClientPort"
+        fix = "give tls_ca or tls=1, and the port that is ZooKeeper's secureClientPort"
         if settings.login is not None:
             yield Finding(Severity.WARNING, "password-in-clear", f"the password is sent unencrypted; {fix}")
         yield from plain_text("zookeeper", (host for host, _ in settings.hosts), fix)

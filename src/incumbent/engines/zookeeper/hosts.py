@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 
-from incumbent.engines.zookeeper.settings import Address
+from incumbent.net.address import Address
 
 
 class ZooKeeperHosts:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import msgspec
 
 from incumbent.engines.reference import PackedReference
-from incumbent.engines.zookeeper.settings import Address, TlsPaths, ZooKeeperSettings
+from incumbent.engines.tls import ClientTls
+from incumbent.engines.zookeeper.settings import ZooKeeperSettings
+from incumbent.net.address import Address
 
 
 class ZooKeeperReference(PackedReference, frozen=True, array_like=True):
@@ -32,7 +34,7 @@ class ZooKeeperReference(PackedReference, frozen=True, array_like=True):
     @property
     def settings(self) -> ZooKeeperSettings:
         """The settings with which the session can be ended."""
-        tls = None if self.tls is None else TlsPaths(*self.tls)
+        tls = None if self.tls is None else ClientTls(*self.tls)
         return ZooKeeperSettings(self.hosts, self.root, login=self.login, tls=tls)
 
     def __repr__(self) -> str:

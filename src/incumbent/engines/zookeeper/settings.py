@@ -5,43 +5,22 @@ zookeeper://user:password@host:2181,host:2181/services?layout=kazoo
 
 from __future__ import annotations
 
-import ssl
 from dataclasses import dataclass, field
 from typing import Final
 
-from incumbent.engines.tls import checking_context
+from incumbent.engines.tls import TLS_FILE_OPTIONS, TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl
 from incumbent.engines.zookeeper.layout import QueueLayout
 from incumbent.errors import InvalidInput
+from incumbent.net.address import Address
 
-OPTIONS: Final = ("layout", "tls_ca", "tls_certificate", "tls_key")
+__all__ = ["OPTIONS", "Address", "ZooKeeperSettings", "parse", "parse_text"]
+
+OPTIONS: Final = ("layout", *TLS_OPTIONS)
 PORT: Final = 2181
 ROOT: Final = "/incumbent"
 ROOT_BYTES_MAX: Final = 512
 EXAMPLE: Final = "zookeeper://host:2181,host:2181/services"
-Address = tuple[str, int]
-"""Host and port."""
-
-
-@dataclass(frozen=True, slots=True)
-class TlsPaths:
-    """PEM files on this host."""
-
-    ca: str
-    certificate: str | None
-    key: str | None
-
-    def context(self) -> ssl.SSLContext:
-        """Raises InvalidInput when a file cannot be used."""
-        try:
-            context = checking_context(self.ca)
-            if self.certificate is not None:
-                context.load_cert_chain(self.certificate, self.key)
-        except OSError as error:  # ssl.SSLError is one
-            raise InvalidInput(
-                "tls_ca", f"or the certificate cannot be used: {error}", "name PEM files that can be read"
-            ) from error
-        return context
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +29,7 @@ class ZooKeeperSettings:
     root: str = ROOT  # absolute, without a slash at its end
     layout: QueueLayout = QueueLayout.KAZOO
     login: str | None = field(default=None, repr=False)  # user:password
-    tls: TlsPaths | None = None
+    tls: ClientTls | None = None
 
 
 def parse(url: str) -> ZooKeeperSettings:
@@ -100,12 +79,10 @@ def _layout(text: str) -> QueueLayout:
         raise InvalidInput("layout", f"{text[:40]!r} is none", f"write {known}") from None
 
 
-def _tls(parsed: EngineUrl) -> TlsPaths | None:
-    ca, certificate, key = (parsed.options.get(option) for option in ("tls_ca", "tls_certificate", "tls_key"))
-    if ca is None and certificate is None and key is None:
-        return None
-    if not ca:
-        raise InvalidInput("tls_ca", "is missing", "name the PEM file with the authority to trust")
-    if (certificate is None) != (key is None):
-        raise InvalidInput("tls_certificate", "and tls_key come together", "name both, or neither")
-    return TlsPaths(ca, certificate, key)
+def _tls(parsed: EngineUrl) -> ClientTls | None:
+    tls = ClientTls.from_options(parsed.options)
+    if tls is None and parsed.options.keys() & TLS_FILE_OPTIONS:  # an unset variable must not turn TLS off
+        raise InvalidInput(
+            "tls_ca", "is empty", "name the PEM file with the authority to trust, or write tls=1"
+        )
+    return tls
