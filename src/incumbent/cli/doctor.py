@@ -12,7 +12,6 @@ from incumbent.cli.options import find_url
 from incumbent.engines import registry
 from incumbent.engines.api import Guarantees
 from incumbent.engines.examination import Examination, Severity
-from incumbent.engines.url import EngineUrl
 from incumbent.errors import EngineUnavailable, Unsupported
 from incumbent.leadership.doctor import Diagnosis, Measured, Proposal, Spread, diagnose
 from incumbent.text import join_lines
@@ -24,7 +23,7 @@ EXIT_FAULT: Final = 1
 def doctor(arguments: argparse.Namespace) -> int:
     """Examine the engine, and print the findings. 0: suitable for elections; 1: a fault was found. Raises IncumbentError."""
     url = find_url(arguments.url)
-    shown = str(EngineUrl.parse(url))
+    shown = str(registry.resolve(url))
     diagnosis = asyncio.run(_diagnose(url, write=arguments.write))
     if arguments.json:
         print(json.dumps(_as_json(shown, diagnosis), indent=1))
@@ -36,7 +35,7 @@ def doctor(arguments: argparse.Namespace) -> int:
 def engine(arguments: argparse.Namespace) -> int:
     """Raise the incarnation, and print it. Raises IncumbentError."""
     url = find_url(arguments.url)
-    shown = str(EngineUrl.parse(url))
+    shown = str(registry.resolve(url))
     incarnation = asyncio.run(registry.bump(url))
     if arguments.json:
         print(json.dumps({"url": shown, "incarnation": incarnation}, indent=1))

@@ -3,12 +3,16 @@
 An engine is a package with ``async def connect(url: str) -> Engine`` and a module ``ender`` with
 ``def make_ender() -> Ender``. The built-in engines are listed here. Other packages register their ``connect`` in the entry-point
 group ``incumbent.engines``, under the name of their scheme. An engine is imported when it is first used.
+
+Built-in engines split `connect` into ``read_settings(url)``, ``check_driver(settings)`` if they need one, and
+``open_engine(settings)``. So `resolve` can validate a URL at start-up, and the result is used from then on.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import fields
+from contextlib import suppress
+from dataclasses import dataclass, fields
 from importlib import import_module
 from importlib.util import find_spec
 from types import ModuleType
@@ -17,7 +21,7 @@ from urllib.parse import urlencode
 
 from incumbent.engines.api import Ender, Engine, Guarantees
 from incumbent.engines.examination import Examination
-from incumbent.engines.url import scheme_of
+from incumbent.engines.url import EngineUrl, read_url, scheme_of
 from incumbent.errors import InvalidInput, Unsupported
 
 ENTRY_POINT_GROUP: Final = "incumbent.engines"
@@ -34,23 +38,58 @@ REQUIRABLE: Final = tuple(f.name for f in fields(Guarantees) if f.type in (bool,
 """The guarantees that a caller can require: those that are true or false."""
 
 
-def check_url(url: str, *, require: Iterable[str] = ()) -> None:
+@dataclass(frozen=True, slots=True, repr=False)
+class ResolvedUrl:
+    """A URL that `resolve` has read. ``str`` hides its secrets."""
+
+    text: str  # with its secrets
+    scheme: str
+    parsed: EngineUrl | None  # None: a third-party engine's own syntax
+    settings: object | None = None  # None: the engine reads the text itself
+
+    def __str__(self) -> str:
+        return f"{self.scheme}://…" if self.parsed is None else str(self.parsed)
+
+    def __repr__(self) -> str:
+        return f"ResolvedUrl({str(self)!r})"
+
+
+def resolve(url: str | ResolvedUrl) -> ResolvedUrl:
+    """Find the engine and parse the URL, unless that is already done. Opens no file or connection. Raises InvalidInput."""
+    if isinstance(url, ResolvedUrl):
+        return url
+    scheme = scheme_of(url)
+    module, _ = _find(scheme)
+    if scheme in BUILT_IN and hasattr(package := import_module(module), "read_settings"):
+        parsed = read_url(url)
+        return ResolvedUrl(url, scheme, parsed, package.read_settings(parsed))
+    with suppress(InvalidInput):
+        return ResolvedUrl(url, scheme, EngineUrl.parse(url))
+    return ResolvedUrl(url, scheme, None)
+
+
+def check_url(url: str | ResolvedUrl, *, require: Iterable[str] = ()) -> None:
     """Validate a URL at start-up, without contacting a server or creating anything.
 
-    Calls ``check_engine_url(url)`` in the engine's package. For an engine without that function, only the
+    For a third-party engine this calls ``check_engine_url(url)`` in its package. Without that function, only the
     scheme and the import are checked. Files that the URL names need not exist until the first connection.
 
     Raises InvalidInput for a wrong scheme, option or guarantee name, and Unsupported for a missing driver.
     """
     _guarantee_names(require)
-    scheme = scheme_of(url)
-    module, _ = _find(scheme)
+    url = resolve(url)
+    module, _ = _find(url.scheme)
     try:
         package = import_module(module)
     except ImportError as error:
-        raise Unsupported(f"{scheme}:// cannot be loaded: {error}; install the missing package") from error
-    if hasattr(package, "check_engine_url"):
-        package.check_engine_url(url)
+        raise Unsupported(
+            f"{url.scheme}:// cannot be loaded: {error}; install the missing package"
+        ) from error
+    if url.settings is None:
+        if hasattr(package, "check_engine_url"):
+            package.check_engine_url(url.text)
+    elif hasattr(package, "check_driver"):
+        package.check_driver(url.settings)
 
 
 async def try_out(url: str) -> Engine:
@@ -75,21 +114,27 @@ async def _opened_by(wanted: str, url: str) -> Engine:
     return cast(Engine, await getattr(package, wanted, getattr(package, function))(url))
 
 
-async def connect(url: str, *, require: Iterable[str] = (), **options: object) -> Engine:
+async def connect(url: str | ResolvedUrl, *, require: Iterable[str] = (), **options: object) -> Engine:
     """Open the engine. `options` are added to the options of the URL.
 
     `require` names fields of `Guarantees` that must be true.
     Raises InvalidInput for an unknown scheme, option or guarantee, Unsupported when the engine lacks a required guarantee.
     """
     required = _guarantee_names(require)
-    module, function = _find(scheme_of(url))
     if options:
-        url += ("&" if "?" in url else "?") + urlencode({name: str(v) for name, v in options.items()})
-    engine = cast(Engine, await getattr(import_module(module), function)(url))
+        text = url if isinstance(url, str) else url.text
+        url = text + ("&" if "?" in text else "?") + urlencode({name: str(v) for name, v in options.items()})
+    url = resolve(url)
+    module, function = _find(url.scheme)
+    package = import_module(module)
+    opening = (
+        getattr(package, function)(url.text) if url.settings is None else package.open_engine(url.settings)
+    )
+    engine = cast(Engine, await opening)
     missing = [name for name in required if not getattr(engine.guarantees, name)]
     if missing:
         await engine.close()
-        raise Unsupported(f"{scheme_of(url)}:// does not guarantee {', '.join(missing)}, which was required")
+        raise Unsupported(f"{url.scheme}:// does not guarantee {', '.join(missing)}, which was required")
     return engine
 
 

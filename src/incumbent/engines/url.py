@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import parse_qsl, unquote
 
@@ -39,6 +39,7 @@ class EngineUrl:
     options: Mapping[str, str]
     user: str | None = None
     password: str | None = None
+    text: str = field(default="", compare=False)  # what was parsed, with its secrets
 
     @classmethod
     def parse(cls, url: str) -> EngineUrl:
@@ -68,6 +69,7 @@ class EngineUrl:
             options,
             unquote(user) or None,
             unquote(password) or None,
+            url,
         )
 
     def allow_options(self, known: Collection[str]) -> None:
@@ -108,12 +110,9 @@ class EngineUrl:
         return f"EngineUrl({str(self)!r})"
 
 
-def shown(url: str) -> str:
-    """`url` without its secrets. Of a URL that cannot be parsed only the scheme is shown."""
-    try:
-        return str(EngineUrl.parse(url))
-    except InvalidInput:
-        return f"{url.partition('://')[0]}://…"
+def read_url(url: str | EngineUrl) -> EngineUrl:
+    """Parse the URL of a built-in engine, unless this function has already done so. Raises InvalidInput(field="url")."""
+    return url if isinstance(url, EngineUrl) else EngineUrl.parse(url)
 
 
 def scheme_of(url: str) -> str:

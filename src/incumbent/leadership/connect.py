@@ -17,7 +17,7 @@ from incumbent.durations import Duration, seconds
 from incumbent.engines import registry
 from incumbent.engines.api import Engine, Guarantees, Ref
 from incumbent.engines.inputs import check_ttl
-from incumbent.engines.url import scheme_of, shown
+from incumbent.engines.registry import ResolvedUrl
 from incumbent.errors import IncumbentError, InvalidInput, Unsupported
 from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.context import ClientContext
@@ -83,9 +83,10 @@ def connect(
         raise InvalidInput("guardian", "needs a URL to end sessions by", "give a URL, not an engine object")
     if engine is not None and required:
         raise InvalidInput("require", "works only with a URL", "check the engine object's own guarantees")
-    if url is not None:
+    resolved = None if url is None else registry.resolve(url)
+    if resolved is not None:
         try:
-            registry.check_url(url, require=required)
+            registry.check_url(resolved, require=required)
         except Unsupported as error:
             # A module that calls `connect` on import must still load in processes that never use the engine.
             log.warning("connecting will fail: %s", error)
@@ -95,7 +96,7 @@ def connect(
 
         path = path_of(resume)
     return _connected(
-        url, ttl_s, require=required, guardian=guardian, resume=path, engine=engine, world=world
+        resolved, ttl_s, require=required, guardian=guardian, resume=path, engine=engine, world=world
     )
 
 
@@ -103,7 +104,7 @@ def connect_supervisor(url: str, *, ttl: Duration, trees: TreeProofs) -> Abstrac
     """As `connect`, for a process whose work runs in other processes, which may outlive it. So its own death proves nothing: no engine
     ends its sessions for that, and the guardian does so when `trees` are dead, too."""
     return _connected(
-        url,
+        registry.resolve(url),
         check_ttl(seconds("ttl", ttl)),
         require=(),
         guardian=None,
@@ -206,7 +207,7 @@ def context_of(cluster: Cluster) -> ClientContext:
 
 @asynccontextmanager
 async def _connected(
-    url: str | None,
+    url: ResolvedUrl | None,
     ttl: float,
     *,
     require: tuple[str, ...],
@@ -234,14 +235,14 @@ async def _connected(
         death_watch = (
             None
             if url is None
-            else await _death_watch(scheme_of(url), engine, stack, wanted=guardian, trees=trees)
+            else await _death_watch(url.scheme, engine, stack, wanted=guardian, trees=trees)
         )
         tasks = Tasks()
         watches = [watch for watch in (session_file, death_watch) if watch is not None]
         engine_status = EngineStatus(world.clock)
         sessions = SessionPool(engine, world, tasks, engine_status, ttl=ttl, death_watches=watches)
         history_writer = HistoryWriter(engine, world.rng, world.wall_ms, tasks, ttl)
-        tokens = SeenTokens() if url is None else seen_at(url)
+        tokens = SeenTokens() if url is None else seen_at(url.text)
         context = ClientContext(
             engine,
             world,
@@ -251,7 +252,7 @@ async def _connected(
             ttl,
             engine_status,
             tokens,
-            "" if url is None else shown(url),
+            "" if url is None else str(url),
         )
         if session_file is not None:
             tasks.spawn(session_file.end_former(engine, world), "incumbent-resume")

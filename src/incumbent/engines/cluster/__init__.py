@@ -14,11 +14,12 @@ For both: ``tls_certificate``, ``tls_key`` and ``tls_ca``, three PEM files.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from incumbent.engines.api import Engine
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
-from incumbent.engines.url import EngineUrl
+from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address, address_of
 from incumbent.net.tls import TlsFiles
@@ -43,6 +44,23 @@ COUNT_LIMIT_MAX: Final = 1_000_000_000
 BYTE_LIMIT_MAX: Final = 1 << 40
 
 
+@dataclass(frozen=True, slots=True)
+class RemoteSettings:
+    """How a client reaches a running cluster."""
+
+    seeds: list[Address]
+    cluster: str  # empty: any
+    tls: TlsFiles | None
+    secret_file: str | None
+    insecure: bool
+
+    def read_secrets(self) -> tuple[str, ...]:
+        """Raises InvalidInput."""
+        from incumbent.voter.transport.access import read_secret
+
+        return () if self.secret_file is None else (read_secret(self.secret_file),)
+
+
 async def connect(url: str) -> Engine:
     """With hosts in the URL: find the running cluster. Raises InvalidInput; EngineUnavailable if no member of a formed cluster answers;
     IdentityMismatch if it is another cluster.
@@ -53,35 +71,33 @@ async def connect(url: str) -> Engine:
     Raises InvalidInput before anything is written, which names the part of the URL and the fix; IdentityMismatch if the directory is another
     node's; StorageCorrupt.
     """
-    if EngineUrl.parse(url).hosts:
-        seeds, cluster = parse_remote(url)
+    return await open_engine(read_settings(url))
+
+
+async def open_engine(settings: RemoteSettings | VoterConfig) -> Engine:
+    if isinstance(settings, RemoteSettings):
         from incumbent.engines.cluster.remote import open_remote
-        from incumbent.voter.transport.access import read_secret
 
-        parsed = EngineUrl.parse(url)
-        file = parsed.options.get("secret_file")
-        secrets = () if file is None else (read_secret(file),)
-        return await open_remote(seeds, cluster, _tls(parsed), secrets, insecure=_flag(parsed, "insecure"))
-    config = parse(url)
-    from incumbent.engines.cluster.voter_link import open_engine
+        return await open_remote(
+            settings.seeds,
+            settings.cluster,
+            settings.tls,
+            settings.read_secrets(),
+            insecure=settings.insecure,
+        )
+    from incumbent.engines.cluster.voter_link import open_engine as start_voter
 
-    return await open_engine(config)
-
-
-def check_engine_url(url: str) -> None:
-    """See `registry.check_url`."""
-    parsed = EngineUrl.parse(url)
-    if parsed.hosts:
-        parse_remote(url)
-        _tls(parsed)
-        _flag(parsed, "insecure")
-    else:
-        parse(url)
+    return await start_voter(settings)
 
 
-def parse_remote(url: str) -> tuple[list[tuple[str, int]], str]:
-    """The addresses in `url`, and the cluster's name if there is one. Raises InvalidInput."""
-    parsed = EngineUrl.parse(url)
+def read_settings(url: str | EngineUrl) -> RemoteSettings | VoterConfig:
+    """Raises InvalidInput."""
+    parsed = read_url(url)
+    return parse_remote(parsed) if parsed.hosts else parse(parsed)
+
+
+def parse_remote(parsed: EngineUrl) -> RemoteSettings:
+    """Raises InvalidInput."""
     parsed.allow_options(REMOTE_OPTIONS)
     if parsed.user is not None or parsed.password is not None:
         raise InvalidInput("url", "names a user, and a cluster has none", f"write {REMOTE_EXAMPLE}")
@@ -92,12 +108,15 @@ def parse_remote(url: str) -> tuple[list[tuple[str, int]], str]:
     seeds = [(host.name, host.port) for host in parsed.hosts if host.port is not None]
     if len(seeds) != len(parsed.hosts):
         raise InvalidInput("url", "names a host without a port", f"write {REMOTE_EXAMPLE}")
-    return seeds, parsed.options.get("cluster", "")
+    options = parsed.options
+    return RemoteSettings(
+        seeds, options.get("cluster", ""), _tls(parsed), options.get("secret_file"), _flag(parsed, "insecure")
+    )
 
 
-def parse(url: str) -> VoterConfig:
+def parse(url: str | EngineUrl) -> VoterConfig:
     """The configuration of the voter that `url` describes. Raises InvalidInput."""
-    parsed = EngineUrl.parse(url)
+    parsed = read_url(url)
     parsed.allow_options(OPTIONS)
     if parsed.user is not None or parsed.password is not None:
         raise InvalidInput("url", "names a user, and a cluster has none", f"write {EXAMPLE}")

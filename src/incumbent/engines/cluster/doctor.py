@@ -6,13 +6,12 @@ import asyncio
 from typing import Any, Final
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
-from incumbent.engines.cluster import REMOTE_EXAMPLE, REMOTE_OPTIONS, parse_remote
+from incumbent.engines.cluster import REMOTE_EXAMPLE, parse_remote
 from incumbent.engines.examination import Examination, Finding, Severity, plain_text
-from incumbent.engines.url import EngineUrl
+from incumbent.engines.url import read_url
 from incumbent.errors import InvalidInput
-from incumbent.net.tls import Tls, TlsFiles
+from incumbent.net.tls import Tls
 from incumbent.voter.client.operator import Operator
-from incumbent.voter.transport.access import read_secret
 
 TIMEOUT_S: Final = 10.0
 ELECTION_PATIENCE_S: Final = 3.0
@@ -23,21 +22,19 @@ VOTERS_SAFE: Final = 3
 
 async def examine(url: str) -> Examination:
     """Examine a cluster through the addresses of its members. Raises InvalidInput, also for a URL that embeds a voter; EngineUnavailable."""
-    parsed = EngineUrl.parse(url)
+    parsed = read_url(url)
     if not parsed.hosts:
         raise InvalidInput(
             "url", "embeds a voter, which is not started for this", f"name the members: {REMOTE_EXAMPLE}"
         )
-    parsed.allow_options(REMOTE_OPTIONS)
-    seeds, cluster = parse_remote(url)
-    files = TlsFiles.of(*(parsed.options.get(f"tls_{part}") for part in ("certificate", "key", "ca")))
-    secret = parsed.options.get("secret_file")
+    settings = parse_remote(parsed)
+    seeds, files = settings.seeds, settings.tls
     operator = Operator(
-        cluster,
+        settings.cluster,
         seeds,
         asyncio.get_running_loop().time() + TIMEOUT_S,
         tls=None if files is None else Tls(files),
-        secrets=() if secret is None else (read_secret(secret),),
+        secrets=settings.read_secrets(),
     )
     fix = "give the nodes certificates, and tls_certificate, tls_key and tls_ca"
     unencrypted = plain_text("cluster", (host for host, _ in seeds), fix) if files is None else ()

@@ -9,20 +9,21 @@ Optional: a login (``etcd://user:password@…``), ``names=plain``, and TLS: ``tl
 from __future__ import annotations
 
 from incumbent.engines.api import Engine
-from incumbent.engines.etcd.settings import ENDPOINTS_MAX, OPTIONS, parse
+from incumbent.engines.etcd.layout import EtcdLayout
+from incumbent.engines.etcd.settings import ENDPOINTS_MAX, OPTIONS, EtcdSettings, parse
 
-__all__ = ["ENDPOINTS_MAX", "OPTIONS", "check_engine_url", "connect", "parse"]
+__all__ = ["ENDPOINTS_MAX", "OPTIONS", "connect", "open_engine", "parse", "read_settings"]
 
-
-def check_engine_url(url: str) -> None:
-    """See `registry.check_url`."""
-    parse(url)
+read_settings = parse
 
 
 async def connect(url: str) -> Engine:
     """Raises InvalidInput naming the part of the URL and the fix, EngineUnavailable when no member with a quorum behind it
     answers, NotAllowed when the login is refused."""
-    settings, layout, timeout_s = parse(url)
+    return await open_engine(parse(url))
+
+
+async def open_engine(settings: tuple[EtcdSettings, EtcdLayout, float]) -> Engine:
     from incumbent.engines.etcd.engine import EtcdEngine
 
-    return await EtcdEngine.open(settings, layout, timeout_s)
+    return await EtcdEngine.open(*settings)

@@ -8,7 +8,7 @@ import msgspec
 
 from incumbent.engines.etcd.layout import EtcdLayout
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
-from incumbent.engines.url import EngineUrl
+from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address, show_address
 
@@ -38,9 +38,9 @@ class EtcdSettings(msgspec.Struct, frozen=True, array_like=True):
         return f"Access({self})"
 
 
-def parse(url: str) -> tuple[EtcdSettings, EtcdLayout, float]:
+def parse(url: str | EngineUrl) -> tuple[EtcdSettings, EtcdLayout, float]:
     """Where the members are and how to speak to them, where the keys lie, seconds per call. Raises InvalidInput."""
-    parsed = EngineUrl.parse(url)
+    parsed = read_url(url)
     parsed.allow_options(OPTIONS)
     if not parsed.hosts:
         raise InvalidInput("url", "names no host", f"write {EXAMPLE}")

@@ -13,19 +13,20 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from incumbent.engines.api import Engine
-from incumbent.engines.kubernetes.settings import OPTIONS, parse, parse_text
+from incumbent.engines.kubernetes.settings import OPTIONS, KubernetesSettings, parse, parse_text
 from incumbent.errors import InvalidInput, Unsupported
 
-__all__ = ["OPTIONS", "check_engine_url", "connect", "parse"]
+__all__ = ["OPTIONS", "check_driver", "connect", "open_engine", "parse", "read_settings"]
+
+read_settings = parse_text
 
 
-def check_engine_url(url: str) -> None:
-    """See `registry.check_url`."""
-    parse_text(url)
+def check_driver(settings: tuple[KubernetesSettings, float]) -> None:
+    """Raises Unsupported if the kubeconfig is YAML and PyYAML is missing."""
     if find_spec("yaml") is not None:
         return
     try:
-        paths = parse(url)[0].kubeconfig.split(os.pathsep)
+        paths = settings[0].located().kubeconfig.split(os.pathsep)
         contents = [Path(path).read_bytes().strip() for path in paths if path]
     except (InvalidInput, OSError):
         return  # the kubeconfig may be written before the first connection
@@ -39,7 +40,11 @@ async def connect(url: str) -> Engine:
     Raises InvalidInput for a wrong URL or kubeconfig, EngineUnavailable when the API server does not answer, NotAllowed when
     the Role is missing, Unsupported when its resourceVersions are no integers.
     """
-    settings, timeout_s = parse(url)
+    return await open_engine(read_settings(url))
+
+
+async def open_engine(settings: tuple[KubernetesSettings, float]) -> Engine:
     from incumbent.engines.kubernetes.engine import KubernetesEngine
 
-    return await KubernetesEngine.open(settings, call_timeout_s=timeout_s)
+    given, timeout_s = settings
+    return await KubernetesEngine.open(given.located(), call_timeout_s=timeout_s)

@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from incumbent.engines.url import EngineUrl
+from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 
 OPTIONS: Final = ("kubeconfig", "context", "timeout")
@@ -24,6 +24,10 @@ class KubernetesSettings(msgspec.Struct, frozen=True, array_like=True):
     context: str  # "" = the current one
     namespace: str
 
+    def located(self) -> KubernetesSettings:
+        """These settings with the kubeconfig that `find_settings` finds. Raises InvalidInput."""
+        return find_settings(self.kubeconfig, self.context, self.namespace)
+
     def url(self, namespace: str) -> str:
         """The URL with these settings."""
         options = {"kubeconfig": self.kubeconfig, "context": self.context}
@@ -31,15 +35,15 @@ class KubernetesSettings(msgspec.Struct, frozen=True, array_like=True):
         return f"kubernetes://{namespace}" + (f"?{query}" if query else "")
 
 
-def parse(url: str) -> tuple[KubernetesSettings, float]:
+def parse(url: str | EngineUrl) -> tuple[KubernetesSettings, float]:
     """Where the Leases are, and how long a call may take in seconds. Raises InvalidInput."""
     given, timeout_s = parse_text(url)
-    return find_settings(given.kubeconfig, given.context, given.namespace), timeout_s
+    return given.located(), timeout_s
 
 
-def parse_text(url: str) -> tuple[KubernetesSettings, float]:
+def parse_text(url: str | EngineUrl) -> tuple[KubernetesSettings, float]:
     """Like `parse`, but does not look for the kubeconfig."""
-    parsed = EngineUrl.parse(url)
+    parsed = read_url(url)
     parsed.allow_options(OPTIONS)
     if parsed.user is not None or parsed.password is not None:
         raise InvalidInput("url", "names a user", f"credentials come from a kubeconfig or the pod: {EXAMPLE}")

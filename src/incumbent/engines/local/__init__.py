@@ -11,17 +11,19 @@ records the boot in which it was used: sessions of an earlier boot are over, bec
 from __future__ import annotations
 
 from pathlib import Path
+from typing import NamedTuple
 
 from incumbent.engines.api import Engine
-from incumbent.engines.url import EngineUrl
+from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 
 OPTIONS = ("busy_timeout", "detect_death")
 
 
-def check_engine_url(url: str) -> None:
-    """See `registry.check_url`."""
-    parse(url)
+class LocalSettings(NamedTuple):
+    directory: Path
+    busy_timeout_s: float
+    detect_death: bool
 
 
 async def connect(url: str) -> Engine:
@@ -30,16 +32,19 @@ async def connect(url: str) -> Engine:
     Raises InvalidInput for a wrong URL, a network file system, or a directory or file that others own; Unsupported if the
     kernel does not identify the boot; StorageCorrupt for a damaged file. Writes nothing before these checks.
     """
-    directory, busy_timeout_s = parse(url)
+    return await open_engine(read_settings(url))
+
+
+async def open_engine(settings: LocalSettings) -> Engine:
     from incumbent.engines.local.engine import LocalEngine
 
-    detect_death = EngineUrl.parse(url).options.get("detect_death") != "no"
+    directory, busy_timeout_s, detect_death = settings
     return await LocalEngine.open(directory, busy_timeout_s=busy_timeout_s, detect_death=detect_death)
 
 
 async def look(url: str) -> Engine:
     """As `connect`, but create nothing. Raises NeverUsed if there is no database."""
-    directory, busy_timeout_s = parse(url)
+    directory, busy_timeout_s, _ = read_settings(url)
     from incumbent.engines.local.engine import LocalEngine
 
     return await LocalEngine.open(directory, busy_timeout_s=busy_timeout_s, look=True)
@@ -48,19 +53,19 @@ async def look(url: str) -> Engine:
 async def try_out(url: str) -> Engine:
     """As `connect`, for measurements. If the directory was never used, measures a temporary one on the same disk: a directory that
     root creates before the service's first start would be closed to the service."""
-    directory, busy_timeout_s = parse(url)
+    settings = read_settings(url)
     from incumbent.engines.local.directory import is_used, temporary_beside
     from incumbent.engines.local.engine import LocalEngine
 
-    if is_used(directory):
-        return await connect(url)
-    temporary = temporary_beside(directory)
-    return await LocalEngine.open(temporary, busy_timeout_s=busy_timeout_s, remove=True)
+    if is_used(settings.directory):
+        return await open_engine(settings)
+    temporary = temporary_beside(settings.directory)
+    return await LocalEngine.open(temporary, busy_timeout_s=settings.busy_timeout_s, remove=True)
 
 
-def parse(url: str) -> tuple[Path, float]:
-    """The directory and the busy timeout in seconds. Raises InvalidInput(field="url")."""
-    parsed = EngineUrl.parse(url)
+def read_settings(url: str | EngineUrl) -> LocalSettings:
+    """Raises InvalidInput(field="url")."""
+    parsed = read_url(url)
     parsed.allow_options(OPTIONS)
     if parsed.hosts or parsed.user is not None:
         raise InvalidInput("url", "local:// takes no host", "write local:///absolute/directory")
@@ -70,4 +75,5 @@ def parse(url: str) -> tuple[Path, float]:
         raise InvalidInput(
             "url", "detect_death is neither yes nor no", "write detect_death=no, or leave it out"
         )
-    return Path(parsed.path), parsed.seconds("busy_timeout", 5.0)
+    detect_death = parsed.options.get("detect_death") != "no"
+    return LocalSettings(Path(parsed.path), parsed.seconds("busy_timeout", 5.0), detect_death)

@@ -9,7 +9,7 @@ from typing import Final
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.examination import Examination, Finding, Severity
-from incumbent.engines.local import look, parse
+from incumbent.engines.local import look, read_settings
 from incumbent.engines.local.boot import this_boot
 from incumbent.engines.local.directory import is_used, nearest, prepare_directory
 from incumbent.system.clock import BoottimeClock
@@ -20,7 +20,7 @@ FREE_BYTES_LOW: Final = 100 * 1024 * 1024
 
 async def examine(url: str) -> Examination:
     """Creates nothing. Raises what `connect` raises."""
-    directory, _ = parse(url)
+    directory = read_settings(url).directory
     this_boot()
     if is_used(directory):
         await (await look(url)).close()

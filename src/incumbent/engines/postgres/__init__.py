@@ -14,13 +14,9 @@ from incumbent.engines.api import Engine
 from incumbent.engines.postgres.settings import OPTIONS, PostgresSettings
 from incumbent.errors import Unsupported
 
-__all__ = ["OPTIONS", "check_engine_url", "connect"]
+__all__ = ["OPTIONS", "check_driver", "connect", "open_engine", "read_settings"]
 
-
-def check_engine_url(url: str) -> None:
-    """See `registry.check_url`."""
-    PostgresSettings.parse(url)
-    _require_driver()
+read_settings = PostgresSettings.parse
 
 
 async def connect(url: str) -> Engine:
@@ -29,23 +25,22 @@ async def connect(url: str) -> Engine:
     Raises InvalidInput for a wrong URL; Unsupported if the client library is missing, the database is not in UTF-8, or the URL says
     standby=synchronous and there is no synchronous standby; NotAllowed, EngineUnavailable.
     """
-    return await _open(url, look=False)
+    return await open_engine(read_settings(url))
 
 
 async def look(url: str) -> Engine:
     """As `connect`, but create nothing. Raises NeverUsed if the schema is missing."""
-    return await _open(url, look=True)
+    return await open_engine(read_settings(url), look=True)
 
 
-async def _open(url: str, *, look: bool) -> Engine:
-    settings = PostgresSettings.parse(url)
-    _require_driver()
+async def open_engine(settings: PostgresSettings, *, look: bool = False) -> Engine:
+    check_driver(settings)
     from incumbent.engines.postgres.engine import PostgresEngine
 
     return await PostgresEngine.open(settings, look=look)
 
 
-def _require_driver() -> None:
+def check_driver(_: PostgresSettings) -> None:
     try:
         import_module("psycopg")
     except ImportError as error:  # also raised when psycopg is installed but libpq is not

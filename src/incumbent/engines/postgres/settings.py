@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias, cast, get_args
 
-from incumbent.engines.url import EngineUrl
+from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 
 HostParameters: TypeAlias = dict[str, str]
@@ -59,9 +59,9 @@ class PostgresSettings:
         return f'"{self.schema}"'
 
     @classmethod
-    def parse(cls, url: str) -> PostgresSettings:
+    def parse(cls, url: str | EngineUrl) -> PostgresSettings:
         """Raises InvalidInput(field="url")."""
-        parsed = EngineUrl.parse(url)
+        parsed = read_url(url)
         parsed.allow_options(OPTIONS)
         schema = parsed.options.get("schema", "incumbent")
         if not _SCHEMA.fullmatch(schema) or schema.startswith("pg_"):
@@ -78,7 +78,7 @@ class PostgresSettings:
         for name, value in _DEFAULTS.items():
             parameters.setdefault(name, value)
         return cls(
-            url,
+            parsed.text,
             str(parsed),
             places or ({},),
             parameters,

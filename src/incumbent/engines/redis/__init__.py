@@ -8,12 +8,9 @@ from __future__ import annotations
 from incumbent.engines.api import Engine
 from incumbent.engines.redis.settings import OPTIONS, RedisSettings
 
-__all__ = ["OPTIONS", "check_engine_url", "connect"]
+__all__ = ["OPTIONS", "connect", "open_engine", "read_settings"]
 
-
-def check_engine_url(url: str) -> None:
-    """See `registry.check_url`."""
-    RedisSettings.parse(url)
+read_settings = RedisSettings.parse
 
 
 async def connect(url: str) -> Engine:
@@ -21,6 +18,10 @@ async def connect(url: str) -> Engine:
 
     Raises InvalidInput for a wrong URL, Unsupported for data of another format, NotAllowed for a wrong password, EngineUnavailable.
     """
+    return await open_engine(read_settings(url))
+
+
+async def open_engine(settings: RedisSettings) -> Engine:
     from incumbent.engines.redis.engine import RedisEngine
 
-    return await RedisEngine.open(RedisSettings.parse(url))
+    return await RedisEngine.open(settings)

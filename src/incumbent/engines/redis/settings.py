@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
-from incumbent.engines.url import EngineUrl
+from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 from incumbent.text import get_logger
 
@@ -34,9 +34,9 @@ class RedisSettings:
     tls: ClientTls | None
 
     @classmethod
-    def parse(cls, url: str) -> RedisSettings:
+    def parse(cls, url: str | EngineUrl) -> RedisSettings:
         """Raises InvalidInput(field="url")."""
-        parsed = EngineUrl.parse(url)
+        parsed = read_url(url)
         parsed.allow_options(OPTIONS)
         if len(parsed.hosts) != 1:
             raise InvalidInput("url", f"names {len(parsed.hosts)} hosts", "write redis://host:6379/0")
@@ -53,7 +53,7 @@ class RedisSettings:
             raise InvalidInput("url", f"accept={accept!r} is not known", f"use accept={ADVISORY}")
         host = parsed.hosts[0]
         return cls(
-            url, str(parsed), host.name, host.port or 6379, int(database), parsed.user, parsed.password, namespace,
+            parsed.text, str(parsed), host.name, host.port or 6379, int(database), parsed.user, parsed.password, namespace,
             parsed.seconds("timeout", 5.0), accept == ADVISORY, _tls(parsed),
         )  # fmt: skip
 

@@ -12,41 +12,37 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from incumbent.engines.zookeeper.settings import OPTIONS, parse, parse_text
+from incumbent.engines.zookeeper.settings import OPTIONS, ZooKeeperSettings, parse_text
 from incumbent.errors import Unsupported
 
-__all__ = ["OPTIONS", "check_engine_url", "connect"]
+__all__ = ["OPTIONS", "check_driver", "connect", "open_engine", "read_settings"]
 
 if TYPE_CHECKING:
     from incumbent.engines.api import Engine
 
-
-def check_engine_url(url: str) -> None:
-    """See `registry.check_url`."""
-    parse_text(url)
-    _require_driver()
+read_settings = parse_text
 
 
 async def connect(url: str) -> Engine:
     """Raises InvalidInput naming the part of the URL and the fix, EngineUnavailable when no server with a quorum behind it
     answers, NotAllowed, Unsupported when kazoo is not installed."""
-    return await _open(url, look=False)
+    return await open_engine(read_settings(url))
 
 
 async def look(url: str) -> Engine:
     """As `connect`, for reading only: no node is created. Raises InvalidInput when there is nothing to read."""
-    return await _open(url, look=True)
+    return await open_engine(read_settings(url), look=True)
 
 
-async def _open(url: str, *, look: bool) -> Engine:
-    settings = parse(url)
-    _require_driver()
+async def open_engine(settings: ZooKeeperSettings, *, look: bool = False) -> Engine:
+    settings.check_files()
+    check_driver(settings)
     from incumbent.engines.zookeeper.engine import ZooKeeperEngine
 
     return await ZooKeeperEngine.open(settings, look=look)
 
 
-def _require_driver() -> None:
+def check_driver(_: ZooKeeperSettings) -> None:
     try:
         import_module("kazoo")
     except ImportError as error:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from incumbent.engines.tls import TLS_FILE_OPTIONS, TLS_OPTIONS, ClientTls
-from incumbent.engines.url import EngineUrl
+from incumbent.engines.url import EngineUrl, read_url
 from incumbent.engines.zookeeper.layout import QueueLayout
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address
@@ -31,18 +31,22 @@ class ZooKeeperSettings:
     login: str | None = field(default=None, repr=False)  # user:password
     tls: ClientTls | None = None
 
+    def check_files(self) -> None:
+        """Raises InvalidInput for a TLS file that cannot be used, with which kazoo would retry for ever."""
+        if self.tls is not None:
+            self.tls.context()
 
-def parse(url: str) -> ZooKeeperSettings:
+
+def parse(url: str | EngineUrl) -> ZooKeeperSettings:
     """Raises InvalidInput naming the part of the URL and the fix."""
     settings = parse_text(url)
-    if settings.tls is not None:
-        settings.tls.context()
+    settings.check_files()
     return settings
 
 
-def parse_text(url: str) -> ZooKeeperSettings:
+def parse_text(url: str | EngineUrl) -> ZooKeeperSettings:
     """Like `parse`, but does not open the TLS files."""
-    parsed = EngineUrl.parse(url)
+    parsed = read_url(url)
     parsed.allow_options(OPTIONS)
     if not parsed.hosts:
         raise InvalidInput("url", "names no host", f"write {EXAMPLE}")
