@@ -6,11 +6,13 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from incumbent.errors import InvalidInput
 from incumbent.ids import DEFAULT_PROTOCOL
-from incumbent.net.address import Address, address_of
+
+if TYPE_CHECKING:
+    from incumbent.net.address import Address
 
 DEFAULT_CLUSTER: Final = "incumbent"
 ENVIRONMENT_PREFIX: Final = "INCUMBENT_"
@@ -22,6 +24,8 @@ MS: Final = 1_000_000
 
 def parse_address(field: str, text: str) -> Address:
     """``host:port``, an IPv6 address in brackets. Raises InvalidInput."""
+    from incumbent.net.address import address_of  # `--help` imports this module, and no other layer
+
     return address_of(field, text, needs_brackets=True)
 
 
