@@ -23,9 +23,9 @@ from incumbent.leadership.rules.preference import (
     Preference,
     QueueEntry,
     Yield,
-    may_begin,
-    may_go_on,
-    may_stay,
+    decide_as_first,
+    decide_as_leader,
+    decide_as_waiting,
     obstacle,
     queue_of,
     successor_of,
@@ -58,43 +58,43 @@ UNFIT = CandidateInfo(eligible=False)
 
 def test_the_first_leads_unless_something_is_against_it() -> None:
     a, b, c = everybody = of(0, 0, 0)
-    assert may_begin(everybody, a, NOTHING) == Lead()
-    assert may_begin(everybody, a, PAUSED) == KeepPlace(DecisionReason.PAUSED)
-    assert may_begin(everybody, a, Control(drained=("a",))) == Yield(DecisionReason.DRAINED, "b")
-    assert may_begin(everybody, a, Control(drained=("a", "b"))) == Yield(DecisionReason.DRAINED, "c")
-    assert may_begin(everybody, a, name(c)) == Yield(DecisionReason.OTHER_NAMED, "c")
-    assert may_begin(everybody, a, name(a)) == Lead()
-    assert may_begin((a, b), a, name(c)) == Lead()  # it has gone: the word is void
-    assert may_begin(everybody, a, Control(drained=("c",), successor=name(c).successor)) == Lead()
+    assert decide_as_first(everybody, a, NOTHING) == Lead()
+    assert decide_as_first(everybody, a, PAUSED) == KeepPlace(DecisionReason.PAUSED)
+    assert decide_as_first(everybody, a, Control(drained=("a",))) == Yield(DecisionReason.DRAINED, "b")
+    assert decide_as_first(everybody, a, Control(drained=("a", "b"))) == Yield(DecisionReason.DRAINED, "c")
+    assert decide_as_first(everybody, a, name(c)) == Yield(DecisionReason.OTHER_NAMED, "c")
+    assert decide_as_first(everybody, a, name(a)) == Lead()
+    assert decide_as_first((a, b), a, name(c)) == Lead()  # it has gone: the word is void
+    assert decide_as_first(everybody, a, Control(drained=("c",), successor=name(c).successor)) == Lead()
 
 
 def test_who_is_not_to_lead_never_does_and_yields_only_to_one_who_may() -> None:
     """P43: no ineligible candidate is elected, and if none may lead, none moves in circles."""
     a, b = everybody = queue(("a", UNFIT), ("b", CandidateInfo()))
-    assert may_begin(everybody, a, NOTHING) == Yield(DecisionReason.INELIGIBLE, "b")
-    assert may_begin((a,), a, NOTHING) == KeepPlace(DecisionReason.INELIGIBLE)
-    assert may_begin(everybody, a, Control(drained=("b",))) == KeepPlace(DecisionReason.INELIGIBLE)
-    assert may_begin(everybody, a, name(a)) == Yield(DecisionReason.INELIGIBLE, "b")
-    assert may_begin((b,), b, Control(drained=("b",))) == KeepPlace(DecisionReason.DRAINED)
-    assert may_begin((a,), a, NOTHING, yielded=YIELDS_MAX) == KeepPlace(DecisionReason.INELIGIBLE)
+    assert decide_as_first(everybody, a, NOTHING) == Yield(DecisionReason.INELIGIBLE, "b")
+    assert decide_as_first((a,), a, NOTHING) == KeepPlace(DecisionReason.INELIGIBLE)
+    assert decide_as_first(everybody, a, Control(drained=("b",))) == KeepPlace(DecisionReason.INELIGIBLE)
+    assert decide_as_first(everybody, a, name(a)) == Yield(DecisionReason.INELIGIBLE, "b")
+    assert decide_as_first((b,), b, Control(drained=("b",))) == KeepPlace(DecisionReason.DRAINED)
+    assert decide_as_first((a,), a, NOTHING, yielded=YIELDS_MAX) == KeepPlace(DecisionReason.INELIGIBLE)
 
 
 def test_the_first_yields_to_a_strictly_higher_priority_that_may_lead() -> None:
     a, _, _ = everybody = of(1, 1, 2)
-    assert may_begin(everybody, a, NOTHING) == Yield(DecisionReason.LESS_PREFERRED, "c")
-    assert may_begin(everybody, a, Control(drained=("c",))) == Lead()
-    assert may_begin(everybody, a, NOTHING, yielded=YIELDS_MAX) == Lead()
+    assert decide_as_first(everybody, a, NOTHING) == Yield(DecisionReason.LESS_PREFERRED, "c")
+    assert decide_as_first(everybody, a, Control(drained=("c",))) == Lead()
+    assert decide_as_first(everybody, a, NOTHING, yielded=YIELDS_MAX) == Lead()
     equals = of(1, 1)
-    assert may_begin(equals, equals[0], NOTHING) == Lead()
+    assert decide_as_first(equals, equals[0], NOTHING) == Lead()
 
 
 def test_a_foreign_candidate_says_nothing_and_is_yielded_to_only_by_who_may_not_lead() -> None:
     a, f = everybody = queue(("a", CandidateInfo(priority=-1)), ("f", None))
-    assert may_begin(everybody, a, NOTHING) == Yield(DecisionReason.LESS_PREFERRED, "f")
+    assert decide_as_first(everybody, a, NOTHING) == Yield(DecisionReason.LESS_PREFERRED, "f")
     assert obstacle(f, Control(drained=("f",))) is None
     unfit, _ = both = queue(("a", UNFIT), ("f", None))
-    assert may_begin(both, unfit, NOTHING) == Yield(DecisionReason.INELIGIBLE, "f")
-    assert may_begin(both, unfit, PAUSED) == KeepPlace(
+    assert decide_as_first(both, unfit, NOTHING) == Yield(DecisionReason.INELIGIBLE, "f")
+    assert decide_as_first(both, unfit, PAUSED) == KeepPlace(
         DecisionReason.PAUSED
     )  # it keeps the foreign one out as well
 
@@ -104,17 +104,17 @@ def test_a_foreign_candidate_says_nothing_and_is_yielded_to_only_by_who_may_not_
 
 def test_who_waits_makes_room_for_the_named_and_for_the_preferred() -> None:
     a, b, c = everybody = of(0, 0, 5)
-    assert may_stay(everybody, b, NOTHING) == Yield(DecisionReason.LESS_PREFERRED, "c")
-    assert may_stay(everybody, b, PAUSED) == KeepPlace(DecisionReason.BEHIND)
-    assert may_stay(everybody, c, NOTHING) == KeepPlace(DecisionReason.BEHIND)
-    assert may_stay(everybody, c, name(b)) == KeepPlace(DecisionReason.BEHIND)
-    assert may_stay(everybody, b, name(c)) == Yield(DecisionReason.OTHER_NAMED, "c")
-    assert may_stay(everybody, b, name(b)) == KeepPlace(
+    assert decide_as_waiting(everybody, b, NOTHING) == Yield(DecisionReason.LESS_PREFERRED, "c")
+    assert decide_as_waiting(everybody, b, PAUSED) == KeepPlace(DecisionReason.BEHIND)
+    assert decide_as_waiting(everybody, c, NOTHING) == KeepPlace(DecisionReason.BEHIND)
+    assert decide_as_waiting(everybody, c, name(b)) == KeepPlace(DecisionReason.BEHIND)
+    assert decide_as_waiting(everybody, b, name(c)) == Yield(DecisionReason.OTHER_NAMED, "c")
+    assert decide_as_waiting(everybody, b, name(b)) == KeepPlace(
         DecisionReason.BEHIND
     )  # the word of an operator is above priorities
-    assert may_stay(everybody, b, Control(drained=("c",))) == KeepPlace(DecisionReason.BEHIND)
+    assert decide_as_waiting(everybody, b, Control(drained=("c",))) == KeepPlace(DecisionReason.BEHIND)
     equals = of(0, 5, 5)
-    assert may_stay(equals, equals[1], NOTHING) == KeepPlace(DecisionReason.BEHIND)
+    assert decide_as_waiting(equals, equals[1], NOTHING) == KeepPlace(DecisionReason.BEHIND)
     assert a.priority == 0
 
 
@@ -126,7 +126,7 @@ def test_making_room_comes_to_an_end_with_the_most_preferred_next(priorities: li
     line = list(of(0, *priorities))
     order = len(line)
     for _ in range(len(line) ** 2):
-        willing = [q for q in line[1:] if isinstance(may_stay(line, q, NOTHING), Yield)]
+        willing = [q for q in line[1:] if isinstance(decide_as_waiting(line, q, NOTHING), Yield)]
         if not willing:
             break
         one = rng.choice(willing)
@@ -144,7 +144,7 @@ def test_making_room_comes_to_an_end_with_the_most_preferred_next(priorities: li
 def go_on(
     everybody: tuple[QueueEntry, ...], control: Control, preference: Preference, led_s: float
 ) -> Lead | KeepPlace | Yield:
-    return may_go_on(
+    return decide_as_leader(
         everybody, everybody[0], control, preference, elected_ns=10, now_ns=10 + round(led_s * NS_PER_S)
     )
 
@@ -208,7 +208,7 @@ def test_either_somebody_who_may_lead_comes_first_or_nobody_moves(
     order, yields = len(line), dict.fromkeys((q.candidate for q in line), 0)
     for _ in range(10 * len(line)):
         first = line[0]
-        step = may_begin(line, first, control, yielded=yields[first.candidate])
+        step = decide_as_first(line, first, control, yielded=yields[first.candidate])
         if not isinstance(step, Yield):
             break
         yields[first.candidate] += 1
@@ -251,6 +251,6 @@ def test_a_preference_that_makes_no_sense_is_refused(wrong: dict[str, object]) -
 def test_every_order_of_three_ends_with_the_same_leader() -> None:
     for priorities in permutations((0, 1, 2)):
         line = list(of(*priorities))
-        while isinstance(may_begin(line, line[0], NOTHING), Yield):
+        while isinstance(decide_as_first(line, line[0], NOTHING), Yield):
             line = [*line[1:], line[0]._replace(order=line[-1].order + 1)]
         assert line[0].priority == 2

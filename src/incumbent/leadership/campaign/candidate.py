@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import takewhile
 from random import Random
-from typing import Final
+from typing import Final, NamedTuple
 
 from incumbent.engines.api import Claimed, Member, SucceedingEngine, Waiting
 from incumbent.errors import (
@@ -75,6 +75,13 @@ class WonElection:
     term_lease: TermLease
     claimed: Claimed
     asked_ns: int  # when the claim was sent
+
+
+class TimedAnswer(NamedTuple):
+    """The answer to a claim, and when the claim was sent."""
+
+    answer: Claimed | Waiting
+    asked_ns: int
 
 
 def claim_again_s(rng: Random) -> float:
@@ -204,24 +211,24 @@ class QueuedCandidate:
             )
         asked_ns = clock.now_ns()
         self._seen_at_join = self._seen_at_claim = self._context.tokens.count
-        answer: Claimed | Waiting | None
         member, answer = await self._join(keepalive)
+        from_join: TimedAnswer | None = TimedAnswer(answer, asked_ns)
         self.term_lease.joined()
         self.policy.joined(member)
         first_ns: int | None = None  # since when this candidate is first and does not lead
         while True:
-            claimed, asked_ns = await self._wait_until_first(keepalive, member, answer, asked_ns)
+            claimed, asked_ns = await self._wait_until_first(keepalive, member, from_join)
             self._context.engine_status.accepted(self.election)
             now_ns = clock.now_ns()
             # Example with a TTL of 6 s: the claim's answer took 3 s. Its session may have expired meanwhile, and another
             # candidate may lead. So this candidate renews, claims again, and begins only if both answers are younger than 2 s.
-            if keepalive.over is None and keepalive.lease.may_start(asked_ns, now_ns):
+            if keepalive.over is None and keepalive.lease.is_claim_fresh(asked_ns, now_ns):
                 return WonElection(self.term_lease, claimed, asked_ns)
             if first_ns is None:
                 first_ns = now_ns
             if not await keepalive.wait_fresh(until_ns=first_ns + ttl_ns):
                 raise CannotBegin("first, but renewals or claims take longer than TTL/3")
-            answer = None  # the claim may be outdated now; claim again on the fresh lease
+            from_join = None  # the claim may be outdated now; claim again on the fresh lease
 
     async def _join(self, keepalive: SessionKeepalive) -> tuple[Member, Claimed | Waiting]:
         request_id = self._context.environment.rng.randbytes(16).hex()
@@ -243,71 +250,101 @@ class QueuedCandidate:
         return await asyncio.shield(self._join_request)
 
     async def _wait_until_first(
-        self, keepalive: SessionKeepalive, member: Member, answer: Claimed | Waiting | None, asked_ns: int
+        self, keepalive: SessionKeepalive, member: Member, from_join: TimedAnswer | None
     ) -> tuple[Claimed, int]:
-        """Claim and wait until this candidate is first and may lead. Returns the claim, and when it was sent.
+        """Claim, decide and wait, until this candidate is first and may lead. Returns the claim, and when it was sent.
 
-        `answer` is the answer to the first claim, which the join included. Raises Yielded if this candidate must make room.
+        A join includes the first claim, and `from_join` is its answer. Raises Yielded if this candidate must make room.
         """
-        engine, tokens = self._context.engine, self._context.tokens
         backoff = Backoff(self._context.environment.rng)
         changed = True  # whether the queue may have changed since it was read
         try:
             while True:
-                keepalive.check()
-                joined = answer is not None
-                # Woken: the engine may know already that the candidate in front has left. It counts as asked at the last renewal, since the
-                # proof may be that old.
-                if answer is None and changed and isinstance(engine, SucceedingEngine):
-                    asked_ns, self._seen_at_claim = keepalive.lease.renewed_ns, tokens.count
-                    answer = await engine.succeed(member, CONTROL_CELL)
-                if answer is None:
-                    asked_ns, self._seen_at_claim = self._context.environment.clock.now_ns(), tokens.count
-                    answer = await self._context.ask(lambda: engine.claim(member, CONTROL_CELL))
-                said, answer = answer, None
-                if self._gives_up(member, said) and engine.guarantees.server_clock != "observer":
-                    raise BehindAnother  # the server expires sessions, so the member in front is alive
-
-                # Example: member m led with token 9. The engine's server is restored from a backup and gives token 9 to this
-                # candidate. A resource could not tell the two apart, so this candidate does not lead.
-                if isinstance(said, Claimed) and not tokens.may_lead(
-                    said, at_join=self._seen_at_join, at_claim=self._seen_at_claim
-                ):
-                    continue
-                self.policy.trusted = True
-                if not joined or isinstance(said, Claimed):  # a join may be accepted where claims are not
-                    self._refusals.worked()
-                if isinstance(said, Claimed):
-                    self._resets.worked()
-
-                # The usual case: the queue and the operators' settings are known, and nothing is against leading.
-                if isinstance(said, Claimed) and self.policy.may_lead(said):
-                    return said, asked_ns
-                if not changed and isinstance(said, Waiting) and said.behind == self._watched:
-                    changed = await self._wait(said)
+                answer, asked_ns = await self._claim(keepalive, member, from_join, changed=changed)
+                from_join = None
+                if not changed and isinstance(answer, Waiting) and answer.behind == self._watched:
+                    # A routine claim, with the same member in front: the last decision holds, so skip reading the queue.
+                    changed = await self._wait(answer)
                     continue
 
-                # Example: this candidate is first, and an operator has paused the election. Then it waits.
-                step, state = await self.policy.decide(member, said)
-                if not isinstance(step, Lead):
-                    self._allow_for_expiry(member, said, state)
-                if isinstance(step, Yield):
-                    raise Yielded(step)
-                # Also before leading: a leader must not look like a candidate that waits.
-                if self.policy.has_news:
-                    await self.policy.say(member)
-                    continue
-                if isinstance(step, Lead) and isinstance(said, Claimed):
-                    return said, asked_ns
+                decision = await self._decide(member, answer)
+                if isinstance(decision, Claimed):
+                    return decision, asked_ns
 
-                former = self._watch
-                await self._watch_for(said, state, backoff)
-                if self._watched == GROUP and self._watch is not former:
-                    continue  # read once more: the control cell may have changed before the watch began
-                keepalive.check()  # the session may have ended before there was a watch to wake
-                changed = await self._wait(said)
+                if decision is not None and await self._watch_for(answer, decision, backoff):
+                    keepalive.check()  # the session may have ended before there was a watch to wake
+                    changed = await self._wait(answer)
         finally:
             self._close_watch()
+
+    # --- claim ----------------------------------------------------------------------------------------------------
+
+    async def _claim(
+        self, keepalive: SessionKeepalive, member: Member, from_join: TimedAnswer | None, *, changed: bool
+    ) -> TimedAnswer:
+        """Find out whether this member is first, repeating the claim until its token can be trusted.
+
+        Raises BehindAnother and TokenFell.
+        """
+        engine, tokens = self._context.engine, self._context.tokens
+        while True:
+            keepalive.check()
+            answer, asked_ns = from_join or await self._send_claim(keepalive, member, changed=changed)
+            if self._gives_up(member, answer) and engine.guarantees.server_clock != "observer":
+                raise BehindAnother  # the server expires sessions, so the member in front is alive
+            # Example: member m led with token 9. The engine's server is restored from a backup and gives token 9 to this
+            # candidate. A resource could not tell the two apart, so `is_highest` raises TokenFell.
+            if not isinstance(answer, Claimed) or tokens.is_highest(
+                answer, at_join=self._seen_at_join, at_claim=self._seen_at_claim
+            ):
+                break
+            # A higher token was seen while the answer was in flight. The answer may only be late, so claim again.
+            from_join = None
+
+        self.policy.trusted = True
+        # A server may accept joins and reject claims, so a place in the queue does not show that a failure is over.
+        if from_join is None or isinstance(answer, Claimed):
+            self._refusals.worked()
+        if isinstance(answer, Claimed):  # only a good token shows that a restored engine was repaired
+            self._resets.worked()
+        return TimedAnswer(answer, asked_ns)
+
+    async def _send_claim(self, keepalive: SessionKeepalive, member: Member, *, changed: bool) -> TimedAnswer:
+        engine, tokens = self._context.engine, self._context.tokens
+        if changed and isinstance(engine, SucceedingEngine):
+            # The engine may already know that the member in front has left, which saves a round trip. Its proof can be as
+            # old as the last renewal, so the claim counts as sent then.
+            asked_ns, self._seen_at_claim = keepalive.lease.renewed_ns, tokens.count
+            known = await engine.succeed(member, CONTROL_CELL)
+            if known is not None:
+                return TimedAnswer(known, asked_ns)
+        asked_ns, self._seen_at_claim = self._context.environment.clock.now_ns(), tokens.count
+        return TimedAnswer(await self._context.ask(lambda: engine.claim(member, CONTROL_CELL)), asked_ns)
+
+    # --- decide ---------------------------------------------------------------------------------------------------
+
+    async def _decide(self, member: Member, answer: Claimed | Waiting) -> Claimed | ElectionState | None:
+        """Return the claim to lead on, the state of the election to wait in, or None to claim again immediately.
+
+        Raises Yielded and BehindAnother.
+        """
+        # The usual case: the queue and the operators' settings are known, and nothing is against leading.
+        if isinstance(answer, Claimed) and self.policy.can_lead_without_reading(answer):
+            return answer
+
+        step, state = await self.policy.decide(member, answer)
+        if not isinstance(step, Lead):
+            self._allow_for_expiry(member, answer, state)
+        if isinstance(step, Yield):
+            raise Yielded(step)
+        # Publish first, also before leading: to observers, a leader must not look like a candidate that waits.
+        if self.policy.has_news:
+            await self.policy.say(member)
+            return None
+        if isinstance(step, Lead) and isinstance(answer, Claimed):
+            return answer
+        # Another member is in front, or this one is first and held back, for example because the election is paused.
+        return state
 
     def _gives_up(self, member: Member, answer: Claimed | Waiting) -> bool:
         return self.only_as_first and isinstance(answer, Waiting) and answer.behind not in ("", member.id)
@@ -325,14 +362,21 @@ class QueuedCandidate:
         elif before is None:
             log_wait(self.election, self._expires_in)
 
-    async def _watch_for(self, answer: Claimed | Waiting, state: ElectionState, backoff: Backoff) -> None:
+    # --- wait -----------------------------------------------------------------------------------------------------
+
+    async def _watch_for(self, answer: Claimed | Waiting, state: ElectionState, backoff: Backoff) -> bool:
+        """Watch for the changes that concern this candidate. Returns False if it must claim again before it waits."""
+        former = self._watch
         about, cursor = GROUP, state.roster.cursor
+        # Far back in the queue, watch only the member in front, so that one change does not wake thousands of candidates.
         if isinstance(answer, Waiting) and not state.is_near(answer.behind, ATTENTIVE_MAX):
             about, cursor = answer.behind, answer.cursor
         if about != self._watched:
             self._close_watch()
             self._watched = about
         self._watch = await renewed_watch(self._watch, self._context, self.election, cursor, backoff)
+        # A new watch of the whole queue misses a change of the control cell that came just before it began.
+        return self._watched != GROUP or self._watch is former
 
     async def _wait(self, answer: Claimed | Waiting) -> bool:
         """Wait for a change, or until it is time to claim or look again. Returns False if only another claim is due."""

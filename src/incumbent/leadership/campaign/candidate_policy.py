@@ -20,8 +20,8 @@ from incumbent.leadership.rules.preference import (
     Preference,
     QueueEntry,
     Yield,
-    may_begin,
-    may_stay,
+    decide_as_first,
+    decide_as_waiting,
 )
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.view.election_state import ElectionState
@@ -81,7 +81,7 @@ class CandidatePolicy:
         """The member is the last in the queue. If it is also first, it is alone."""
         self._queue = (QueueEntry(member.id, member.revision, self._candidate, self._info, self._value),)
 
-    def may_lead(self, claimed: Claimed) -> bool:
+    def can_lead_without_reading(self, claimed: Claimed) -> bool:
         """Return whether this candidate may lead right after a successful claim, without reading the queue again. False: call
         `decide`.
 
@@ -102,7 +102,7 @@ class CandidatePolicy:
             return False
         me = me._replace(info=self._info)
         left = (me, *(q for q in queue if q.order > me.order))
-        return isinstance(may_begin(left, me, control, yielded=self._yielded), Lead)
+        return isinstance(decide_as_first(left, me, control, yielded=self._yielded), Lead)
 
     async def decide(
         self, member: Member, answer: Claimed | Waiting
@@ -119,8 +119,8 @@ class CandidatePolicy:
         queue = tuple(me if q is found else q for q in state.queue)
         if isinstance(answer, Waiting):
             self._queue = queue
-            return may_stay(queue, me, state.control), state
-        step = may_begin(queue, me, state.control, yielded=self._yielded)
+            return decide_as_waiting(queue, me, state.control), state
+        step = decide_as_first(queue, me, state.control, yielded=self._yielded)
         if isinstance(step, Yield) and step.code is DecisionReason.LESS_PREFERRED:
             self._yielded += 1
         # Example: the election is paused, and its leader dies. This candidate is first now and does not lead. Only it can say so:

@@ -24,7 +24,7 @@ from incumbent.leadership.rules.preference import (
     KeepPlace,
     Preference,
     Yield,
-    may_go_on,
+    decide_as_leader,
     named,
 )
 from incumbent.leadership.support.environment import log
@@ -76,7 +76,7 @@ class LeaderPolicy:
         if control.successor is not None and control.successor.id == me.id and not self._is_handing:
             self._tell(lambda c: replace(c, successor=None) if c.successor == control.successor else c)
         now_ns = environment.clock.now_ns()
-        step = may_go_on(
+        step = decide_as_leader(
             state.queue, me, control, self._preference, elected_ns=self._elected_ns, now_ns=now_ns
         )
         if isinstance(step, KeepPlace) and step.at_ns is not None:

@@ -175,7 +175,7 @@ class SessionLease:
         """Return whether the last confirmed renewal is younger than TTL/3, so that a term may start now."""
         return now_ns < min(self._sent_ns + self.ttl_ns // FRESH_PARTS, self.deadline_ns)
 
-    def may_start(self, asked_ns: int, now_ns: int) -> bool:
+    def is_claim_fresh(self, asked_ns: int, now_ns: int) -> bool:
         """Return whether a term may start now on a claim that was sent at `asked_ns`.
 
         The claim must be as young as the renewal. Example: a claim succeeds, its reply takes 10 s, and an operator removes the
@@ -309,7 +309,7 @@ class TermLease:
     def elected(self, asked_ns: int, now_ns: int) -> None:
         """The engine confirmed, asked at `asked_ns`, that this candidate is first. The lease must be fresh."""
         invariant(
-            self._lease.may_start(asked_ns, now_ns),
+            self._lease.is_claim_fresh(asked_ns, now_ns),
             "a term starts only on a renewal and a claim younger than TTL/3",
         )
         self._take(StateChange.ELECTED)

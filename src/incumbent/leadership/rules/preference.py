@@ -137,7 +137,7 @@ def named(queue: Sequence[QueueEntry], successor: Successor | None, control: Con
     return None if found is None or obstacle(found, control) else found
 
 
-def may_begin(
+def decide_as_first(
     queue: Sequence[QueueEntry], me: QueueEntry, control: Control, *, yielded: int = 0
 ) -> Lead | KeepPlace | Yield:
     """Decide for a candidate that is first and does not lead yet. `yielded`: how often in a row it made room for a higher
@@ -157,7 +157,7 @@ def may_begin(
     return Lead()
 
 
-def may_stay(queue: Sequence[QueueEntry], me: QueueEntry, control: Control) -> KeepPlace | Yield:
+def decide_as_waiting(queue: Sequence[QueueEntry], me: QueueEntry, control: Control) -> KeepPlace | Yield:
     """Decide for a candidate with others in front: does it make room for one behind it now, so that that one is next when the
     leader ends?"""
     if control.paused is not None:
@@ -177,7 +177,7 @@ def may_stay(queue: Sequence[QueueEntry], me: QueueEntry, control: Control) -> K
     return KeepPlace(DecisionReason.BEHIND)
 
 
-def may_go_on(
+def decide_as_leader(
     queue: Sequence[QueueEntry],
     me: QueueEntry,
     control: Control,

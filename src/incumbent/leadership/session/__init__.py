@@ -1,1 +1,1 @@
-"""The session with the engine, its renewals, and the lease arithmetic that ends a term in time."""
+"""The session with the engine, its renewals, and the tokens that this process has seen."""

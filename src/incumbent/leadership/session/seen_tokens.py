@@ -60,7 +60,7 @@ class SeenTokens:
             first = roster.members[0]
             self._note(election, roster.token, (first.id, first.order))
 
-    def may_lead(self, claimed: Claimed, *, at_join: int, at_claim: int) -> bool:
+    def is_highest(self, claimed: Claimed, *, at_join: int, at_claim: int) -> bool:
         """Return whether this claim's token is above those of all other terms.
 
         `at_join` is the `count` from before the member joined, `at_claim` the one from before the claim was sent. False: a higher
