@@ -1,4 +1,4 @@
-"""Keeps released import paths working after their modules have moved. New code does not use them."""
+"""Keeps old import paths and pickles working after their modules have moved. New code does not use them."""
 
 from __future__ import annotations
 
@@ -7,35 +7,63 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 
-MOVED: dict[str, dict[str, str]] = {
-    "incumbent.leadership.roll": {
-        name: f"incumbent.leadership.rules.leader:{name}"
-        for name in ("UNKNOWN", "Candidate", "Leader", "Unknown")
-    },
-    "incumbent.leadership.world": {"World": "incumbent.leadership.support.environment:Environment"},
-    "incumbent.recipes.key_router": {"KeyRouter": "incumbent.recipes.cache_ring.key_router:KeyRouter"},
-    "incumbent.runtime": {},
-    "incumbent.runtime.tls": {"TlsFiles": "incumbent.net.tls:TlsFiles"},
+RELEASED = {
+    "leadership.roll": "leadership.rules.leader",
+    "leadership.world": "leadership.support.environment",
+    "recipes.key_router": "recipes.cache_ring.key_router",
+    "runtime.tls": "net.tls",
 }
-"""For each old module, its names and where they are now."""
+"""Documented modules, and where they are now. Each has a stub for type checkers in the repository's `stubs` folder."""
+
+PICKLED = {
+    "leadership.campaign.preference": "leadership.rules.preference",
+    "leadership.control": "leadership.rules.control",
+    "leadership.history": "leadership.rules.history",
+    "leadership.outcome": "leadership.results",
+    "leadership.preference": "leadership.rules.preference",
+    "leadership.session.lease": "leadership.rules.lease",
+    "leadership.tenure": "leadership.rules.lease",
+    "leadership.view.control": "leadership.rules.control",
+    "leadership.view.explanation": "leadership.rules.explanation",
+    "leadership.view.history": "leadership.rules.history",
+    "leadership.view.leader": "leadership.rules.leader",
+    "leadership.why": "leadership.rules.explanation",
+    "recipes.partition_table": "recipes.partitions.table",
+    "recipes.slots": "recipes.cache_ring.slots",
+}
+"""Internal modules that defined public values. A pickle of such a value contains the module's name."""
+
+RENAMED = {
+    "leadership.control": {"Answer": "LeaderReply", "Ask": "LeaderRequest"},
+    "leadership.outcome": {"Done": "ResultCode"},
+    "leadership.roll": {"Present": "ElectionStatus"},
+    "leadership.why": {"Finding": "StatementCode"},
+    "leadership.world": {"World": "Environment"},
+}
+
+MOVED = RELEASED | PICKLED
+PREFIX = "incumbent."
 
 
 class MovedModules:
     """An import finder and loader. It comes last, so it only sees imports that would otherwise fail."""
 
     def find_spec(self, name: str, _path: object = None, _target: object = None) -> ModuleSpec | None:
-        if name not in MOVED:
-            return None
-        is_package = any(other.startswith(f"{name}.") for other in MOVED)
-        return ModuleSpec(name, self, is_package=is_package)  # type: ignore[arg-type]
+        old = name.removeprefix(PREFIX)
+        is_package = old == "runtime"  # the only folder that is gone
+        if name.startswith(PREFIX) and (is_package or old in MOVED):
+            return ModuleSpec(name, self, is_package=is_package)  # type: ignore[arg-type]
+        return None
 
     def create_module(self, _spec: ModuleSpec) -> None:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        for name, home in MOVED[module.__name__].items():
-            path, _, attribute = home.partition(":")
-            setattr(module, name, getattr(import_module(path), attribute))
+        old = module.__name__.removeprefix(PREFIX)
+        if old in MOVED:
+            names = vars(import_module(PREFIX + MOVED[old]))
+            vars(module).update({name: value for name, value in names.items() if not name.startswith("_")})
+            vars(module).update({name: names[new] for name, new in RENAMED.get(old, {}).items()})
 
 
 def install() -> None:

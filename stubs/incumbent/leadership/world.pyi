@@ -1,0 +1,3 @@
+from incumbent.leadership.support.environment import Environment
+
+World = Environment

@@ -1,0 +1,3 @@
+from incumbent.recipes.cache_ring import KeyRouter
+
+__all__ = ["KeyRouter"]

@@ -1,0 +1,3 @@
+from incumbent import TlsFiles
+
+__all__ = ["TlsFiles"]
