@@ -14,28 +14,32 @@ led. Everything is thread-safe.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager
 from datetime import tzinfo
-from typing import ParamSpec, TypeAlias, TypeVar
+from typing import TypeAlias, TypeVar
 
 from incumbent.durations import Duration
 from incumbent.leadership import connect as asynchronous
-from incumbent.leadership.blocking import methods as faces
 from incumbent.leadership.blocking.blocking import Cluster, portal_of
-from incumbent.leadership.blocking.methods import called, followed, held
-from incumbent.leadership.blocking.portal import CallingThread
+from incumbent.leadership.blocking.methods import BlockingWrapper
+from incumbent.leadership.blocking.portal import BlockingContext, CallingThread
+from incumbent.leadership.rules.leader import Sighting, Unknown
 from incumbent.leadership.term import Term
 from incumbent.recipes import lock, membership, ring, schedule, semaphore
-from incumbent.recipes.ticks import Missed, Tick, Ticks
+from incumbent.recipes.membership import News, Peer
+from incumbent.recipes.semaphore import Slot
+from incumbent.recipes.ticks import Mark, Missed, Tick, Ticks
+from incumbent.recipes.view import View
 
-P = ParamSpec("P")
+__all__ = ["Lock", "Membership", "Ring", "Schedule", "Semaphore"]
+
 R = TypeVar("R")
-T = TypeVar("T")
 
 Work: TypeAlias = Callable[[Tick, Term], object]
 
 
-class BlockingRecipe(faces.BlockingWrapper[R]):
+class BlockingRecipe(BlockingWrapper[R]):
     """A recipe that lives on a cluster object's event loop."""
 
     def __init__(self, cluster: Cluster, make: Callable[[asynchronous.Cluster], R]) -> None:
@@ -44,7 +48,10 @@ class BlockingRecipe(faces.BlockingWrapper[R]):
 
 
 class Lock(BlockingRecipe[lock.Lock]):
-    """See `incumbent.recipes.lock.Lock`. Not reentrant: a thread that holds it and asks again waits for itself."""
+    """Mutual exclusion between processes and threads. Takes the arguments of `incumbent.recipes.Lock`.
+
+    The lock is not reentrant: acquiring it twice in one thread deadlocks.
+    """
 
     def __init__(
         self, cluster: Cluster, name: str, *, holder: str | None = None, fenced: bool = False
@@ -52,13 +59,30 @@ class Lock(BlockingRecipe[lock.Lock]):
         super().__init__(cluster, lambda inner: lock.Lock(inner, name, holder=holder, fenced=fenced))
         self.name = name
 
-    hold = held(lock.Lock.hold)
-    try_hold = held(lock.Lock.try_hold)
-    holder = called(lock.Lock.holder)
+    def hold(self) -> AbstractContextManager[Term]:
+        """``with lock.hold() as term:`` waits for the lock, then runs the block as its holder.
+
+        If the lock is lost, the block is not cancelled: it keeps running, and another process may hold the lock. Call
+        ``term.check()`` before each action, and send ``term.token`` with each write. LeadershipLost is raised by that check, or
+        else at the end of the block.
+        """
+        return BlockingContext(self.portal, self.inner.hold)
+
+    def try_hold(self, timeout: Duration) -> AbstractContextManager[Term | None]:
+        """Like `hold`, but the term is None if the lock is not free within `timeout`. The block runs in both cases.
+
+        Raises InvalidInput unless the timeout is positive. A dead holder can extend the wait: see
+        `incumbent.Election.try_campaign`.
+        """
+        return BlockingContext(self.portal, lambda: self.inner.try_hold(timeout))
+
+    def holder(self) -> Sighting:
+        """Return the current holder: a Leader, None (free) or UNKNOWN. Use it for display only, as it can change at any time."""
+        return self.portal.call(self.inner.holder())
 
 
 class Semaphore(BlockingRecipe[semaphore.Semaphore]):
-    """See `incumbent.recipes.semaphore.Semaphore`."""
+    """At most `slots` holders at a time, across processes and threads. Takes the arguments of `incumbent.recipes.Semaphore`."""
 
     def __init__(
         self, cluster: Cluster, name: str, slots: int, *, holder: str | None = None, fenced: bool = False
@@ -68,26 +92,72 @@ class Semaphore(BlockingRecipe[semaphore.Semaphore]):
         )
         self.name = name
 
-    hold = held(semaphore.Semaphore.hold)
-    try_hold = held(semaphore.Semaphore.try_hold)
-    holders = called(semaphore.Semaphore.holders)
+    def hold(self) -> AbstractContextManager[Slot]:
+        """``with semaphore.hold() as slot:`` waits for a slot, then runs the block as its holder.
+
+        If the slot is lost, the block is not cancelled: it keeps running, and another process may hold the slot. Call
+        ``slot.term.check()`` before each action. LeadershipLost is raised by that check, or else at the end of the block.
+
+        Raises InvalidInput if the semaphore was created with a different number of slots, and EngineUnavailable if the cluster
+        object is closed during the wait.
+        """
+        return BlockingContext(self.portal, self.inner.hold)
+
+    def try_hold(self, timeout: Duration) -> AbstractContextManager[Slot | None]:
+        """Like `hold`, but the slot is None if none is free within `timeout`. The block runs in both cases.
+
+        Raises InvalidInput unless the timeout is positive. A dead holder can extend the wait: see
+        `incumbent.Election.try_campaign`.
+        """
+        return BlockingContext(self.portal, lambda: self.inner.try_hold(timeout))
+
+    def holders(self) -> tuple[Sighting, ...]:
+        """Return the holder of each slot: a Leader, None (free) or UNKNOWN. Use it for display only: it is not a snapshot."""
+        return self.portal.call(self.inner.holders())
 
 
 class Membership(BlockingRecipe[membership.Membership]):
-    """See `incumbent.recipes.membership.Membership`. There is no term to check: a lost session does not end the block of `join`."""
+    """The live members of a group. Takes the arguments of `incumbent.recipes.Membership`."""
 
     def __init__(self, cluster: Cluster, name: str, *, member: str | None = None) -> None:
         super().__init__(cluster, lambda inner: membership.Membership(inner, name, member=member))
         self.name, self.member = name, self.inner.member
 
-    join = held(membership.Membership.join)
-    update = called(membership.Membership.update)
-    members = called(membership.Membership.members)
-    watch = followed(membership.Membership.watch)
+    def join(self, metadata: bytes | str = b"") -> AbstractContextManager[None]:
+        """``with membership.join("10.0.0.7:8000"):`` makes this process a member while the block runs.
+
+        If the session is lost, the block keeps running, and the member rejoins when the engine is reachable. A second `join`
+        on the same cluster object waits for the first to end.
+
+        Raises InvalidInput if the metadata is too large, and EngineUnavailable if the cluster object is closed during the wait.
+        """
+        return BlockingContext(self.portal, lambda: self.inner.join(metadata))
+
+    def update(self, metadata: bytes | str) -> None:
+        """Replace this member's metadata, keeping its place in the order.
+
+        Raises InvalidInput if the metadata is too large or this object has not joined, and MemberGone if the block of `join`
+        ends during the call.
+        """
+        self.portal.call(self.inner.update(metadata))
+
+    def members(self) -> tuple[Peer, ...] | Unknown:
+        """Return the members in the order in which they joined, or UNKNOWN if the engine does not respond within a TTL."""
+        return self.portal.call(self.inner.members())
+
+    def watch(self) -> Generator[News | Unknown, None, None]:
+        """Yield News with all members, then block until each change. Rapid changes are merged.
+
+        Yields UNKNOWN if the engine does not respond for a TTL. Raises EngineUnavailable when the cluster object is closed.
+        """
+        return self.portal.each(self.inner.watch)
 
 
 class Schedule(BlockingRecipe[schedule.Schedule]):
-    """See `incumbent.recipes.schedule.Schedule`. `at` and `wall` are called on the event loop's thread, so they must not block."""
+    """Periodic work that runs on one machine. Takes the arguments of `incumbent.recipes.Schedule`.
+
+    `at` and `wall` are called on the event loop's thread, so they must not block.
+    """
 
     def __init__(
         self,
@@ -141,14 +211,32 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
 
         serving.until_ended(self.portal.begin(self.inner.run(work_there)))
 
-    last = called(schedule.Schedule.last)
+    def last(self) -> Mark | None:
+        """Return the last recorded tick, or None if there has never been a leader.
+
+        The first record is the time at which the first leader began. Raises EngineUnavailable and OutcomeUnknown.
+        """
+        return self.portal.call(self.inner.last())
 
 
 class Ring(BlockingRecipe[ring.Ring]):
-    """See `incumbent.recipes.ring.Ring`. Call `serve` in a thread of its own."""
+    """One node of a ring that assigns keys to nodes. Takes the arguments of `incumbent.recipes.Ring`."""
 
     def __init__(self, cluster: Cluster, name: str, *, node: str) -> None:
         super().__init__(cluster, lambda inner: ring.Ring(inner, name, node=node))
 
-    serve = called(ring.Ring.serve)
-    views = followed(ring.Ring.views)
+    def serve(self) -> None:
+        """Be a node of the ring, and its coordinator while elected. Call it in a separate thread.
+
+        Blocks until another thread closes the cluster object. Then it raises EngineUnavailable, or LeadershipLost if this node
+        was the coordinator.
+        """
+        self.portal.call(self.inner.serve())
+
+    def views(self) -> Generator[View, None, None]:
+        """Yield the current view, if there is one, then block until each newer one. Rapid changes are merged.
+
+        Raises InvalidInput if the engine holds something other than a view, and EngineUnavailable when the cluster object is
+        closed.
+        """
+        return self.portal.each(self.inner.views)

@@ -294,7 +294,7 @@ class Election:
 
 
 class Operations(BlockingWrapper[operate.Operations]):
-    """See `incumbent.leadership.operations.Operations`."""
+    """`incumbent.Operations` for threads: each method blocks until it has its result."""
 
     present = called(operate.Operations.present)
     candidates = called(operate.Operations.candidates)
