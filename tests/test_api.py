@@ -1,65 +1,175 @@
-"""The public names are few, and stay what they are; and importing them costs little."""
+"""The public API is complete, easy to reach and cheap to import. tests/releases checks that released names stay."""
 
 from __future__ import annotations
 
+import ast
+import dataclasses
+import inspect
 import json
+import pickle
+import pydoc
 import subprocess
 import sys
+import typing
+from collections.abc import Iterator
+from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING
+from types import ModuleType
+from typing import Any
 
+import msgspec
 import pytest
 
 import incumbent
-
-if TYPE_CHECKING:
-    pass
+from incumbent import blocking, recipes
+from incumbent.recipes import blocking as blocking_recipes
+from incumbent.recipes.partition_logs import blocking as blocking_logs
 
 ROOT = Path(__file__).parent.parent
-NAMES_MAX = 28
+EXPORTING = (incumbent, blocking, recipes, blocking_recipes)
+ALL_PUBLIC = ("incumbent.errors", "incumbent.engines.api", "incumbent.engines.url")
+"""Every class of these modules is public."""
+OPAQUE = (incumbent.Campaign, incumbent.Environment, recipes.StandbyHost)
+"""Programs only enter these or pass them on. Their members are for the library and its simulator."""
+MADE_BY_THE_LIBRARY = (
+    incumbent.Cluster, incumbent.Election, incumbent.Operations, incumbent.Term,
+    blocking.Cluster, blocking.Election, blocking.Operations, recipes.LedPartition,
+)  # fmt: skip
 
 
-def test_the_public_names() -> None:
-    """A change here is a change for users: it belongs into the changelog."""
-    assert incumbent.__all__ == [
-        "UNKNOWN",
-        "Candidate",
-        "Cluster",
-        "Election",
-        "EngineError",
-        "EngineUnavailable",
-        "EventKind",
-        "Handover",
-        "IncumbentError",
-        "InvalidInput",
-        "Leader",
-        "LeadershipLost",
-        "LeaseTooShort",
-        "NotAllowed",
-        "Outcome",
-        "OutcomeUnknown",
-        "Overloaded",
-        "Preference",
-        "Reason",
-        "Record",
-        "SessionGone",
-        "StaleToken",
-        "State",
-        "Term",
-        "TermEvent",
-        "Unsupported",
-        "blocking",
-        "connect",
+def exports(module: ModuleType) -> list[Any]:
+    return [getattr(module, name) for name in module.__all__]
+
+
+def classes_in(annotation: Any) -> Iterator[type]:
+    """The classes of this package that an annotation mentions."""
+    origin = typing.get_origin(annotation) or annotation
+    if isinstance(origin, type) and origin.__module__.startswith("incumbent"):
+        yield origin
+    for argument in annotation if isinstance(annotation, list) else typing.get_args(annotation):
+        yield from classes_in(argument)
+
+
+def annotations_of(value: Any) -> Iterator[tuple[str, Any]]:
+    """The annotations of a function, or of a class's public fields, methods and properties."""
+    if inspect.isfunction(value):
+        yield from ((value.__qualname__, each) for each in typing.get_type_hints(value).values())
+    elif isinstance(value, type) and value not in OPAQUE:
+        for name, each in typing.get_type_hints(value).items():
+            if not name.startswith("_"):
+                yield f"{value.__name__}.{name}", each
+        for name, member in inspect.getmembers(value):
+            function = getattr(member, "fget", None) or getattr(member, "__func__", member)
+            is_public = not name.startswith("_") or name in ("__enter__", "__aenter__")
+            if name == "__init__":
+                is_public = value not in MADE_BY_THE_LIBRARY
+            if is_public and inspect.isfunction(function) and function.__module__.startswith("incumbent"):
+                yield from annotations_of(function)
+
+
+def hidden_types(public: list[Any]) -> list[str]:
+    """The classes in the signatures of `public` that are not public themselves."""
+    return sorted(
+        {
+            f"{where} uses {cls.__module__}.{cls.__name__}"
+            for value in public
+            for where, annotation in annotations_of(value)
+            for cls in classes_in(annotation)
+            if cls not in public and cls.__module__ not in ALL_PUBLIC
+        }
+    )
+
+
+def run(code: str) -> str:
+    return subprocess.check_output([sys.executable, "-c", code], text=True).strip()
+
+
+def test_every_type_in_a_public_signature_is_public() -> None:
+    """To fix a failure, add the class to `incumbent/__init__.py` or `incumbent/recipes/__init__.py`."""
+    public = [value for module in EXPORTING for value in exports(module)]
+    assert hidden_types([*public, blocking_logs.PartitionClient]) == []
+
+
+def test_hidden_type_is_detected() -> None:
+    assert hidden_types([incumbent.Outcome]) == [
+        "Outcome.__init__ uses incumbent.ResultCode",
+        "Outcome.code uses incumbent.ResultCode",
     ]
-    assert len(incumbent.__all__) <= NAMES_MAX
+    assert "Election.operations uses incumbent.Operations" in hidden_types([incumbent.Election])
 
 
-def test_every_public_name_is_there_and_listed() -> None:
-    for name in incumbent.__all__:
-        assert getattr(incumbent, name) is not None
-        assert name in dir(incumbent)
+@pytest.mark.parametrize("module", [incumbent, recipes])
+def test_lazy_exports_match_what_type_checkers_see(module: ModuleType) -> None:
+    tree = ast.parse(inspect.getsource(module))
+    imported = {
+        alias.name: node.module
+        for node in ast.walk(tree)
+        if isinstance(node, ast.ImportFrom) and str(node.module).startswith("incumbent")
+        for alias in node.names
+        if node.module != "incumbent._public" and not alias.name.startswith("_")
+    }
+    assert sorted(imported) == sorted(module.__all__)
+    for name, home in imported.items():
+        assert name in dir(module)
+        assert getattr(module, name) is getattr(import_module(str(home)), name)
     with pytest.raises(AttributeError, match="nonesuch"):
-        _ = incumbent.nonesuch  # type: ignore[attr-defined]
+        _ = module.nonesuch
+
+
+@pytest.mark.parametrize("module", [incumbent, blocking])
+def test_exports_show_a_public_path(module: ModuleType) -> None:
+    for value in exports(module):
+        if isinstance(value, type) or inspect.isfunction(value):
+            assert value.__module__ in (module.__name__, "incumbent.errors")
+            assert pickle.loads(pickle.dumps(value)) is value
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", ["incumbent.connect", "incumbent.blocking"])
+def test_types_that_a_program_never_imports_show_a_public_path(first: str) -> None:
+    code = f"import incumbent; {first}; from incumbent.leadership.term import Term; print(Term)"
+    assert run(code) == "<class 'incumbent.Term'>"
+
+
+def test_annotations_resolve_under_the_public_path() -> None:
+    assert typing.get_type_hints(incumbent.Outcome) == {"code": incumbent.ResultCode, "candidate": str}
+    assert [field.type for field in dataclasses.fields(incumbent.Outcome)] == [incumbent.ResultCode, str]
+    status = incumbent.ElectionStatus(
+        leader=incumbent.Leader("a", 1), candidates=(), control=incumbent.Control()
+    )
+    assert msgspec.json.decode(msgspec.json.encode(status), type=incumbent.ElectionStatus) == status
+
+
+def test_help_describes_the_token() -> None:
+    text = pydoc.render_doc(incumbent.Term, renderer=pydoc.plaintext)
+    assert "class Term in module incumbent\n" in text
+    assert "The fencing token" in text
+
+
+@pytest.mark.parametrize("recipe", exports(blocking_recipes))
+def test_blocking_recipe_matches_the_async_one_in_its_own_words(recipe: type) -> None:
+    for name, method in inspect.getmembers(getattr(recipes, recipe.__name__), inspect.isfunction):
+        if name.startswith("_") and name != "__init__":
+            continue
+        own = vars(recipe)[name]
+        signature = inspect.signature(own)
+        assert [(each.name, each.kind, each.default) for each in signature.parameters.values()] == [
+            (each.name, each.kind, each.default) for each in inspect.signature(method).parameters.values()
+        ]
+        assert "Async" not in signature.return_annotation
+        if name != "__init__":
+            assert [word for word in ("async ", "await ", "is cancelled") if word in own.__doc__] == []
+
+
+def test_blocking_holds_warn_that_the_block_keeps_running() -> None:
+    for hold in (blocking_recipes.Lock.hold, blocking_recipes.Semaphore.hold):
+        assert "the block is not cancelled" in pydoc.getdoc(hold)
+
+
+@pytest.mark.slow
+def test_importing_one_recipe_loads_no_other() -> None:
+    loaded = "import sys; print(sorted(m for m in sys.modules if m.startswith('incumbent.recipes.')))"
+    assert run(f"from incumbent.recipes import Lock; {loaded}") == "['incumbent.recipes.lock']"
 
 
 @pytest.mark.parametrize(
@@ -127,6 +237,7 @@ def test_what_the_public_classes_offer(owner: type, names: list[str]) -> None:
 def test_every_public_name_is_documented() -> None:
     page = (ROOT / "docs" / "reference" / "api.md").read_text()
     assert [name for name in incumbent.__all__ if f"`{name}" not in page] == []
+    assert [name for name in recipes.__all__ if f"`{name}`" not in page] == []
     assert [reason for reason in incumbent.Reason if f"| `{reason}` |" not in page] == []
     assert [state.name for state in incumbent.State if f"`{state.name}`" not in page] == []
 

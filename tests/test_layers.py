@@ -15,7 +15,7 @@ SRC = Path(__file__).parent.parent / "src" / "incumbent"
 
 # From the bottom to the top. Layers of one line are strangers: they may not import each other.
 LAYERS: tuple[tuple[str, ...], ...] = (
-    ("text",),
+    ("text", "_public"),
     ("errors", "ids"),
     ("durations",),
     ("consensus", "kv", "check"),

@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import assert_type
 
 import incumbent
-from incumbent.leadership.rules.leader import Unknown
+from incumbent.recipes import Lock, Semaphore, Slot, blocking
 
 
 def _types(cluster: incumbent.Cluster) -> None:
@@ -31,7 +31,7 @@ def _types(cluster: incumbent.Cluster) -> None:
         with term.guard(min_remaining=1.0) as token:
             assert_type(token, int)
         assert_type(await election.resign(), bool)
-        assert_type(election.observe(), AsyncGenerator[incumbent.Leader | Unknown | None, None])
+        assert_type(election.observe(), AsyncGenerator[incumbent.Sighting, None])
         sighting = await election.leader()
         if sighting is incumbent.UNKNOWN:
             return
@@ -39,3 +39,13 @@ def _types(cluster: incumbent.Cluster) -> None:
             assert_type(sighting, incumbent.Leader)
 
     _ = main
+
+
+async def _recipes(cluster: incumbent.Cluster, for_threads: incumbent.blocking.Cluster) -> None:
+    async with Lock(cluster, "l").hold() as term:
+        assert_type(term, incumbent.Term)
+    async with Semaphore(cluster, "s", 2).hold() as slot:
+        assert_type(slot, Slot)
+    with blocking.Lock(for_threads, "l").try_hold(1) as tried:
+        assert_type(tried, incumbent.Term | None)
+    assert_type(blocking.Lock(for_threads, "l").holder(), incumbent.Sighting)

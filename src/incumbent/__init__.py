@@ -1,14 +1,16 @@
-"""Leader election for Python: exactly one leader, replaced safely, with a fencing token.
+"""Leader election for Python: at most one leader, replaced safely, with a fencing token.
 
     async with incumbent.connect("local:///var/lib/app", ttl=5.0) as cluster:
         async with cluster.election("scheduler").campaign() as term:   # waits until elected
             await work(fencing_token=term.token)                       # cancelled before the lease can expire
 
-`__all__` has all public names. Others are in the `api` modules, `incumbent.recipes`, `incumbent.fencing` and `incumbent.testing`.
+See also `incumbent.blocking` (for threads), `incumbent.recipes` (locks, schedules and more), `incumbent.fencing`,
+`incumbent.errors` and `incumbent.testing`.
 """
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING, Any
 
 from incumbent import _moved
@@ -29,15 +31,30 @@ from incumbent.errors import (
 
 if TYPE_CHECKING:
     from incumbent import blocking
+    from incumbent.durations import Duration, TimeDelta
+    from incumbent.leadership.campaign.campaign import Campaign
     from incumbent.leadership.connect import Cluster, connect
     from incumbent.leadership.election import Election
-    from incumbent.leadership.events import EventKind, TermEvent
-    from incumbent.leadership.results import Handover, Outcome
+    from incumbent.leadership.events import EventKind, Listener, TermEvent
+    from incumbent.leadership.operations import Operations
+    from incumbent.leadership.results import Handover, Outcome, ResultCode
+    from incumbent.leadership.rules.control import Control, LeaderReply, LeaderRequest, Paused, Successor
+    from incumbent.leadership.rules.explanation import Statement, StatementCode
     from incumbent.leadership.rules.history import Record
-    from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Leader
+    from incumbent.leadership.rules.leader import (
+        UNKNOWN,
+        Candidate,
+        ElectionStatus,
+        Leader,
+        Sighting,
+        Unknown,
+    )
     from incumbent.leadership.rules.lease import Reason, State
     from incumbent.leadership.rules.preference import Preference
-    from incumbent.leadership.term import Term
+    from incumbent.leadership.supervision.options import Healthy, WorkEnder
+    from incumbent.leadership.support.environment import Environment
+    from incumbent.leadership.term import Guard, Term
+    from incumbent.net.tls import TlsFiles
 
 __version__ = "0.3.0"
 
@@ -45,54 +62,103 @@ _moved.install()
 
 __all__ = [
     "UNKNOWN",
+    "Campaign",
     "Candidate",
     "Cluster",
+    "Control",
+    "Duration",
     "Election",
+    "ElectionStatus",
     "EngineError",
     "EngineUnavailable",
+    "Environment",
     "EventKind",
+    "Guard",
     "Handover",
+    "Healthy",
     "IncumbentError",
     "InvalidInput",
     "Leader",
+    "LeaderReply",
+    "LeaderRequest",
     "LeadershipLost",
     "LeaseTooShort",
+    "Listener",
     "NotAllowed",
+    "Operations",
     "Outcome",
     "OutcomeUnknown",
     "Overloaded",
+    "Paused",
     "Preference",
     "Reason",
     "Record",
+    "ResultCode",
     "SessionGone",
+    "Sighting",
     "StaleToken",
     "State",
+    "Statement",
+    "StatementCode",
+    "Successor",
     "Term",
     "TermEvent",
+    "TimeDelta",
+    "TlsFiles",
+    "Unknown",
     "Unsupported",
+    "WorkEnder",
     "blocking",
     "connect",
 ]
 
-# These import asyncio, which takes 45 ms, most of the time that the import may take. A program that needs only the errors,
-# such as a resource that checks tokens, should not pay for it. So they are imported at their first use.
+# Most of these import asyncio, which a program that needs only the errors should not pay for. So each is imported on first use.
 _HOMES = {
-    "UNKNOWN": "rules.leader",
-    "Candidate": "rules.leader",
-    "Handover": "results",
-    "Outcome": "results",
-    "Record": "rules.history",
-    "Cluster": "connect",
-    "Election": "election",
-    "EventKind": "events",
-    "Leader": "rules.leader",
-    "Preference": "rules.preference",
-    "Reason": "rules.lease",
-    "State": "rules.lease",
-    "Term": "term",
-    "TermEvent": "events",
-    "connect": "connect",
+    "Campaign": "leadership.campaign.campaign",
+    "Candidate": "leadership.rules.leader",
+    "Cluster": "leadership.connect",
+    "Control": "leadership.rules.control",
+    "Duration": "durations",
+    "Election": "leadership.election",
+    "ElectionStatus": "leadership.rules.leader",
+    "Environment": "leadership.support.environment",
+    "EventKind": "leadership.events",
+    "Guard": "leadership.term",
+    "Handover": "leadership.results",
+    "Healthy": "leadership.supervision.options",
+    "Leader": "leadership.rules.leader",
+    "LeaderReply": "leadership.rules.control",
+    "LeaderRequest": "leadership.rules.control",
+    "Listener": "leadership.events",
+    "Operations": "leadership.operations",
+    "Outcome": "leadership.results",
+    "Paused": "leadership.rules.control",
+    "Preference": "leadership.rules.preference",
+    "Reason": "leadership.rules.lease",
+    "Record": "leadership.rules.history",
+    "ResultCode": "leadership.results",
+    "Sighting": "leadership.rules.leader",
+    "State": "leadership.rules.lease",
+    "Statement": "leadership.rules.explanation",
+    "StatementCode": "leadership.rules.explanation",
+    "Successor": "leadership.rules.control",
+    "Term": "leadership.term",
+    "TermEvent": "leadership.events",
+    "TimeDelta": "durations",
+    "TlsFiles": "net.tls",
+    "UNKNOWN": "leadership.rules.leader",
+    "Unknown": "leadership.rules.leader",
+    "WorkEnder": "leadership.supervision.options",
+    "connect": "leadership.connect",
 }
+
+
+def _set_public_paths() -> None:
+    """Give every export that is loaded by now its public path, including those that a program receives and never imports."""
+    from incumbent._public import set_public_module
+
+    loaded = (getattr(sys.modules.get(f"{__name__}.{home}"), name, None) for name, home in _HOMES.items())
+    set_public_module(__name__, loaded)
 
 
 if not TYPE_CHECKING:  # type checkers would accept any misspelt name otherwise
@@ -104,9 +170,8 @@ if not TYPE_CHECKING:  # type checkers would accept any misspelt name otherwise
 
         if name == "blocking":
             return import_module("incumbent.blocking")
-        # The name is stored, so this runs once for each. Otherwise the import of the module `connect` would hide the function
-        # `connect`.
-        value = globals()[name] = getattr(import_module(f"incumbent.leadership.{_HOMES[name]}"), name)
+        value = globals()[name] = getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
+        _set_public_paths()
         return value
 
 

@@ -9,6 +9,11 @@ with incumbent.blocking.connect("local:///var/lib/app", ttl=5.0) as cluster:
 
 from __future__ import annotations
 
-from incumbent.leadership.blocking.blocking import Cluster, Election, connect
+from incumbent import _set_public_paths
+from incumbent._public import set_public_module
+from incumbent.leadership.blocking.blocking import Cluster, Election, Operations, connect
 
-__all__ = ["Cluster", "Election", "connect"]
+__all__ = ["Cluster", "Election", "Operations", "connect"]
+
+set_public_module(__name__, (Cluster, Election, Operations, connect))
+_set_public_paths()  # of `Term` and the other types that these return

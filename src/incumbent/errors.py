@@ -125,7 +125,7 @@ class StateDiverged(EngineError):
 
 
 class LeadershipLost(IncumbentError):
-    """The term is over. `reason` is a code from `incumbent.leadership.rules.lease.Reason`."""
+    """The term is over. `reason` is an `incumbent.Reason`."""
 
     def __init__(self, reason: str, detail: str = "") -> None:
         super().__init__(f"leadership lost: {reason}" + (f" ({detail})" if detail else ""))

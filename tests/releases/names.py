@@ -183,11 +183,14 @@ def _result_class(owner: Any, member: str) -> type:
     value = getattr(owner, member, None)
     function = inspect.unwrap(getattr(value, "fget", value))
     if inspect.isfunction(function):
-        annotation, module = function.__annotations__.get("return"), function.__module__
+        annotation, module = function.__annotations__.get("return"), function.__globals__["__name__"]
     else:
         annotation, module = inspect.get_annotations(owner).get(member), owner.__module__
     for word in re.findall(r"[\w.]+", str(annotation)):
-        found = reduce(lambda parent, key: getattr(parent, key, None), word.split("."), sys.modules[module])
+        # An annotation that was resolved to a class prints with its full path.
+        start = sys.modules["incumbent" if word.startswith("incumbent.") else module]
+        path = word.removeprefix("incumbent.").split(".")
+        found = reduce(lambda parent, key: getattr(parent, key, None), path, start)
         if isinstance(found, type) and found.__module__.startswith("incumbent"):
             return found
     raise AttributeError(member)

@@ -141,16 +141,16 @@ class Term:
     guarantee is `token`: send it to the resource with every write, and let the resource refuse a lower one.
     """
 
-    __slots__ = (
-        "__weakref__",
-        "_body",
-        "_notice",
-        "_term_state",
-        "candidate",
-        "claimed",
-        "election",
-        "token",
-    )
+    __slots__ = {  # `help()` shows the values as docstrings
+        "__weakref__": None,
+        "_body": None,
+        "_notice": None,
+        "_term_state": None,
+        "candidate": "The name of the candidate that leads.",
+        "claimed": "Proof of this term, for ``cluster.engine.write_cells(group, writes, term.claimed)``.",
+        "election": "The name of the election.",
+        "token": "The fencing token: send it with every write. From 1 to 2**63 - 1, and higher than that of every earlier term.",
+    }
 
     def __init__(
         self,
@@ -167,8 +167,9 @@ class Term:
         self._notice = notice or Notice()
         self.election = election
         self.candidate = candidate
-        self.token = claimed.token  # positive, below 2**63, higher than the token of every earlier term
-        self.claimed = claimed  # proof for engine.write_cells(group, writes, term.claimed)
+        self.token = claimed.token
+        """The fencing token: send it with every write. Higher than that of every earlier term."""
+        self.claimed = claimed
 
     @property
     def is_valid(self) -> bool:

@@ -1,9 +1,166 @@
-"""Recipes that are built on elections and their queues.
+"""Locks, schedules and replicated systems that are built on elections.
 
-`lock`: the first of a queue holds it. `semaphore`: n holders. `membership`: all members of a group. `schedule`: work once per
-tick (`ticks`), done by the leader. `ring`: a cache ring with one view (`view`) that its coordinator decides. `blocking`: all of
-these for threads.
+    from incumbent.recipes import Lock
 
-`cache_ring`: a cache whose keys lie in `slots`, and `key_router` for its clients. `partitions`: each led by one of its in-sync
-replicas (`partition_plan`, `partition_table`). `standby`: a state machine with a hot standby, on a replicated `log`.
+- `Lock` and `Semaphore`: one holder at a time, or at most n.
+- `Membership`: the live members of a group.
+- `Schedule`: periodic work that runs on one machine.
+- `Ring`: assigns keys to nodes. `CacheRing` also ensures that a key never has two owners; its client is `KeyRouter`.
+- `Partitions`: elects a leader for each partition of data that you replicate.
+- `PartitionLogs`: also replicates the records; its client is `PartitionClient`.
+- `Standby`: a state machine with hot standbys; its clients are `StandbyClient` and `BlockingStandbyClient`.
+
+`incumbent.recipes.blocking` has `Lock`, `Semaphore`, `Membership`, `Schedule` and `Ring` for threads.
 """
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from incumbent.recipes.cache_ring import CacheRing, KeyRouter, ServedSlot
+    from incumbent.recipes.cache_ring.slots import SlotNode, SlotOwner, SlotView
+    from incumbent.recipes.lock import Lock
+    from incumbent.recipes.log.insync import InSyncSet
+    from incumbent.recipes.membership import Membership, News, Peer
+    from incumbent.recipes.partition_logs import (
+        CommittedRecords,
+        LedPartition,
+        PartitionClient,
+        PartitionLogs,
+        PartitionNodeStatus,
+        PartitionService,
+    )
+    from incumbent.recipes.partitions import Partitions
+    from incumbent.recipes.partitions.table import (
+        PartitionChange,
+        PartitionGroup,
+        PartitionNode,
+        PartitionRules,
+        PartitionTable,
+        TableSpan,
+        TableStamp,
+    )
+    from incumbent.recipes.ring import Ring
+    from incumbent.recipes.schedule import Schedule
+    from incumbent.recipes.semaphore import Semaphore, Slot
+    from incumbent.recipes.standby import (
+        BlockingStandbyClient,
+        Standby,
+        StandbyClient,
+        StandbyOutput,
+        StandbyResponse,
+        StateMachine,
+    )
+    from incumbent.recipes.standby.check import check_state_machine
+    from incumbent.recipes.standby.host import StandbyHost
+    from incumbent.recipes.standby.status import ReplicaStatus
+    from incumbent.recipes.ticks import Mark, Missed, Tick, Ticks
+    from incumbent.recipes.view import View
+
+__all__ = [
+    "BlockingStandbyClient",
+    "CacheRing",
+    "CommittedRecords",
+    "InSyncSet",
+    "KeyRouter",
+    "LedPartition",
+    "Lock",
+    "Mark",
+    "Membership",
+    "Missed",
+    "News",
+    "PartitionChange",
+    "PartitionClient",
+    "PartitionGroup",
+    "PartitionLogs",
+    "PartitionNode",
+    "PartitionNodeStatus",
+    "PartitionRules",
+    "PartitionService",
+    "PartitionTable",
+    "Partitions",
+    "Peer",
+    "ReplicaStatus",
+    "Ring",
+    "Schedule",
+    "Semaphore",
+    "ServedSlot",
+    "Slot",
+    "SlotNode",
+    "SlotOwner",
+    "SlotView",
+    "Standby",
+    "StandbyClient",
+    "StandbyHost",
+    "StandbyOutput",
+    "StandbyResponse",
+    "StateMachine",
+    "TableSpan",
+    "TableStamp",
+    "Tick",
+    "Ticks",
+    "View",
+    "check_state_machine",
+]
+
+# Each name is imported on first use, so a program that takes a lock does not load the replicated systems.
+_HOMES = {
+    "BlockingStandbyClient": "standby",
+    "CacheRing": "cache_ring",
+    "CommittedRecords": "partition_logs",
+    "InSyncSet": "log.insync",
+    "KeyRouter": "cache_ring",
+    "LedPartition": "partition_logs",
+    "Lock": "lock",
+    "Mark": "ticks",
+    "Membership": "membership",
+    "Missed": "ticks",
+    "News": "membership",
+    "PartitionChange": "partitions.table",
+    "PartitionClient": "partition_logs",
+    "PartitionGroup": "partitions.table",
+    "PartitionLogs": "partition_logs",
+    "PartitionNode": "partitions.table",
+    "PartitionNodeStatus": "partition_logs",
+    "PartitionRules": "partitions.table",
+    "PartitionService": "partition_logs",
+    "PartitionTable": "partitions.table",
+    "Partitions": "partitions",
+    "Peer": "membership",
+    "ReplicaStatus": "standby.status",
+    "Ring": "ring",
+    "Schedule": "schedule",
+    "Semaphore": "semaphore",
+    "ServedSlot": "cache_ring",
+    "Slot": "semaphore",
+    "SlotNode": "cache_ring.slots",
+    "SlotOwner": "cache_ring.slots",
+    "SlotView": "cache_ring.slots",
+    "Standby": "standby",
+    "StandbyClient": "standby",
+    "StandbyHost": "standby.host",
+    "StandbyOutput": "standby",
+    "StandbyResponse": "standby",
+    "StateMachine": "standby",
+    "TableSpan": "partitions.table",
+    "TableStamp": "partitions.table",
+    "Tick": "ticks",
+    "Ticks": "ticks",
+    "View": "view",
+    "check_state_machine": "standby.check",
+}
+
+
+if not TYPE_CHECKING:  # type checkers would accept any misspelt name otherwise
+
+    def __getattr__(name: str) -> Any:
+        if name not in _HOMES:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        value = globals()[name] = getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
+        return value
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__})
