@@ -55,4 +55,11 @@ def test_a_planted_hop_that_does_not_exist_is_found() -> None:
 
 def test_the_picture_shows_every_layer() -> None:
     picture = PAGE.split("```")[1]
-    assert [layer for layer in RANK if not re.search(rf"\b{layer}\b", picture) and layer != "__main__"] == []
+    assert [layer for layer in RANK if not re.search(rf"\b{layer}\b", picture) and layer[0] != "_"] == []
+
+
+def test_the_page_lists_every_package_folder_and_no_other() -> None:
+    """A folder counts as listed when the page has its path, or a path below it, in backticks with a final slash."""
+    listed = {Path(path) for path in re.findall(r"`([\w/]+)/`", PAGE)}
+    packages = {path.parent.relative_to(SRC) for path in SRC.rglob("__init__.py")}
+    assert listed.union(*(path.parents for path in listed)) == packages
