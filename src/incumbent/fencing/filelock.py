@@ -15,6 +15,7 @@ from typing import Final
 from incumbent.errors import EngineUnavailable, InvalidInput
 from incumbent.fencing.lock_holder import describe
 from incumbent.fencing.turn import Turn
+from incumbent.system.backoff import Backoff
 from incumbent.system.clock import BoottimeClock
 
 POLL_LEAST_S: Final = 0.001
@@ -65,7 +66,7 @@ class FileLock:
 
     def _take(self) -> int:
         until_ns = self._clock.now_ns() + int(self._wait_s * 1e9)
-        pause_s = POLL_LEAST_S
+        backoff = Backoff(min_s=POLL_LEAST_S, max_s=POLL_MOST_S)
         while True:
             self._fd = self._open()
             if self._try():
@@ -78,8 +79,7 @@ class FileLock:
                 raise EngineUnavailable(
                     f"{self._name}: {who} did not give {self._path} free in {self._wait_s} s"
                 )
-            time.sleep(pause_s)
-            pause_s = min(2 * pause_s, POLL_MOST_S)
+            time.sleep(backoff.next_s())
 
     def _open(self) -> int:
         flags = os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC

@@ -40,6 +40,7 @@ from incumbent.guardian.wire import (
     encode,
     take_body,
 )
+from incumbent.system.backoff import Backoff
 from incumbent.system.process import open_pidfd
 
 HELLO_TIMEOUT_S: Final = 10.0
@@ -164,7 +165,7 @@ class SessionEnder:
         await asyncio.sleep(watched.watch.release_delay_s)
         watched.preparing.cancel()
         await asyncio.gather(watched.preparing, return_exceptions=True)
-        pause_s = RETRY_MIN_S
+        backoff = Backoff(min_s=RETRY_MIN_S, max_s=RETRY_MAX_S)
         try:
             async with asyncio.timeout(self._end_timeout_s):
                 while True:
@@ -175,8 +176,7 @@ class SessionEnder:
                     except (InvalidInput, Unsupported):
                         return False
                     except Exception:
-                        await asyncio.sleep(pause_s)
-                        pause_s = min(2 * pause_s, RETRY_MAX_S)
+                        await backoff.pause()
         except TimeoutError:
             return False
         finally:

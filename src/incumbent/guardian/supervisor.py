@@ -33,6 +33,7 @@ from incumbent.guardian.wire import (
     SessionWatched,
     WatchSession,
 )
+from incumbent.system.backoff import Backoff
 from incumbent.system.process import process_start_ticks
 from incumbent.system.syscalls import has_pidfd
 from incumbent.text import get_logger
@@ -149,16 +150,19 @@ class Guardian:
     async def _keep(self, helper: HelperProcess) -> None:
         """Read the helper's replies, and replace it when it dies. Returns when it cannot be replaced."""
         loop = asyncio.get_running_loop()
-        restarts = 0
+        restarts, backoff = 0, Backoff(min_s=RESTART_PAUSE_MIN_S, max_s=RESTART_PAUSE_MAX_S)
         while True:
             started_s = loop.time()
             why = await self._listen(helper)
             self._helper = None
             helper.kill()
-            restarts = 1 if loop.time() - started_s >= LIVED_S else restarts + 1
+            if loop.time() - started_s >= LIVED_S:
+                restarts = 0
+                backoff.reset()
+            restarts += 1
             while restarts <= RESTARTS_MAX:
                 logger.warning("guardian process %d %s; starting a new one", helper.pid, why)
-                await asyncio.sleep(min(RESTART_PAUSE_MAX_S, RESTART_PAUSE_MIN_S * 2 ** (restarts - 1)))
+                await backoff.pause()
                 try:
                     helper = await HelperProcess.start(_with_trees(self._hello, self._trees))
                     break

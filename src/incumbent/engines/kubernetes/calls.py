@@ -13,6 +13,7 @@ from incumbent.engines.kubernetes.cell_store import Undecidable
 from incumbent.engines.kubernetes.client import ApiServer, Conflict, Exists, Leases, NotThere
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded, Unsupported
 from incumbent.ports import report_retry
+from incumbent.system.backoff import Backoff
 
 T = TypeVar("T")
 CONFLICT_PAUSE_S_MIN: Final = 0.002
@@ -84,7 +85,7 @@ class Calls:
         leases = self.leases()
         deadline_s = loop.time() + self._timeout_s
         unknown: OutcomeUnknown | None = None
-        pause_s = CONFLICT_PAUSE_S_MIN
+        backoff = Backoff(min_s=CONFLICT_PAUSE_S_MIN, max_s=CONFLICT_PAUSE_S_MAX)
         while True:
             try:
                 return await act(leases)
@@ -95,8 +96,7 @@ class Calls:
                 report_retry(error)
                 wait_s = UNKNOWN_PAUSE_S
             except (Conflict, Exists, NotThere):
-                wait_s = pause_s * self._rng.uniform(0.5, 1.5)
-                pause_s = min(2 * pause_s, CONFLICT_PAUSE_S_MAX)
+                wait_s = backoff.next_s() * self._rng.uniform(0.5, 1.5)
             except (EngineUnavailable, Overloaded) as error:
                 if unknown is not None or leases.wrote:
                     raise unknown or OutcomeUnknown(

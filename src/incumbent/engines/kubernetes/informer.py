@@ -34,6 +34,7 @@ from incumbent.engines.kubernetes.leases import (
 from incumbent.engines.kubernetes.observed import Observed
 from incumbent.engines.kubernetes.snapshot import incarnation_of
 from incumbent.errors import IncumbentError, WatchLost
+from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
 WATCH_S: Final = 10
@@ -152,14 +153,14 @@ class Informer:
 
     async def _run(self) -> None:
         """Pause between attempts, for servers that end each stream at once."""
-        pause_s, must_read = PAUSE_S_MIN, False
+        backoff, must_read = Backoff(min_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX), False
         while True:
             lost = False
             try:
                 if must_read or self._history.breaks != self._breaks:
                     await self._relist()
                     must_read = False
-                    pause_s = PAUSE_S_MIN
+                    backoff.reset()
                 await self._follow()
             except Gone:
                 must_read = True  # the changes since are not available: read all Leases, and wake all watches
@@ -174,8 +175,9 @@ class Informer:
                 self._connected = False
                 self._lost += 1
                 self._wake()
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_S_MAX) if lost else PAUSE_S_MIN
+            await backoff.pause()
+            if not lost:
+                backoff.reset()
 
     async def _relist(self) -> None:
         leases = self._server.until(asyncio.get_running_loop().time() + LIST_TIMEOUT_S)

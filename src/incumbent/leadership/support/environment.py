@@ -74,7 +74,7 @@ class Environment:
     """Milliseconds since 1970, for people; 0 = not known. No decision depends on it."""
 
 
-class Backoff:
+class LeadershipBackoff:
     """Pauses that double up to a bound. Each is drawn at random from its upper half."""
 
     def __init__(self, rng: Random, *, min_s: float = BACKOFF_MIN_S, max_s: float = BACKOFF_MAX_S) -> None:
@@ -90,6 +90,9 @@ class Backoff:
 
     def reset(self) -> None:
         self._pause_s = self._min_s
+
+
+Backoff = LeadershipBackoff
 
 
 async def until_answered(

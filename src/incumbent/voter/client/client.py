@@ -31,6 +31,7 @@ from incumbent.net.address import Address
 from incumbent.net.tls import Tls
 from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestUnknown
 from incumbent.ports import report_retry
+from incumbent.system.backoff import Backoff
 from incumbent.voter.client.voter_connection import AnswerOutcome, VoterConnection
 from incumbent.voter.transport.connection import LIMITS, NetworkLimits
 from incumbent.voter.transport.frames import (
@@ -163,7 +164,7 @@ class ClusterClient:
             raise _too_large(request)
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
-        backoff = BACKOFF_MIN_S
+        backoff = Backoff(self._random, min_s=BACKOFF_MIN_S, max_s=BACKOFF_MAX_S)
         redirects = 0
         maybe_applied = False
         avoid: str | None = None
@@ -199,8 +200,7 @@ class ClusterClient:
                 case _:
                     assert_never(outcome)
             report_retry(EngineUnavailable(trouble))
-            await self._pause(news, min(deadline - loop.time(), self._random.uniform(backoff / 2, backoff)))
-            backoff = min(2 * backoff, BACKOFF_MAX_S)
+            await self._pause(news, min(deadline - loop.time(), backoff.next_s()))
             redirects = 0
         if maybe_applied:
             raise OutcomeUnknown(f"no answer within {seconds} s: {trouble}")

@@ -28,6 +28,7 @@ from incumbent.ids import NodeId, name_of
 from incumbent.net.address import Address
 from incumbent.net.connection_slots import ConnectionSlot, ConnectionSlots
 from incumbent.net.tls import Tls, accept, dial
+from incumbent.system.backoff import Backoff
 from incumbent.voter.transport.certificates import examine_certificate
 from incumbent.voter.transport.connection import LIMITS, FrameConnection, NetworkLimits
 from incumbent.voter.transport.formation import examine, id_of
@@ -243,19 +244,17 @@ class Network:
 
     async def _dial(self, link: PeerLink) -> None:
         """Keep one outgoing connection to the peer. The pause between attempts doubles up to a limit, and ends when the peer dials."""
-        failures = 0
+        backoff = Backoff(self._random, min_s=self._limits.backoff_min_s, max_s=self._limits.backoff_max_s)
+        backoff.next_s()  # the shortest pause is only for a connection that has worked
         while True:
             link.wake.clear()
             connection = await self._connect(link)
             if connection is not None:
                 await connection.closed.wait()
-                failures = 0 if connection.hello is not None else failures + 1
-            else:
-                failures += 1
-            ceiling = min(self._limits.backoff_max_s, self._limits.backoff_min_s * 2 ** min(failures, 16))
-            pause = self._random.uniform(ceiling / 2, ceiling)
+                if connection.hello is not None:
+                    backoff.reset()
             try:
-                async with asyncio.timeout(pause):
+                async with asyncio.timeout(backoff.next_s()):
                     await link.wake.wait()
                     # Without this pause, a peer that dials and refuses this node would cause a tight loop.
                     await asyncio.sleep(self._limits.backoff_min_s)
