@@ -1,6 +1,6 @@
-"""Calls methods of objects in a forked child, before any other Python code runs there.
+"""Keeps a forked child from using its parent's threads and connections.
 
-So an object learns that its threads and connections are gone, and need not ask for its process id before every use.
+An engine checks its `OwningProcess` before each use. Objects that cannot afford that register with `call_in_child`.
 """
 
 from __future__ import annotations
@@ -8,6 +8,24 @@ from __future__ import annotations
 import os
 from typing import Final, Protocol
 from weakref import WeakSet
+
+from incumbent.errors import Unsupported
+
+
+class OwningProcess:
+    """The process that created an engine, and owns its connections."""
+
+    def __init__(self) -> None:
+        self._pid = os.getpid()
+
+    @property
+    def is_current(self) -> bool:
+        return os.getpid() == self._pid
+
+    def check(self) -> None:
+        """Raise Unsupported in a forked child."""
+        if os.getpid() != self._pid:
+            raise Unsupported(f"this engine belongs to process {self._pid}; after a fork, connect anew")
 
 
 class ForkAware(Protocol):

@@ -139,7 +139,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a forked child uses its parent's engine",
-        "engines/local/engine.py",
+        "system/fork.py",
         "        if os.getpid() != self._pid:\n            raise Unsupported(",
         "        if False:\n            raise Unsupported(",
         (suite(LOCAL_PROCESSES),),

@@ -7,7 +7,6 @@ is settled by what the cells themselves tell (`cells.Trace`); where they cannot 
 from __future__ import annotations
 
 import math
-import os
 import secrets
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
@@ -41,7 +40,6 @@ from incumbent.errors import (
     OutcomeUnknown,
     Overloaded,
     SessionGone,
-    Unsupported,
 )
 from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import (
@@ -55,6 +53,7 @@ from incumbent.kv.api import (
     Result,
     Txn,
 )
+from incumbent.system.fork import OwningProcess
 
 if TYPE_CHECKING:
     from incumbent.net.tls import TlsFiles
@@ -91,7 +90,7 @@ class ClusterEngine:
         self._voters = voters
         self._tls = None if tls is None else (str(tls.certificate), str(tls.key), str(tls.ca))
         self._call_timeout_s = call_timeout_s
-        self._pid = os.getpid()
+        self._owner = OwningProcess()
         self._closed = False
         self._revision = (
             0  # the newest revision in an answer; every leave that this engine knows of is not newer
@@ -191,7 +190,7 @@ class ClusterEngine:
 
     def watch(self, group: str, after: object) -> AsyncIterator[None]:
         """Watches one voter. It may be behind the others, and wakes the caller when it applies a change."""
-        self._check_process()
+        self._owner.check()
         match after:
             case WaitCursor(revision, keys):
                 return any_of([self._link.watch(key, None, revision) for key in keys])
@@ -220,7 +219,7 @@ class ClusterEngine:
         return await settle(step, self._link, self._call_timeout_s)
 
     async def close(self) -> None:
-        if self._closed or os.getpid() != self._pid:
+        if self._closed or not self._owner.is_current:
             return  # closed already, or in a forked child, which must not touch its parent's connections
         self._closed = True
         await self._link.close()
@@ -251,13 +250,9 @@ class ClusterEngine:
         return reference
 
     def _check_open(self) -> None:
-        self._check_process()
+        self._owner.check()
         if self._closed:
             raise EngineUnavailable("this engine is closed")
-
-    def _check_process(self) -> None:
-        if os.getpid() != self._pid:
-            raise Unsupported(f"this engine belongs to process {self._pid}; after a fork, connect anew")
 
 
 def _lease_of(member: Member) -> LeaseId:

@@ -7,7 +7,6 @@ show whether it was done. Where they cannot, the outcome stays unknown.
 from __future__ import annotations
 
 import hashlib
-import os
 import secrets
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Final
@@ -47,7 +46,6 @@ from incumbent.errors import (
     Overloaded,
     ProtocolViolation,
     SessionGone,
-    Unsupported,
     VersionConflict,
 )
 from incumbent.ids import LeaseId, Revision
@@ -63,6 +61,7 @@ from incumbent.kv.api import (
     Result,
     Txn,
 )
+from incumbent.system.fork import OwningProcess
 
 LEASE_IDS_MAX: Final = 4
 """Lease ids that are tried for one session. Finding even one taken by another session is next to impossible."""
@@ -86,7 +85,7 @@ class EtcdEngine:
         self._groups = Groups(layout)
         self._watches = EtcdWatches(gateway, Range(layout.incarnation_key))
         self._call_timeout_s = call_timeout_s
-        self._pid = os.getpid()
+        self._owner = OwningProcess()
 
     @classmethod
     async def open(cls, settings: EtcdSettings, layout: EtcdLayout, call_timeout_s: float) -> EtcdEngine:
@@ -291,7 +290,7 @@ class EtcdEngine:
         return self._groups.as_roster(group, await self._read(self._groups.roster(group)))
 
     def watch(self, group: str, after: object) -> AsyncIterator[None]:
-        self._check_process()
+        self._owner.check()
         match after:
             case WaitCursor(revision, keys):
                 return self._watches.watch([Range(key) for key in keys], revision, only_deletions=True)
@@ -333,7 +332,7 @@ class EtcdEngine:
         return await settle(step, self._store, self._call_timeout_s)
 
     async def close(self) -> None:
-        if self._gateway.closed or os.getpid() != self._pid:
+        if self._gateway.closed or not self._owner.is_current:
             return  # closed already, or in a forked child, where the connections belong to the parent
         self._gateway.closed = True
         await self._watches.close()
@@ -369,13 +368,9 @@ class EtcdEngine:
         return reference
 
     def _check_open(self) -> None:
-        self._check_process()
+        self._owner.check()
         if self._gateway.closed:
             raise EngineUnavailable("this engine is closed")
-
-    def _check_process(self) -> None:
-        if os.getpid() != self._pid:
-            raise Unsupported(f"this engine belongs to process {self._pid}; after a fork, connect anew")
 
 
 def _whole(ttl: float, release_delay: float) -> int:

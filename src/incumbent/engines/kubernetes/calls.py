@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import random
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
@@ -11,9 +10,10 @@ from weakref import WeakValueDictionary
 
 from incumbent.engines.kubernetes.cell_store import Undecidable
 from incumbent.engines.kubernetes.client import ApiServer, Conflict, Exists, Leases, NotThere
-from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded, Unsupported
+from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.ports import report_retry
 from incumbent.system.backoff import Backoff
+from incumbent.system.fork import OwningProcess
 
 T = TypeVar("T")
 CONFLICT_PAUSE_S_MIN: Final = 0.002
@@ -30,12 +30,12 @@ class Calls:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._tasks: set[asyncio.Task[object]] = set()
         self._rng = random.Random()
-        self._pid = os.getpid()
+        self._owner = OwningProcess()
         self._closed = False
 
     async def close(self) -> bool:
         """Cancel running calls. Returns False when it was closed already, or in a forked child."""
-        if self._closed or os.getpid() != self._pid:
+        if self._closed or not self._owner.is_current:
             return False  # in a forked child the connections belong to the parent
         self._closed = True
         for task in tuple(self._tasks):
@@ -45,8 +45,7 @@ class Calls:
 
     def check(self) -> None:
         """Raises Unsupported in a forked child, EngineUnavailable when closed."""
-        if os.getpid() != self._pid:
-            raise Unsupported(f"this engine belongs to process {self._pid}; after a fork, connect anew")
+        self._owner.check()
         if self._closed:
             raise EngineUnavailable("this client is closed")
 

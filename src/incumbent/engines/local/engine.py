@@ -19,8 +19,9 @@ from incumbent.engines.local.reference import LocalReference
 from incumbent.engines.local.reopening_store import ReopeningStore
 from incumbent.engines.local.store import GroupPeek, LocalStore
 from incumbent.engines.local.wakeups import WakeupSocket, mark_of
-from incumbent.errors import EngineUnavailable, InvalidInput, Overloaded, Unsupported, WatchLost
+from incumbent.errors import EngineUnavailable, InvalidInput, Overloaded, WatchLost
 from incumbent.system.clock import BoottimeClock
+from incumbent.system.fork import OwningProcess
 from incumbent.system.threads import DaemonExecutor
 
 T = TypeVar("T")
@@ -46,7 +47,7 @@ class LocalEngine:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._thread = DaemonExecutor(1, "incumbent-local")
-        self._pid = os.getpid()
+        self._owner = OwningProcess()
         self._store: ReopeningStore | None = None
         self._removed_at_end: Path | None = None
         self._holder = HolderProcess.this_process()
@@ -143,7 +144,7 @@ class LocalEngine:
 
     async def close(self) -> None:
         desk, self._store = self._store, None
-        if desk is None or os.getpid() != self._pid:
+        if desk is None or not self._owner.is_current:
             return  # closed already, or in a forked child, where everything belongs to the parent
         self._take_wakeup_socket(None)
         self._wake()
@@ -213,8 +214,7 @@ class LocalEngine:
 
     async def _call(self, act: Callable[[LocalStore], T]) -> T:
         """Run `act` on the thread. If the caller is cancelled, `act` still runs completely or not at all."""
-        if os.getpid() != self._pid:
-            raise Unsupported(f"this engine belongs to process {self._pid}; after a fork, connect anew")
+        self._owner.check()
         desk = self._store
         if desk is None:
             raise EngineUnavailable("this engine is closed")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import os
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -20,7 +19,8 @@ from incumbent.engines.postgres.connection import CLOSE_TIMEOUT_S, PostgresConne
 from incumbent.engines.postgres.functions import statement
 from incumbent.engines.postgres.hosts import PostgresHosts
 from incumbent.engines.postgres.refusals import translated
-from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded, Unsupported
+from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
+from incumbent.system.fork import OwningProcess
 
 T = TypeVar("T")
 CONNECTIONS_MAX: Final = 4
@@ -99,7 +99,7 @@ class PostgresPool:
         self._busy: set[PostgresConnection] = set()
         self._tidying: asyncio.TimerHandle | None = None
         self._pending = 0
-        self._pid = os.getpid()
+        self._owner = OwningProcess()
         self.closed = False
         timeout_ms = max(1, round(settings.timeout_s * 1000))
         self._prologue = (
@@ -123,8 +123,7 @@ class PostgresPool:
         return reply
 
     async def _ask(self, query: PostgresQuery[Any]) -> PostgresReply:
-        if os.getpid() != self._pid:
-            raise Unsupported(f"this engine belongs to process {self._pid}; after a fork, connect anew")
+        self._owner.check()
         if self._pending >= PENDING_MAX:
             raise Overloaded(f"{PENDING_MAX} calls are waiting for the server")
         self._pending += 1

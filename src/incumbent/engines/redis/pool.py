@@ -11,8 +11,9 @@ from incumbent.engines.redis.connection import RedisConnection, translated
 from incumbent.engines.redis.scripts import Script
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply, Word
-from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded, Unsupported
+from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.system.clock import BoottimeClock
+from incumbent.system.fork import OwningProcess
 
 CONNECTIONS_MAX: Final = 4
 """Connections for calls. Renewals and notifications have one more each."""
@@ -48,7 +49,7 @@ class RedisPool:
             tuple[int, RedisConnection]
         ] = []  # (idle since, connection); the one used last is at the end
         self._pending = 0
-        self._pid = os.getpid()
+        self._owner = OwningProcess()
         self._candidate = os.urandom(16).hex()  # the identity of the data, if this client creates it
         self.closed = False
 
@@ -59,8 +60,7 @@ class RedisPool:
 
         Raises EngineUnavailable (nothing was done), OutcomeUnknown (it was sent, no answer came), Overloaded, NotAllowed.
         """
-        if os.getpid() != self._pid:
-            raise Unsupported(f"this engine belongs to process {self._pid}; after a fork, connect anew")
+        self._owner.check()
         if self.closed:
             raise EngineUnavailable("this engine is closed")
         if self._places.locked():

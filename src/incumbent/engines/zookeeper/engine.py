@@ -86,7 +86,7 @@ class ZooKeeperEngine:
     async def end_session(self, ref: Ref) -> bool:
         """Returns True also when an answer was lost and the next attempt found the session ended: most likely the first one
         ended it."""
-        self.store.check_process()
+        self.store.owner.check()
         return await self._sessions.end(self._reference(ref))
 
     # --- members --------------------------------------------------------------------------------------------------
@@ -133,7 +133,7 @@ class ZooKeeperEngine:
         return await members.roster(self.store, group)
 
     def watch(self, group: str, after: object) -> AsyncIterator[None]:
-        self.store.check_process()
+        self.store.owner.check()
         match after:
             case QueueCursor():
                 return watch_turn(self.store, after)
@@ -160,7 +160,7 @@ class ZooKeeperEngine:
         ).do()
 
     async def close(self) -> None:
-        if self.store.closed or os.getpid() != self.store.pid:
+        if self.store.closed or not self.store.owner.is_current:
             return  # closed already, or in a forked child, where the connections belong to the parent
         self.store.closed = True
         await self._members.close()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -19,7 +18,8 @@ from incumbent.engines.zookeeper.kazoo_connection import KazooConnection
 from incumbent.engines.zookeeper.layout import NodePaths
 from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings
-from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown, Unsupported
+from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
+from incumbent.system.fork import OwningProcess
 
 CALL_TIMEOUT_S: Final = 5.0
 """How long one call may take, with all its attempts."""
@@ -49,7 +49,7 @@ class ZooKeeperStore:
     history: ZooKeeperHistory = field(default_factory=ZooKeeperHistory)
     hosts: ZooKeeperHosts = field(init=False)  # for the connections of sessions; kazoo keeps its own order
     call_timeout_s: float = CALL_TIMEOUT_S
-    pid: int = field(default_factory=os.getpid)
+    owner: OwningProcess = field(default_factory=OwningProcess)
     closed: bool = False
     only_reads: bool = False  # for commands that look: no node is created
 
@@ -57,13 +57,9 @@ class ZooKeeperStore:
         self.hosts = ZooKeeperHosts(self.settings.hosts)
 
     def check_open(self) -> None:
-        self.check_process()
+        self.owner.check()
         if self.closed:
             raise EngineUnavailable("this engine is closed")
-
-    def check_process(self) -> None:
-        if os.getpid() != self.pid:
-            raise Unsupported(f"this engine belongs to process {self.pid}; after a fork, connect anew")
 
     def deadline_s(self) -> float:
         return self.now_s() + self.call_timeout_s
