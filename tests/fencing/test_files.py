@@ -23,7 +23,7 @@ from incumbent.errors import (
 from incumbent.fencing import files, filestate
 from incumbent.fencing.files import Draft, Fence
 from incumbent.fencing.refusals import OnRefused
-from incumbent.system import mounts
+from incumbent.system import atomic_file, mounts
 from tests.fencing.forking import in_a_child
 from tests.fencing.suite import ELECTION, LockingSuite, Sink
 
@@ -196,11 +196,12 @@ def test_a_rename_that_may_not_be_durable_has_an_unknown_outcome(
     def broken(_: Path) -> None:
         raise OSError(errno.EIO, "Input/output error")
 
-    for module in (filestate, files):
-        with monkeypatch.context() as patch:
-            patch.setattr(module, "sync_directory", broken)
-            with pytest.raises(OutcomeUnknown, match="perhaps not durably"):
-                write(fence, 9, b"nine")
+    monkeypatch.setattr(atomic_file, "fsync_directory", broken)
+    with pytest.raises(OutcomeUnknown, match="fence is written, perhaps not durably"):
+        write(fence, 9, b"nine")
+    # The fence has the token now, so this write only replaces the data.
+    with pytest.raises(OutcomeUnknown, match="notes is replaced, perhaps not durably"):
+        write(fence, 9, b"nine")
 
 
 @pytest.mark.parametrize(

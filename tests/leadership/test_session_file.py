@@ -337,7 +337,7 @@ def test_a_full_disk_keeps_nobody_from_leading(
     async def story(sim: Simulation) -> None:
         lab = Lab(sim)
         with monkeypatch.context() as patch:
-            patch.setattr(Path, "replace", full)
+            patch.setattr(Path, "rename", full)
             assert await leads_after_s(lab, path) < AT_ONCE_S
         assert "No space left" in caplog.text
 

@@ -18,6 +18,7 @@ from incumbent.ids import ClusterName, DiskId, NodeId, make_node_id
 from incumbent.storage import files
 from incumbent.storage import identity as identity_module
 from incumbent.storage.identity import FILE_NAME, Identity, open_identity
+from incumbent.system import atomic_file
 
 APP = ClusterName("app")
 
@@ -130,7 +131,8 @@ def test_a_directory_that_was_made_is_durable_in_its_parent(
         synced.append(path)
         sync(path)
 
-    monkeypatch.setattr(identity_module, "fsync_directory", record)
+    for module in (identity_module, atomic_file):
+        monkeypatch.setattr(module, "fsync_directory", record)
     opened(tmp_path / "new" / "deep")
     assert set(synced) == {tmp_path, tmp_path / "new", tmp_path / "new" / "deep"}
 

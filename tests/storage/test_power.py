@@ -24,6 +24,7 @@ from incumbent.storage import files, segments
 from incumbent.storage.log import RaftLog
 from incumbent.storage.records import SnapshotMeta, StoredRecord
 from incumbent.storage.segments import Segment
+from incumbent.system import atomic_file
 from tests.storage.suite import effect, same, some_records
 
 DISK = DiskId("0123456789ab")
@@ -184,7 +185,8 @@ def _take_a_torn_batch_for_damage(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def _do_not_sync_directories(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(files, "fsync_directory", lambda path: None)
+    for module in (files, atomic_file):
+        monkeypatch.setattr(module, "fsync_directory", lambda path: None)
 
 
 def _seal_before_the_next_is_there(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,10 +22,11 @@ from typing import Final
 
 from incumbent.errors import EngineError, EngineUnavailable, InvalidInput, OutcomeUnknown
 from incumbent.fencing.filelock import FileLock
-from incumbent.fencing.filestate import StoredFence, read_fences, sync_directory, write_fences
+from incumbent.fencing.filestate import StoredFence, read_fences, write_fences
 from incumbent.fencing.refusals import OnRefused, Refusals
 from incumbent.fencing.rule import check_holder, check_token, key_of
 from incumbent.fencing.turn import WAIT_S, check_wait
+from incumbent.system.atomic_file import RenameNotDurable, move_into_place
 from incumbent.system.mounts import refuse_network_file_system
 from incumbent.text import get_logger
 
@@ -107,7 +108,7 @@ class Fence:
         return read_fences(self._beside(".fence")).get(self._key, StoredFence())
 
     def _keep(self, fences: dict[str, StoredFence]) -> None:
-        write_fences(self._beside(".fence"), self._beside(".fence.new"), fences)
+        write_fences(self._beside(".fence"), fences)
 
     def _count(self, fences: dict[str, StoredFence]) -> None:
         try:
@@ -163,15 +164,13 @@ class Draft:
         if self._fd < 0:
             return
         try:
-            self._making.rename(self._path)
-        except OSError as error:
-            raise EngineUnavailable(f"{self._path} cannot be replaced: {error.strerror}") from error
-        try:
-            sync_directory(self._path.parent)
-        except OSError as error:
+            move_into_place(self._making, self._path)
+        except RenameNotDurable as error:
             raise OutcomeUnknown(
                 f"{self._path} is replaced, perhaps not durably: {error.strerror}"
             ) from error
+        except OSError as error:
+            raise EngineUnavailable(f"{self._path} cannot be replaced: {error.strerror}") from error
 
     def close(self) -> None:
         """Close the unfinished file. The next write overwrites it."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -11,6 +10,7 @@ from typing import Any, Final
 
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, Overloaded, StorageCorrupt
 from incumbent.fencing.rule import HighestToken, parse_token
+from incumbent.system.atomic_file import RenameNotDurable, write_atomically
 
 FORMAT: Final = 1
 NAMES_MAX: Final = 1000
@@ -60,8 +60,8 @@ def _held(fields: Mapping[str, Any]) -> StoredFence:
     return StoredFence(HighestToken(parse_token(fields["token"]), holder), refused)
 
 
-def write_fences(path: Path, making: Path, fences: Mapping[str, StoredFence]) -> None:
-    """Replace the file durably: write `making`, then rename it.
+def write_fences(path: Path, fences: Mapping[str, StoredFence]) -> None:
+    """Replace the file durably.
 
     Raises Overloaded and EngineUnavailable: the file is unchanged. OutcomeUnknown: the file is replaced, perhaps not durably.
     """
@@ -72,23 +72,8 @@ def write_fences(path: Path, making: Path, fences: Mapping[str, StoredFence]) ->
         for key, held in fences.items()
     }
     try:
-        with making.open("wb") as file:
-            file.write(json.dumps({"format": FORMAT, "fences": kept}, indent=1).encode() + b"\n")
-            file.flush()
-            os.fsync(file.fileno())
-        making.rename(path)
+        write_atomically(path, json.dumps({"format": FORMAT, "fences": kept}, indent=1).encode() + b"\n")
+    except RenameNotDurable as error:
+        raise OutcomeUnknown(f"{path} is written, perhaps not durably: {error}") from error
     except OSError as error:
         raise EngineUnavailable(f"{path} cannot be written: {error}") from error
-    try:
-        sync_directory(path.parent)
-    except OSError as error:
-        raise OutcomeUnknown(f"{path} is written, perhaps not durably: {error}") from error
-
-
-def sync_directory(directory: Path) -> None:
-    """Make renames in it durable. Raises OSError."""
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)

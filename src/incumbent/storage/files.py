@@ -10,6 +10,9 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.errors import InvalidInput
+from incumbent.system.atomic_file import fsync_directory, sync
+
+__all__ = ["directory", "fsync_directory", "lock_file", "read_from_disk", "sync", "sync_data", "write_all"]
 
 ZEROS_BYTES: Final = 4 * 1024 * 1024
 """Files are extended with zeros in steps of this size. So most writes do not change a file's length."""
@@ -22,28 +25,12 @@ def write_all(fd: int, data: bytes | bytearray | memoryview, offset: int) -> Non
         view, offset = view[written:], offset + written
 
 
-def sync(fd: int) -> None:
-    """Make a file durable, with its length."""
-    # on macOS, fsync does not empty the disk's own cache
-    past_the_drives_cache = getattr(fcntl, "F_FULLFSYNC", None)
-    if past_the_drives_cache is None:
-        os.fsync(fd)
-    else:
-        fcntl.fcntl(fd, past_the_drives_cache)
-
-
 def sync_data(fd: int) -> None:
     """Make the written data of a file durable, but not a new length."""
     if hasattr(os, "fdatasync"):
         os.fdatasync(fd)
     else:
         sync(fd)
-
-
-def fsync_directory(path: Path) -> None:
-    """Make new, renamed and deleted files of this directory durable."""
-    with directory(path) as fd:
-        os.fsync(fd)
 
 
 @contextmanager

@@ -15,7 +15,8 @@ from typing import Any, Final
 from incumbent.consensus.api import Membership
 from incumbent.errors import IdentityMismatch, InvalidInput, StorageCorrupt, StorageFailed
 from incumbent.ids import FIRST_PROTOCOL, ClusterName, DiskId, NodeId, make_node_id
-from incumbent.storage.files import fsync_directory, lock_file, sync
+from incumbent.storage.files import fsync_directory, lock_file
+from incumbent.system.atomic_file import write_atomically
 
 FORMAT: Final = 1
 PROTOCOL_FORMAT: Final = 2
@@ -119,15 +120,9 @@ def _store(identity: Identity) -> Identity:
     }
     if identity.protocol != FIRST_PROTOCOL:
         content |= {"format": PROTOCOL_FORMAT, "protocol": identity.protocol}
-    unfinished = identity.data_dir / f"{FILE_NAME}.new"
+    text = json.dumps(content | {"crc": _crc(content)}, indent=1)
     try:
-        fd = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        with os.fdopen(fd, "w") as file:
-            json.dump(content | {"crc": _crc(content)}, file, indent=1)
-            file.flush()
-            sync(file.fileno())
-        unfinished.rename(identity.data_dir / FILE_NAME)
-        fsync_directory(identity.data_dir)
+        write_atomically(identity.data_dir / FILE_NAME, text.encode(), mode=0o600)
     except OSError as error:
         raise StorageFailed(f"storing {identity.data_dir / FILE_NAME} failed: {error}") from error
     return identity

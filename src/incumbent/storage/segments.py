@@ -26,6 +26,7 @@ from incumbent.errors import IdentityMismatch, InvalidInput, StorageCorrupt
 from incumbent.ids import DiskId
 from incumbent.storage import files, records
 from incumbent.storage.records import ALIGN, EncodedRecord, LastEntry, StoredRecord
+from incumbent.system.atomic_file import move_into_place
 
 SEGMENT_BYTES: Final = 64 * 1024 * 1024
 """A larger segment is ended. The batch that would exceed this size goes into the next segment."""
@@ -102,8 +103,7 @@ class Segment:
             files.write_all(fd, header.ljust(HEADER_BYTES, b"\0"), 0)
             segment._write([records.encode(head)])
             files.sync(fd)
-            unfinished.rename(path)
-            files.fsync_directory(directory)
+            move_into_place(unfinished, path)
         except BaseException:
             segment.close()
             raise

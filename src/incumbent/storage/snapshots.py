@@ -22,6 +22,7 @@ from incumbent.consensus.blob import SnapshotPiece
 from incumbent.errors import StorageCorrupt, invariant
 from incumbent.ids import Index
 from incumbent.storage import files
+from incumbent.system.atomic_file import move_into_place
 
 CHUNK_BYTES: Final = 1024 * 1024
 SYNC_BYTES: Final = 16 * CHUNK_BYTES
@@ -132,8 +133,7 @@ class UnfinishedSnapshot:
         files.write_all(self._fd, header + zlib.crc32(header).to_bytes(4, "little"), 0)
         files.sync(self._fd)
         self._close()
-        self._unfinished.rename(self._path)
-        files.fsync_directory(self._path.parent)
+        move_into_place(self._unfinished, self._path)
         return SnapshotFile(self._path)
 
 

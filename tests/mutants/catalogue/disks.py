@@ -188,8 +188,8 @@ DISKS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a new segment counts before the directory is synced",
         SEGMENTS,
-        "            unfinished.rename(path)\n            files.fsync_directory(directory)",
-        "            unfinished.rename(path)",
+        "move_into_place(unfinished, path)",
+        "move_into_place(unfinished, path, durable=False)",
         (ON_DISK,),
         promises=("P51",),
     ),

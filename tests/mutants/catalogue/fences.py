@@ -102,8 +102,8 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the fence of a file is not synced before the data is put in place",
         FILE_STATE,
-        "            os.fsync(file.fileno())\n",
-        "            pass\n",
+        '.encode() + b"\\n")',
+        '.encode() + b"\\n", durable=False)',
         OF_FILES,
         promises=("P33",),
     ),

@@ -9,7 +9,6 @@ former cluster, and differs from those of any other restore of the same file.
 from __future__ import annotations
 
 import json
-import os
 import struct
 import time
 import zlib
@@ -37,9 +36,9 @@ from incumbent.ids import (
 )
 from incumbent.kv.api import LeaseRevoke, PutKey, Range
 from incumbent.kv.machine import Machine
-from incumbent.storage.files import fsync_directory, sync
 from incumbent.storage.identity import Identity, open_identity
 from incumbent.storage.log import RaftLog
+from incumbent.system.atomic_file import write_atomically
 
 MAGIC: Final = b"INCBAK\x00\x01"
 FORMAT: Final = 1
@@ -65,16 +64,9 @@ def write_backup(path: Path, cluster: str, taken: Mapping[str, Any], state: byte
     head = {"format": FORMAT, "cluster": cluster, "written": time.time()}
     head |= {name: taken[name] for name in ("index", "term", "bytes", "crc")}
     encoded = json.dumps(head).encode()
-    unfinished = path.with_name(path.name + ".new")
     try:
-        unfinished.unlink(missing_ok=True)
         # The file holds all elections and their secrets.
-        with os.fdopen(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-            file.writelines((MAGIC, _LENGTH.pack(len(encoded)), encoded, state))
-            file.flush()
-            sync(file.fileno())
-        unfinished.rename(path)
-        fsync_directory(path.parent)
+        write_atomically(path, MAGIC, _LENGTH.pack(len(encoded)), encoded, state, mode=0o600)
     except OSError as error:
         raise StorageFailed(f"writing {path} failed: {error}") from error
 
@@ -159,13 +151,7 @@ def _count_restore(path: Path) -> int:
     counter = path.with_name(path.name + ".restores")
     try:
         count = 1 + (int(counter.read_text()) if counter.exists() else 0)
-        unfinished = counter.with_name(counter.name + ".new")
-        with unfinished.open("w") as file:
-            file.write(str(count))
-            file.flush()
-            os.fsync(file.fileno())
-        unfinished.rename(counter)
-        fsync_directory(counter.parent)
+        write_atomically(counter, str(count).encode())
     except (OSError, ValueError) as error:
         raise InvalidInput(
             "file", f"{counter} cannot be written: {error}", "copy the backup to a writable directory"

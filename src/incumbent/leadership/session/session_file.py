@@ -27,6 +27,7 @@ from incumbent.errors import IncumbentError, InvalidInput
 from incumbent.leadership.rules.lease import NS_PER_S
 from incumbent.leadership.support.environment import Environment, log, until_answered
 from incumbent.ports import Clock
+from incumbent.system.atomic_file import write_atomically
 from incumbent.system.clock import boot_id
 from incumbent.system.machine_id import machine_id
 from incumbent.system.mounts import kind_of, may_be_shared
@@ -166,16 +167,14 @@ class SessionFile:
         if os.getpid() != self._pid:
             return False  # a forked child: the file is the parent's
         sessions = (*self._former.values(), *self._own.values())
-        making = self._path.with_name(self._path.name + ".new")
+        unfinished = self._path.with_name(self._path.name + ".new")
         try:
-            making.unlink(missing_ok=True)
-            if not sessions:
+            if sessions:
+                page = msgspec.json.encode(Page(self._origin, sessions))
+                write_atomically(self._path, page, mode=0o600, durable=False, unfinished=unfinished)
+            else:
+                unfinished.unlink(missing_ok=True)  # left by a process that died while writing
                 self._path.unlink(missing_ok=True)
-                return True
-            fd: int = os.open(making, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-            with open(fd, "wb") as file:
-                file.write(msgspec.json.encode(Page(self._origin, sessions)))
-            making.replace(self._path)
         except OSError as error:
             log.warning("sessions are left to their TTL if this process dies: %s", error)
             return False

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.net.address import Address
+from incumbent.system.atomic_file import write_atomically
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -55,10 +56,9 @@ class AddressBook(Mapping[str, Address]):
         if not news or len(self._known.keys() | news.keys()) > ADDRESSES_MAX:
             return False
         self._known.update(news)
-        unfinished = self._path.with_suffix(".new")
+        text = json.dumps({name: list(at) for name, at in sorted(self._known.items())})
         try:
-            unfinished.write_text(json.dumps({name: list(at) for name, at in sorted(self._known.items())}))
-            unfinished.rename(self._path)
+            write_atomically(self._path, text.encode(), durable=False)
         except OSError as error:  # a failing disk stops the node when the log is written, and not here
             logger.warning(
                 "%s could not be written, so a restart may not find every node: %s", self._path, error

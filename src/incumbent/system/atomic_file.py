@@ -1,0 +1,68 @@
+"""Replaces a file in one step, so that readers see either the old contents or the new ones, also after a crash."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from contextlib import suppress
+from pathlib import Path
+
+
+class RenameNotDurable(OSError):
+    """The file was replaced, but a power cut may bring the old one back."""
+
+
+def write_atomically(
+    path: Path, *parts: bytes, mode: int = 0o666, durable: bool = True, unfinished: Path | None = None
+) -> None:
+    """Write `parts` to `unfinished` (``path.new`` by default), and rename that to `path`.
+
+    The umask applies to `mode`. Without `durable` nothing is synced, so the file outlives the process but perhaps not
+    the machine. Concurrent writers need a lock, or an `unfinished` path each.
+
+    Raises RenameNotDurable. After any other OSError, `path` is unchanged.
+    """
+    unfinished = unfinished or path.with_name(path.name + ".new")
+    # A leftover file would keep its permissions, and a link would be followed.
+    unfinished.unlink(missing_ok=True)
+    fd = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+    try:
+        with os.fdopen(fd, "wb") as file:
+            file.writelines(parts)
+            if durable:
+                file.flush()
+                sync(fd)
+        move_into_place(unfinished, path, durable=durable)
+    except OSError:
+        with suppress(OSError):
+            unfinished.unlink()
+        raise
+
+
+def move_into_place(unfinished: Path, path: Path, *, durable: bool = True) -> None:
+    """The last step of `write_atomically`, for callers that write and sync `unfinished` themselves. Raises the same errors."""
+    unfinished.rename(path)
+    if durable:
+        try:
+            fsync_directory(path.parent)
+        except OSError as error:
+            raise RenameNotDurable(*error.args) from error
+
+
+def sync(fd: int) -> None:
+    """Make a file durable, with its length."""
+    # On macOS, fsync does not flush the drive's own cache.
+    full_sync = getattr(fcntl, "F_FULLFSYNC", None)
+    if full_sync is None:
+        os.fsync(fd)
+    else:
+        fcntl.fcntl(fd, full_sync)
+
+
+def fsync_directory(path: Path) -> None:
+    """Make new, renamed and deleted files of this directory durable."""
+    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(fd)
+    finally:
+        os.close(fd)
