@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from incumbent.guardian.wire import CannotGuard, GuardianHello, decode_reply, encode
+from incumbent.guardian.wire import COMMAND_CODEC, REPLY_CODEC, CannotGuard, GuardianHello
 from tests.guardian.harness import (
     ROOT,
     SCHEME,
@@ -242,14 +242,14 @@ def test_a_process_that_died_before_it_was_guarded() -> None:
     for hello in (GuardianHello(os.getpid(), 1, 1.0), GuardianHello(2**22 - 1, 1, 1.0)):
         done = subprocess.run(
             [sys.executable, "-m", "incumbent.guardian"],
-            input=encode(hello),
+            input=COMMAND_CODEC.encode(hello),
             stdout=subprocess.PIPE,
             cwd=ROOT,
             timeout=20,
             check=False,
         )
         assert done.returncode == 1
-        assert isinstance(decode_reply(done.stdout[4:]), CannotGuard)
+        assert isinstance(REPLY_CODEC.decode(done.stdout[4:]), CannotGuard)
 
 
 @pytest.mark.parametrize(

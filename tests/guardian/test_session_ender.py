@@ -9,7 +9,7 @@ import pytest
 
 from incumbent.errors import ProtocolViolation
 from incumbent.guardian.session_ender import CommandReader, ReplyWriter, SessionEnder, _until_quit_or_death
-from incumbent.guardian.wire import Command, GuardianHello, Quit, encode
+from incumbent.guardian.wire import COMMAND_CODEC, Command, GuardianHello, Quit
 
 
 class Pipes:
@@ -21,7 +21,7 @@ class Pipes:
         self.reply_out, self.reply_in = os.pipe()
 
     def write(self, command: Command) -> None:
-        os.write(self.command_in, encode(command))
+        os.write(self.command_in, COMMAND_CODEC.encode(command))
 
     def die(self) -> None:
         os.write(self.death_in, b"x")

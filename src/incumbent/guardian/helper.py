@@ -8,16 +8,17 @@ from typing import Final
 
 from incumbent.errors import ProtocolViolation, Unsupported
 from incumbent.guardian.wire import (
+    COMMAND_CODEC,
+    FRAME_BYTES_MAX,
+    REPLY_CODEC,
     CannotGuard,
     Command,
     GuardianHello,
     GuardianReady,
     Quit,
     Reply,
-    decode_reply,
-    encode,
-    take_body,
 )
+from incumbent.net.framing import FrameReader
 from incumbent.system.helper_call import call_of
 from incumbent.text import get_logger
 
@@ -39,7 +40,7 @@ class HelperProcess:
         self._reader = asyncio.StreamReader()
         self._transports: list[asyncio.BaseTransport] = []
         self._writer: asyncio.WriteTransport | None = None
-        self._buffer = bytearray()
+        self._frames = FrameReader(FRAME_BYTES_MAX)
 
     @classmethod
     async def start(cls, hello: GuardianHello) -> HelperProcess:
@@ -73,16 +74,16 @@ class HelperProcess:
             and not writer.is_closing()
             and writer.get_write_buffer_size() < UNREAD_BYTES_MAX
         ):
-            writer.write(encode(command))
+            writer.write(COMMAND_CODEC.encode(command))
 
     async def hear(self) -> Reply | None:
         """The next reply, None when the helper has ended. Raises ProtocolViolation."""
-        while (body := take_body(self._buffer)) is None:
+        while (body := self._frames.take()) is None:
             data = await self._reader.read(READ_BYTES)
             if not data:
                 return None
-            self._buffer += data
-        return decode_reply(body)
+            self._frames.feed(data)
+        return REPLY_CODEC.decode(body)
 
     async def quit(self) -> None:
         """End the helper without ending any session."""

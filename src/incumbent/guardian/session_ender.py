@@ -25,6 +25,9 @@ from incumbent.engines.registry import ender
 from incumbent.errors import InvalidInput, ProtocolViolation, Unsupported
 from incumbent.guardian.proof_reader import ProofReader
 from incumbent.guardian.wire import (
+    COMMAND_CODEC,
+    FRAME_BYTES_MAX,
+    REPLY_CODEC,
     CannotGuard,
     Command,
     ForgetSession,
@@ -36,10 +39,8 @@ from incumbent.guardian.wire import (
     SessionRefused,
     SessionWatched,
     WatchSession,
-    decode_command,
-    encode,
-    take_body,
 )
+from incumbent.net.framing import FrameReader
 from incumbent.system.backoff import Backoff
 from incumbent.system.process import open_pidfd
 
@@ -58,7 +59,7 @@ class CommandReader:
         os.set_blocking(fd, False)
         self.fd = fd
         self.ended = False
-        self._buffer = bytearray()
+        self._frames = FrameReader(FRAME_BYTES_MAX)
 
     def take(self) -> list[Command]:
         """All complete commands so far. Raises ProtocolViolation."""
@@ -70,11 +71,8 @@ class CommandReader:
             except OSError:
                 data = b""
             self.ended = not data
-            self._buffer += data
-        commands = []
-        while (body := take_body(self._buffer)) is not None:
-            commands.append(decode_command(body))
-        return commands
+            self._frames.feed(data)
+        return [COMMAND_CODEC.decode(body) for body in iter(self._frames.take, None)]
 
 
 class ReplyWriter:
@@ -86,7 +84,7 @@ class ReplyWriter:
 
     def write(self, reply: Reply) -> None:
         with suppress(OSError):
-            os.write(self._fd, encode(reply))
+            os.write(self._fd, REPLY_CODEC.encode(reply))
 
 
 @dataclass(slots=True, eq=False)

@@ -10,11 +10,10 @@ from typing import Final
 
 import msgspec
 
-from incumbent.errors import ProtocolViolation
+from incumbent.net.framing import FrameCodec
 
 FRAME_BYTES_MAX: Final = 8192
 """A reference has at most 4 KiB, and everything else is small."""
-_LENGTH_BYTES: Final = 4
 
 
 class GuardianHello(msgspec.Struct, frozen=True, array_like=True, tag="hello"):
@@ -85,43 +84,5 @@ class GuardianLogLine(msgspec.Struct, frozen=True, array_like=True, tag="said"):
 
 Reply = GuardianReady | CannotGuard | SessionWatched | SessionRefused | GuardianLogLine
 
-_encoder: Final = msgspec.msgpack.Encoder()
-_command_decoder: Final[msgspec.msgpack.Decoder[Command]] = msgspec.msgpack.Decoder(Command)
-_reply_decoder: Final[msgspec.msgpack.Decoder[Reply]] = msgspec.msgpack.Decoder(Reply)
-
-
-def encode(message: Command | Reply) -> bytes:
-    body = _encoder.encode(message)
-    return len(body).to_bytes(_LENGTH_BYTES, "big") + body
-
-
-def take_body(buffer: bytearray) -> bytes | None:
-    """Remove the next complete frame from the front of `buffer`. None: there is none yet. Raises ProtocolViolation if it is too
-    long."""
-    if len(buffer) < _LENGTH_BYTES:
-        return None
-    length = int.from_bytes(buffer[:_LENGTH_BYTES], "big")
-    if length > FRAME_BYTES_MAX:
-        raise ProtocolViolation(f"a frame of {length} bytes; the limit is {FRAME_BYTES_MAX}")
-    end = _LENGTH_BYTES + length
-    if len(buffer) < end:
-        return None
-    body = bytes(buffer[_LENGTH_BYTES:end])
-    del buffer[:end]
-    return body
-
-
-def decode_command(body: bytes) -> Command:
-    """Raises ProtocolViolation."""
-    try:
-        return _command_decoder.decode(body)
-    except (ValueError, RecursionError) as error:
-        raise ProtocolViolation(f"a command to the guardian is malformed: {error}") from error
-
-
-def decode_reply(body: bytes) -> Reply:
-    """Raises ProtocolViolation."""
-    try:
-        return _reply_decoder.decode(body)
-    except (ValueError, RecursionError) as error:
-        raise ProtocolViolation(f"a guardian's reply is malformed: {error}") from error
+COMMAND_CODEC: Final = FrameCodec[Command](Command)
+REPLY_CODEC: Final = FrameCodec[Reply](Reply)

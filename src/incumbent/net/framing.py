@@ -2,11 +2,38 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final, Generic, TypeVar
+
+import msgspec
 
 from incumbent.errors import ProtocolViolation
 
+F = TypeVar("F")
+
 LENGTH_BYTES: Final = 4
+MALFORMED: Final = (ValueError, RecursionError)
+"""What msgspec raises for bad input. DecodeError and UnicodeDecodeError are ValueErrors; deep nesting is a RecursionError."""
+
+
+class FrameCodec(Generic[F]):
+    """Encodes and decodes one protocol's frames as MessagePack. `frames` is a union of tagged structs."""
+
+    def __init__(self, frames: Any) -> None:
+        self._encoder = msgspec.msgpack.Encoder()
+        self._decoder = msgspec.msgpack.Decoder[F](frames)
+
+    def encode(self, frame: F) -> bytes:
+        """Return the frame with its length in front. The caller must check its size."""
+        body = self._encoder.encode(frame)
+        return len(body).to_bytes(LENGTH_BYTES, "big") + body
+
+    def decode(self, body: bytes) -> F:
+        """Decode a body from `FrameReader.take`. Raises ProtocolViolation."""
+        try:
+            frame: F = self._decoder.decode(body)
+        except MALFORMED as error:
+            raise ProtocolViolation(f"a frame of {len(body)} bytes is malformed: {error}") from error
+        return frame
 
 
 class FrameReader:

@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import Callable, Iterator
 from typing import Any, Final, Generic, TypeVar, cast
 
-import msgspec
-
 from incumbent.errors import ProtocolViolation
-from incumbent.net.framing import LENGTH_BYTES, FrameReader
+from incumbent.net.framing import FrameCodec, FrameReader
 from incumbent.net.sockets import configure_socket
 from incumbent.net.tls import names_of
 from incumbent.text import get_logger
+
+__all__ = ["FrameCodec", "MessageStream"]
 
 F = TypeVar("F")
 logger = get_logger("incumbent.recipes")
@@ -25,26 +25,6 @@ BUFFER_BYTES_HIGH: Final = 1 << 20
 """Above it `is_slow`: senders of what can wait should wait."""
 TLS_HANDSHAKE: Final = b"\x16\x03"
 """How a TLS connection starts. As the length of a frame it would exceed the limit."""
-
-
-class FrameCodec(Generic[F]):
-    """The frames of one protocol, each a struct with a tag: their length, then MessagePack."""
-
-    def __init__(self, frames: Any) -> None:
-        self._encoder = msgspec.msgpack.Encoder()
-        self._decoder = msgspec.msgpack.Decoder[F](frames)
-
-    def encode(self, frame: F) -> bytes:
-        body = self._encoder.encode(frame)
-        return len(body).to_bytes(LENGTH_BYTES, "big") + body
-
-    def decode(self, body: bytes) -> F:
-        """Raises ProtocolViolation."""
-        try:
-            frame: F = self._decoder.decode(body)
-        except (ValueError, RecursionError) as error:
-            raise ProtocolViolation(f"a frame of {len(body)} bytes is malformed: {error}") from error
-        return frame
 
 
 class MessageStream(asyncio.Protocol, Generic[F]):

@@ -155,7 +155,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a malformed frame raises whatever the decoder raises",
-        FRAMES,
+        "net/framing.py",
         '        raise ProtocolViolation(f"a frame of {len(body)} bytes is malformed: {error}") from error',
         "        raise error",
         (suite("tests/voter/test_frames.py", "tests/voter/test_transport.py"),),

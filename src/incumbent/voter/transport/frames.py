@@ -25,7 +25,7 @@ from incumbent.errors import (
 from incumbent.ids import FIRST_PROTOCOL, LeaseId, NodeId, Revision
 from incumbent.kv.api import FIRST_LEVEL, NO_LEASE, Command, Query, Result
 from incumbent.net.address import Address
-from incumbent.net.framing import LENGTH_BYTES
+from incumbent.net.framing import MALFORMED, FrameCodec
 from incumbent.node.api import RefusedReason
 from incumbent.voter.transport.operator_frames import OperatorAnswer, OperatorRequest
 
@@ -193,20 +193,14 @@ class _Versions(msgspec.Struct, frozen=True, array_like=True, tag="hello"):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_frame_decoder: msgspec.msgpack.Decoder[Frame] = msgspec.msgpack.Decoder(Frame)
+_codec: Final = FrameCodec[Frame](Frame)
 _greeting_decoder: msgspec.msgpack.Decoder[Greeting] = msgspec.msgpack.Decoder(Greeting)
 _versions_decoder: msgspec.msgpack.Decoder[_Versions | Refuse | Bye] = msgspec.msgpack.Decoder(
     _Versions | Refuse | Bye
 )
-# The errors of msgspec on malformed data: DecodeError and UnicodeDecodeError are ValueErrors, and data that is nested too deeply raises
-# RecursionError.
-_MALFORMED = (ValueError, RecursionError)
 
-
-def encode_frame(frame: Frame) -> bytes:
-    """The frame with its length in front. The caller must check its size."""
-    body = _encoder.encode(frame)
-    return len(body).to_bytes(LENGTH_BYTES, "big") + body
+encode_frame: Final = _codec.encode
+decode_frame: Final = _codec.decode
 
 
 def encode_frames(frames: Iterable[Frame]) -> bytes:
@@ -216,14 +210,6 @@ def encode_frames(frames: Iterable[Frame]) -> bytes:
 def encoded_bytes(part: msgspec.Struct) -> int:
     """The encoded size of a part of a frame."""
     return len(_encoder.encode(part))
-
-
-def decode_frame(body: bytes) -> Frame:
-    """Decode any frame. Raises ProtocolViolation."""
-    try:
-        return _frame_decoder.decode(body)
-    except _MALFORMED as error:
-        raise ProtocolViolation(f"a frame of {len(body)} bytes is malformed: {error}") from error
 
 
 def decode_greeting(body: bytes) -> Greeting:
@@ -237,7 +223,7 @@ def decode_greeting(body: bytes) -> Greeting:
                     f"the other side speaks versions {low} to {high}, and this side {WIRE_VERSION_MIN} to {WIRE_VERSION_MAX}"
                 )
         return _greeting_decoder.decode(body)
-    except _MALFORMED as error:
+    except MALFORMED as error:
         raise ProtocolViolation(f"the first frame is not a hello: {error}") from error
 
 
