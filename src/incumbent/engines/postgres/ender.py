@@ -2,59 +2,44 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
-from typing import Final
 
 from incumbent.engines.api import Ref
+from incumbent.engines.base_ender import BaseEnder
 from incumbent.engines.postgres.hosts import PostgresHosts
 from incumbent.engines.postgres.pool import PostgresPool
 from incumbent.engines.postgres.queries import end_session, peek
 from incumbent.engines.postgres.settings import PostgresSettings
 from incumbent.engines.reference import Reference
-from incumbent.errors import EngineUnavailable, IncarnationChanged, OutcomeUnknown, Overloaded
-
-RETRY_EVERY_S: Final = 0.1
+from incumbent.errors import IncarnationChanged
 
 
 def make_ender() -> PostgresEnder:
     return PostgresEnder()
 
 
-class PostgresEnder:
-    """Connected to one database: that of the last reference."""
+class PostgresEnder(BaseEnder[Reference, PostgresPool]):
+    retry_pause_s = 0.1
+    may_have_ended = ()  # after a lost answer, `end` reports what the next attempt finds
 
-    def __init__(self) -> None:
-        self._pool: PostgresPool | None = None
-        self._url = ""
+    def _parse(self, ref: Ref) -> Reference:
+        return Reference.from_bytes(ref, "postgresql")
 
-    async def prepare(self, ref: Ref) -> None:
-        """Raises EngineUnavailable."""
-        pool = await self._pool_of(Reference.from_bytes(ref, "postgresql"))
+    def _server_of(self, reference: Reference) -> object:
+        return reference.url
+
+    def _open(self, reference: Reference) -> PostgresPool:
+        return PostgresPool(PostgresHosts(PostgresSettings.parse(reference.url)), 1, idle_s=math.inf)
+
+    async def _warm_up(self, pool: PostgresPool, _: Reference) -> None:
         await pool.ask(peek(""))  # opens the connection, and fills the server's caches
 
-    async def end(self, ref: Ref) -> bool:
-        """True: ended now. False: the session had ended, perhaps by an earlier attempt whose answer was lost."""
-        reference = Reference.from_bytes(ref, "postgresql")
-        pool, query = await self._pool_of(reference), end_session(reference.session)
-        while True:
-            try:
-                return query.read(await pool.ask(query))
-            except IncarnationChanged:
-                return False  # the tables are gone, and the session with them
-            except (EngineUnavailable, OutcomeUnknown, Overloaded):
-                await asyncio.sleep(RETRY_EVERY_S)
+    async def _end_once(self, pool: PostgresPool, reference: Reference) -> bool:
+        query = end_session(reference.session)
+        try:
+            return query.read(await pool.ask(query))
+        except IncarnationChanged:
+            return False  # the tables are gone, and the session with them
 
-    async def close(self) -> None:
-        if self._pool is not None:
-            await self._pool.close()
-            self._pool = None
-
-    async def _pool_of(self, reference: Reference) -> PostgresPool:
-        if self._pool is None or self._url != reference.url:
-            await self.close()
-            self._pool, self._url = (
-                PostgresPool(PostgresHosts(PostgresSettings.parse(reference.url)), 1, idle_s=math.inf),
-                reference.url,
-            )
-        return self._pool
+    async def _close(self, pool: PostgresPool) -> None:
+        await pool.close()

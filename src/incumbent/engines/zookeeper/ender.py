@@ -10,6 +10,7 @@ import asyncio
 from typing import Final
 
 from incumbent.engines.api import Ref
+from incumbent.engines.base_ender import BaseEnder
 from incumbent.engines.zookeeper.hosts import ZooKeeperHosts
 from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.session_connection import dial, end_session
@@ -17,21 +18,28 @@ from incumbent.errors import EngineUnavailable, OutcomeUnknown
 
 ATTEMPT_TIMEOUT_S: Final = 1.0
 """How long one server may take to answer. Three fit into a short TTL."""
-RETRY_PAUSE_S: Final = 0.05
 
 
 def make_ender() -> ZooKeeperEnder:
     return ZooKeeperEnder()
 
 
-class ZooKeeperEnder:
-    def __init__(self) -> None:
-        self._hosts = ZooKeeperHosts(())
+class ZooKeeperEnder(BaseEnder[ZooKeeperReference, ZooKeeperHosts]):
+    may_have_ended = (OutcomeUnknown, TimeoutError)
+    retried = (EngineUnavailable,)
 
-    async def prepare(self, ref: Ref) -> None:
+    def _parse(self, ref: Ref) -> ZooKeeperReference:
+        return ZooKeeperReference.from_bytes(ref)
+
+    def _server_of(self, reference: ZooKeeperReference) -> object:
+        return set(reference.hosts)
+
+    def _open(self, reference: ZooKeeperReference) -> ZooKeeperHosts:
+        return ZooKeeperHosts(reference.hosts)
+
+    async def _warm_up(self, hosts: ZooKeeperHosts, reference: ZooKeeperReference) -> None:
         """Find out which server answers, to ask it first."""
-        reference = ZooKeeperReference.from_bytes(ref)
-        hosts, trouble = self._hosts_of(reference), None
+        trouble = None
         for _ in range(len(hosts)):
             address = hosts.first
             try:
@@ -44,30 +52,17 @@ class ZooKeeperEnder:
                 hosts.failed(address)
         raise EngineUnavailable(f"no server was reached: {trouble}")
 
-    async def end(self, ref: Ref) -> bool:
-        """Ask the servers in turn until one answers. The caller sets the time limit.
+    async def _end_once(self, hosts: ZooKeeperHosts, reference: ZooKeeperReference) -> bool:
+        address = hosts.first
+        try:
+            async with asyncio.timeout(ATTEMPT_TIMEOUT_S):
+                return await end_session(reference.settings, address, reference)
+        except (OutcomeUnknown, TimeoutError, EngineUnavailable):
+            hosts.failed(address)
+            raise
 
-        Returns True also when an answer was lost and the next attempt found the session ended. Raises NotAllowed.
-        """
-        reference = ZooKeeperReference.from_bytes(ref)
-        hosts, asked_before = self._hosts_of(reference), False
-        while True:
-            for _ in range(len(hosts)):
-                address = hosts.first
-                try:
-                    async with asyncio.timeout(ATTEMPT_TIMEOUT_S):
-                        return await end_session(reference.settings, address, reference) or asked_before
-                except (OutcomeUnknown, TimeoutError):
-                    asked_before = True
-                except EngineUnavailable:
-                    pass
-                hosts.failed(address)
-            await asyncio.sleep(RETRY_PAUSE_S)
+    async def _close(self, hosts: ZooKeeperHosts) -> None:
+        """No connection is kept open."""
 
-    async def close(self) -> None:
-        """There is nothing to close."""
-
-    def _hosts_of(self, reference: ZooKeeperReference) -> ZooKeeperHosts:
-        if not self._hosts.are(reference.hosts):
-            self._hosts = ZooKeeperHosts(reference.hosts)
-        return self._hosts
+    def _attempts_per_round(self, hosts: ZooKeeperHosts) -> int:
+        return len(hosts)
