@@ -115,12 +115,13 @@ def test_an_order_that_arrives_during_a_stall_counts() -> None:
     read, write = os.pipe()
 
     class Stalled(Watchdog):
-        def _obey(self) -> None:
-            super()._obey()
+        def _obey(self) -> bool:
+            more = super()._obey()
             if not orders.closed:
                 orders.write(ORDER.pack(1, RELEASED))
                 orders.close()
                 time.sleep(0.6)
+            return more
 
     with victim() as process, os.fdopen(write, "wb", buffering=0) as orders:
         pidfd = pidfd_open(process.pid)
@@ -137,9 +138,9 @@ def test_it_sleeps_between_the_end_of_orders_and_the_deadline() -> None:
     rounds = []
 
     class Counted(Watchdog):
-        def _obey(self) -> None:
+        def _obey(self) -> bool:
             rounds.append(now_ns())
-            super()._obey()
+            return super()._obey()
 
     with victim() as process:
         pidfd = pidfd_open(process.pid)

@@ -11,15 +11,13 @@ loop, so little can go wrong in it.
 from __future__ import annotations
 
 import os
-import select
 import signal
 import struct
 import sys
-import time
-from contextlib import suppress
 from typing import Final
 
-from incumbent.system.clock import TimerFd
+from incumbent.system.clock import BoottimeClock
+from incumbent.system.deadline_loop import DeadlineLoop
 from incumbent.system.process import open_pidfd
 from incumbent.system.syscalls import pidfd_send_signal
 
@@ -28,6 +26,8 @@ ORDER: Final = struct.Struct("<QQ")
 RELEASED: Final = 0
 READY: Final = b"+"
 READ_BYTES: Final = ORDER.size * 256
+
+_now_ns = BoottimeClock().now_ns
 
 
 class Watchdog:
@@ -38,41 +38,36 @@ class Watchdog:
         self._orders_fd = orders_fd
         self._deadlines: dict[int, int] = {}
         self._rest = b""
-        self._orders_ended = False
+        self._has_died = False
         os.set_blocking(orders_fd, False)
 
     def run(self) -> None:
         """Return when the process is dead, or when no deadline is left and no more orders can come."""
-        timer = TimerFd()
-        poller = select.poll()
-        for fd in (self._pidfd, self._orders_fd, timer.fd):
-            poller.register(fd, select.POLLIN)
-        while True:
-            # The clock is read before the orders, so an order that came in time counts wherever this process stalls.
-            now_ns = _now_ns()
-            self._obey()
-            if self._orders_ended:
-                if not self._deadlines:
-                    return
-                with suppress(KeyError):  # done in an earlier round
-                    poller.unregister(self._orders_fd)  # a closed pipe ends every wait at once
+        loop = DeadlineLoop(_now_ns, self._orders_fd, self._obey)
+        loop.watch_process(self._pidfd, self._on_death)
+        earliest_ns = None
+        while not self._has_died:
+            now_ns = loop.wait(earliest_ns)
             earliest_ns = min(self._deadlines.values(), default=None)
             if earliest_ns is not None and now_ns >= earliest_ns:
                 self._kill()
                 return
-            wait_ns = None if earliest_ns is None else max(1, earliest_ns - _now_ns())
-            timer.arm(wait_ns)
-            ready = dict(poller.poll())
-            if self._pidfd in ready:
-                return
+            if not loop.is_listening:  # noqa: SIM102  - deadlines outlive the orders
+                if not self._deadlines:
+                    return
 
-    def _obey(self) -> None:
-        while not self._orders_ended:
+    def _on_death(self) -> None:
+        self._has_died = True
+
+    def _obey(self) -> bool:
+        """Apply the orders that have arrived. Returns False when no more can come."""
+        while True:
             try:
                 data = os.read(self._orders_fd, READ_BYTES)
             except BlockingIOError:
-                return
-            self._orders_ended = not data
+                return True
+            if not data:
+                return False
             self._rest += data
             whole = len(self._rest) // ORDER.size * ORDER.size
             for key, deadline_ns in ORDER.iter_unpack(self._rest[:whole]):
@@ -87,10 +82,6 @@ class Watchdog:
             pidfd_send_signal(self._pidfd, signal.SIGKILL)
         except ProcessLookupError:
             return  # it has ended by itself
-
-
-def _now_ns() -> int:
-    return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
 def main(arguments: list[str]) -> int:

@@ -14,7 +14,6 @@ import select
 import signal
 import socket
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -25,7 +24,8 @@ from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport, exit_
 from incumbent.run.tree import become_subreaper, children, descendants, has_children, send, terminate
 from incumbent.run.waiting_command import WaitingCommand
 from incumbent.system.cgroup import Cgroup
-from incumbent.system.clock import TimerFd
+from incumbent.system.clock import BoottimeClock
+from incumbent.system.deadline_loop import DeadlineLoop
 from incumbent.system.process import open_pidfd
 
 NOT_FOR_US: Final = (
@@ -40,6 +40,8 @@ UNDEAD_NS: Final = 1_000_000_000
 REST_MS: Final = 20
 """After the report that the tree is dead. The kernel may wake the supervisor on this process's processor, where the end of this
 process would keep it waiting for some 2 ms."""
+
+_now_ns = BoottimeClock().now_ns
 
 
 class TreeWatchdog:
@@ -75,11 +77,10 @@ class TreeWatchdog:
         signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGCHLD})
-        timer, poller = TimerFd(), select.poll()
-        for fd in (self._channel.fileno(), woken, timer.fd):
-            poller.register(fd, select.POLLIN)
+        loop = DeadlineLoop(_now_ns, self._channel.fileno(), self._obey)
+        loop.wake_on(woken)
         if self._supervisor is not None:
-            poller.register(self._supervisor, select.POLLIN)
+            loop.watch_process(self._supervisor, self._on_supervisor_dead)
         if not self._isolate():
             self._report(TreeReport.READY, -1)
             if self._cgroup is not None:
@@ -87,22 +88,10 @@ class TreeWatchdog:
             return
         self._waiting = self._forked()
         self._report(TreeReport.READY, int(self._cgroup is not None))
-        now_ns, listening = _now_ns(), True
+        now_ns = _now_ns()
         while not self._is_over(now_ns):
-            due_ns = self._next_ns()
-            timer.arm(None if due_ns is None else max(1, due_ns - _now_ns()))
-            ready = dict(poller.poll())
-            with suppress(BlockingIOError):
-                os.read(woken, 4096)
-            if self._supervisor in ready:
-                self._orphaned = True
-                poller.unregister(self._supervisor)
-                self._supervisor = None
-            # The clock is read before the orders, so a HOLD that came in time counts wherever this process stalls.
-            now_ns = _now_ns()
-            if listening and not self._obey():
-                self._orphaned, listening = True, False
-                poller.unregister(self._channel.fileno())
+            now_ns = loop.wait(self._next_ns())
+            self._orphaned |= not loop.is_listening
         self._waiting.close()
         if self._declared:
             self._say_dead()
@@ -117,6 +106,9 @@ class TreeWatchdog:
             from incumbent.run.token_file import remove  # what it imports would delay each start
 
             remove(Path(self._plan.leftover))
+
+    def _on_supervisor_dead(self) -> None:
+        self._orphaned, self._supervisor = True, None
 
     def _is_over(self, now_ns: int) -> bool:
         """Do what was due at `now_ns`. Returns whether there is nothing left to do."""
@@ -293,10 +285,6 @@ def _created(path: str) -> Cgroup | None:
     except OSError:
         return None
     return None
-
-
-def _now_ns() -> int:
-    return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
 def main(arguments: list[str]) -> int:
