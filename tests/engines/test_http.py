@@ -84,7 +84,7 @@ async def test_a_connection_that_was_forgotten_costs_one_timeout_and_not_two() -
 async def test_the_kernel_watches_over_connections() -> None:
     async with forgetful() as (client, _):
         await client.warm_up()
-        (connection,) = client._idle
+        (connection,) = client._pool
         connected: socket.socket = connection._writer.get_extra_info("socket")
         assert connected.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
         if hasattr(socket, "TCP_USER_TIMEOUT"):

@@ -45,7 +45,7 @@ class RedisService:
         """It says nothing any more and ends nothing, as if its process were gone."""
         assert isinstance(client, RedisEngine)
         for pool in (client._calls, client._renewals):
-            for _, link in pool._idle:
+            for link in pool._idle:
                 link.close()
         return True
 

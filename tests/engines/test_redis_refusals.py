@@ -16,11 +16,11 @@ import pytest
 from incumbent.engines import registry
 from incumbent.engines.api import CellWrite, Claimed, Waiting
 from incumbent.engines.examination import Severity
-from incumbent.engines.redis import pool
 from incumbent.engines.redis.engine import RedisEngine
 from incumbent.engines.redis.rights import IN_SCRIPTS, needed
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed, Overloaded
+from incumbent.net.pool import IDLE_S_MAX
 from tests.engines.leading import ended_by_the_guardian, lead, opened, until_reached
 from tests.servers.redis import PRIMARY, Redis, redis
 
@@ -224,7 +224,7 @@ async def test_a_demoted_server_is_left_for_the_one_that_its_name_leads_to(tmp_p
             server.ask("REPLICAOF", "127.0.0.1", "1")
             with pytest.raises(EngineUnavailable):
                 await engine.open_session(60.0, secrets.token_hex(16))
-            assert engine._calls._idle == []
+            assert list(engine._calls._idle) == []
             engine._calls._named = engine._calls.address = new.addresses[PRIMARY]
             await engine.open_session(60.0, secrets.token_hex(16))
 
@@ -234,15 +234,16 @@ async def test_what_was_idle_for_long_is_not_used_again(
 ) -> None:
     """Something on the way may have forgotten it, and then it costs a whole timeout."""
     await asyncio.gather(*(engine.read_cell("g", "c") for _ in range(3)))
-    first = [link for _, link in engine._calls._idle]
+    first = list(engine._calls._idle)
     assert len(first) == 3
     await engine.read_cell("g", "c")
-    assert [link for _, link in engine._calls._idle] == first
+    assert list(engine._calls._idle) == first
     link = first[0]._wire._transport.get_extra_info("socket")
     assert link.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
-    monkeypatch.setattr(pool, "IDLE_S_MAX", 0.0)
+    later_ns = engine._calls._idle._now_ns() + int((IDLE_S_MAX + 1) * 1e9)
+    monkeypatch.setattr(engine._calls._idle, "_now_ns", lambda: later_ns)
     await engine.read_cell("g", "c")
-    (left,) = (link for _, link in engine._calls._idle)
+    (left,) = engine._calls._idle
     assert left not in first
     assert not any(link.is_idle for link in first)
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from incumbent.errors import EngineUnavailable, OutcomeUnknown
+from incumbent.net.pool import IDLE_S_MAX, ConnectionPool
 from incumbent.system.threads import connect_by_name
 
 LINE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -23,9 +24,6 @@ BODY_BYTES_MAX: Final = 64 * 1024 * 1024
 HEADERS_MAX: Final = 200
 IDLE_MAX: Final = 8
 """Connections kept open between requests."""
-IDLE_S_MAX: Final = 60.0
-"""How long an unused connection stays open. Balancers and NATs forget one after some minutes, and many do not reject what is sent
-on it later."""
 CONNECT_TIMEOUT_S: Final = 3.0
 KEEPALIVE_S: Final = 15
 """Between keep-alive probes: they detect a lost server, and keep balancers from forgetting the connection."""
@@ -57,7 +55,6 @@ class HttpConnection:
         self._reader = reader
         self._writer = writer
         self.reusable = True
-        self.idle_since_s = 0.0  # on the event loop's clock
 
     @property
     def is_stale(self) -> bool:
@@ -153,9 +150,13 @@ class HttpClient:
         self._port = port
         self._tls = tls
         self._server_name = server_name or host
-        self._idle: list[HttpConnection] = []  # the one used last is at the end
-        self._closing_idle: asyncio.TimerHandle | None = None
-        self._closed = False
+        self._pool = ConnectionPool[HttpConnection](
+            self._connect,
+            is_usable=lambda connection: not connection.is_stale,
+            close=HttpConnection.close,
+            idle_max=IDLE_MAX,
+            idle_s=IDLE_S_MAX,
+        )
         bracketed = f"[{host}]" if ":" in host else host
         self.authority = f"{bracketed}:{port}"
 
@@ -170,7 +171,7 @@ class HttpClient:
         deadline_s = asyncio.get_running_loop().time() + timeout
         try:
             async with asyncio.timeout_at(deadline_s):
-                connection = await self._connection()
+                connection = await self._pool.take()
         except TimeoutError as error:
             raise EngineUnavailable(f"{self.authority} did not accept a connection in time") from error
         try:
@@ -217,23 +218,10 @@ class HttpClient:
             connection.close()
 
     async def close(self) -> None:
-        self._closed = True
-        for connection in self._idle:
-            connection.close()
-        self._idle.clear()
-        if self._closing_idle is not None:
-            self._closing_idle.cancel()
-
-    async def _connection(self) -> HttpConnection:
-        while self._idle:
-            connection = self._idle.pop()
-            if not connection.is_stale:
-                return connection
-            connection.close()
-        return await self._connect()
+        self._pool.close()
 
     async def _connect(self) -> HttpConnection:
-        if self._closed:
+        if self._pool.closed:
             raise EngineUnavailable("this client is closed")
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
@@ -254,22 +242,10 @@ class HttpClient:
         return HttpConnection(reader, writer)
 
     def _give_back(self, connection: HttpConnection) -> None:
-        if self._closed or connection.is_stale or len(self._idle) >= IDLE_MAX:
+        if connection.is_stale:
             connection.close()
-            return
-        connection.idle_since_s = asyncio.get_running_loop().time()
-        self._idle.append(connection)
-        if self._closing_idle is None:
-            self._close_idle()
-
-    def _close_idle(self) -> None:
-        """Close connections that were idle for too long, and schedule the next check."""
-        loop = asyncio.get_running_loop()
-        while self._idle and loop.time() - self._idle[0].idle_since_s >= IDLE_S_MAX:
-            self._idle.pop(0).close()
-        self._closing_idle = (
-            loop.call_at(self._idle[0].idle_since_s + IDLE_S_MAX, self._close_idle) if self._idle else None
-        )
+        else:
+            self._pool.give_back(connection)
 
 
 def keep_alive(writer: asyncio.StreamWriter) -> None:

@@ -7,7 +7,6 @@ server would not answer a cancel request either.
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -20,6 +19,7 @@ from incumbent.engines.postgres.functions import statement
 from incumbent.engines.postgres.hosts import PostgresHosts
 from incumbent.engines.postgres.refusals import translated
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
+from incumbent.net.pool import IDLE_S_MAX, ConnectionPool
 from incumbent.system.fork import OwningProcess
 
 T = TypeVar("T")
@@ -27,8 +27,6 @@ CONNECTIONS_MAX: Final = 4
 """Connections for calls. Renewals and notifications have one more each."""
 PENDING_MAX: Final = 1024
 """Calls that may wait for a connection."""
-IDLE_S_MAX: Final = 60.0
-"""A connection that was unused for longer is closed: a proxy may have dropped it silently."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,14 +91,17 @@ class PostgresPool:
         self._hosts = hosts
         self._settings = settings = hosts.settings
         self._size = size
-        self._idle_s = idle_s
         self._places = asyncio.Semaphore(size)
-        self._idle: list[PostgresConnection] = []
+        self._idle = ConnectionPool[PostgresConnection](
+            self._connect,
+            is_usable=lambda link: link.usable,
+            close=PostgresConnection.drop,
+            idle_max=size,
+            idle_s=idle_s,
+        )
         self._busy: set[PostgresConnection] = set()
-        self._tidying: asyncio.TimerHandle | None = None
         self._pending = 0
         self._owner = OwningProcess()
-        self.closed = False
         timeout_ms = max(1, round(settings.timeout_s * 1000))
         self._prologue = (
             "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; "
@@ -108,6 +109,10 @@ class PostgresPool:
             "SET LOCAL client_min_messages = warning; "  # `PostgresConnection` needs the warning that no standby has a commit
             f"SET LOCAL statement_timeout = {timeout_ms}; SET LOCAL lock_timeout = {timeout_ms}; "
         ).encode()
+
+    @property
+    def closed(self) -> bool:
+        return self._idle.closed
 
     async def ask(self, query: PostgresQuery[Any]) -> PostgresReply:
         """Run a query, and return its reply once it is committed.
@@ -143,25 +148,19 @@ class PostgresPool:
 
     def forget(self) -> None:
         """Drop all connections: of several hosts, another may be the primary now."""
-        for link in self._idle:
-            link.abort()
+        self._idle.clear()
 
     async def close(self) -> None:
-        self.closed = True
-        if self._tidying is not None:
-            self._tidying.cancel()
+        self._idle.close()
         for link in self._busy:
             link.abort()
         with suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_TIMEOUT_S):
                 for _ in range(self._size):  # each call returns its place when it ends
                     await self._places.acquire()
-        for link in self._idle:
-            await link.close()
-        self._idle.clear()
 
     async def _exchange(self, query: PostgresQuery[Any], call: _Call) -> PostgresReply:
-        link = await self._take()
+        link = await self._idle.take()
         self._busy.add(link)
         try:
             statements = self._statements(link, query)
@@ -174,29 +173,10 @@ class PostgresPool:
             await link.close()
             raise
         self._busy.discard(link)
-        await self._keep(link)
+        self._idle.give_back(link)
         if link.unreplicated:  # the server reports success all the same
             raise OutcomeUnknown("the commit stopped waiting for its standby: perhaps no standby has it")
         return _reply(row)
-
-    async def _keep(self, link: PostgresConnection) -> None:
-        if self.closed:
-            await link.close()
-            return
-        loop = asyncio.get_running_loop()
-        link.idle_since_s = loop.time()
-        self._idle.append(link)
-        if self._tidying is None and self._idle_s < math.inf:
-            self._tidying = loop.call_later(self._idle_s, self._tidy)
-
-    def _tidy(self) -> None:
-        """Close connections that were unused for long. The newest is used first, so the others grow old."""
-        loop = asyncio.get_running_loop()
-        while self._idle and self._idle[0].idle_since_s + self._idle_s <= loop.time():
-            self._idle.pop(0).drop()
-        self._tidying = None
-        if self._idle:
-            self._tidying = loop.call_at(self._idle[0].idle_since_s + self._idle_s, self._tidy)
 
     def _statements(self, link: PostgresConnection, query: PostgresQuery[Any]) -> bytes:
         return b"%s%s; COMMIT" % (
@@ -204,14 +184,9 @@ class PostgresPool:
             statement(query.operation, [link.literal(value) for value in query.values]),
         )
 
-    async def _take(self) -> PostgresConnection:
+    async def _connect(self) -> PostgresConnection:
         if self.closed:
             raise EngineUnavailable("this engine is closed")
-        while self._idle:
-            link = self._idle.pop()
-            if link.usable:
-                return link
-            await link.close()
         return await self._hosts.connect()
 
 

@@ -12,15 +12,13 @@ from incumbent.engines.redis.scripts import Script
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply, Word
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
-from incumbent.system.clock import BoottimeClock
+from incumbent.net.pool import ConnectionPool
 from incumbent.system.fork import OwningProcess
 
 CONNECTIONS_MAX: Final = 4
 """Connections for calls. Renewals and notifications have one more each."""
 PENDING_MAX: Final = 1024
 """Calls that may wait for a connection."""
-IDLE_S_MAX: Final = 60.0
-"""A connection that was unused for longer is closed: a proxy may have dropped it silently."""
 REDIRECTIONS_MAX: Final = 3
 _ELSEWHERE: Final = ("MOVED", "READONLY", "CLUSTERDOWN", "MASTERDOWN", "LOADING")
 """Error codes of a server that does not have the data, or not any more."""
@@ -42,16 +40,18 @@ class RedisPool:
     def __init__(self, settings: RedisSettings, size: int) -> None:
         self._settings = settings
         self._prefix = "{" + settings.namespace + "}"
-        self._clock = BoottimeClock()
         self._named = self.address = (settings.host, settings.port)
         self._places = asyncio.Semaphore(size)
-        self._idle: list[
-            tuple[int, RedisConnection]
-        ] = []  # (idle since, connection); the one used last is at the end
+        self._idle = ConnectionPool[RedisConnection](
+            self._connect, is_usable=lambda link: link.is_idle, close=RedisConnection.close, idle_max=size
+        )
         self._pending = 0
         self._owner = OwningProcess()
         self._candidate = os.urandom(16).hex()  # the identity of the data, if this client creates it
-        self.closed = False
+
+    @property
+    def closed(self) -> bool:
+        return self._idle.closed
 
     async def run(
         self, script: Script, *arguments: Word, reads: bool = False
@@ -70,7 +70,7 @@ class RedisPool:
         try:
             return await self._redirected(script, arguments)
         except OutcomeUnknown as error:
-            self._drop_idle()  # they lead to the same server, and each would wait for a timeout of its own
+            self._idle.clear()  # they lead to the same server, and each would wait for a timeout of its own
             if reads:
                 raise EngineUnavailable(str(error)) from error
             raise
@@ -78,13 +78,7 @@ class RedisPool:
             self._places.release()
 
     async def close(self) -> None:
-        self.closed = True
-        self._drop_idle()
-
-    def _drop_idle(self) -> None:
-        for _, link in self._idle:
-            link.close()
-        self._idle.clear()
+        self._idle.close()
 
     async def _wait_for_a_place(self) -> None:
         """Wait for a free connection, with a timeout."""
@@ -101,16 +95,16 @@ class RedisPool:
 
     async def _redirected(self, script: Script, arguments: tuple[Word, ...]) -> tuple[RedisHeader, list[Any]]:
         for _ in range(REDIRECTIONS_MAX):
-            link = await self._take()
+            link = await self._idle.take()
             try:
                 answer = await self._evaluated(link, script, arguments)
             except ErrorReply as error:
                 if error.code in _ELSEWHERE:
                     link.close()
-                    self._drop_idle()
+                    self._idle.clear()
                     self.address = self._named  # the name may lead to another server by now
                 else:
-                    self._give_back(link)
+                    self._idle.give_back(link)
                 match error.code:
                     case "MOVED":
                         self.address = _node(error, link)
@@ -120,7 +114,7 @@ class RedisPool:
                     case _:
                         raise translated(error, self._settings) from error
             else:
-                self._give_back(link)
+                self._idle.give_back(link)
             return _read(answer)
         raise EngineUnavailable("the nodes of the Redis Cluster redirect again and again")
 
@@ -149,15 +143,7 @@ class RedisPool:
         keys = script.names(self._prefix, arguments)
         return [len(keys), *keys, self._candidate, *arguments]
 
-    async def _take(self) -> RedisConnection:
-        oldest_ns = self._clock.now_ns() - int(IDLE_S_MAX * 1e9)
-        while self._idle and self._idle[0][0] < oldest_ns:
-            self._idle.pop(0)[1].close()
-        while self._idle:
-            _, link = self._idle.pop()
-            if link.is_idle:
-                return link
-            link.close()
+    async def _connect(self) -> RedisConnection:
         link = RedisConnection(self._settings, *self.address)
         try:
             await link.open()
@@ -165,12 +151,6 @@ class RedisPool:
             self.address = self._named  # start again from the address in the URL
             raise
         return link
-
-    def _give_back(self, link: RedisConnection) -> None:
-        if self.closed:
-            link.close()
-        else:
-            self._idle.append((self._clock.now_ns(), link))
 
 
 def _read(answer: Any) -> tuple[RedisHeader, list[Any]]:

@@ -1,0 +1,91 @@
+"""Keeps connections open between requests, for the HTTP, PostgreSQL and Redis clients.
+
+The pool never sends or repeats a request. An error from `take` therefore means that nothing was sent; only the caller
+knows what happened after that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Final, Generic, TypeVar
+
+from incumbent.system.clock import BoottimeClock
+
+C = TypeVar("C")
+
+IDLE_S_MAX: Final = 60.0
+"""How long an unused connection stays open. Proxies and NATs forget one after some minutes, often without telling."""
+
+
+class ConnectionPool(Generic[C]):
+    """The idle connections to one server. The most recently used one is reused first, so that spare ones expire.
+
+    A connection that was taken belongs to the caller, who gives it back or closes it.
+    """
+
+    def __init__(
+        self,
+        connect: Callable[[], Awaitable[C]],
+        *,
+        is_usable: Callable[[C], bool],
+        close: Callable[[C], None],
+        idle_max: int,
+        idle_s: float = IDLE_S_MAX,
+    ) -> None:
+        self.closed = False
+        self._connect = connect
+        self._is_usable = is_usable
+        self._close = close
+        self._idle_max = idle_max
+        self._idle_s = idle_s
+        self._now_ns: Callable[[], int] = BoottimeClock().now_ns
+        self._idle: list[tuple[float, C]] = []  # with the time at which each expires, oldest first
+        self._timer: asyncio.TimerHandle | None = None
+
+    def __iter__(self) -> Iterator[C]:
+        """The idle connections."""
+        return (connection for _, connection in self._idle)
+
+    async def take(self) -> C:
+        """Return an idle connection that is still usable, or a new one. Raises what `connect` raises."""
+        self._close_expired()  # the event loop's timers are late after a suspend
+        while self._idle:
+            _, connection = self._idle.pop()
+            if self._is_usable(connection):
+                return connection
+            self._close(connection)
+        return await self._connect()
+
+    def give_back(self, connection: C) -> None:
+        if self.closed or len(self._idle) >= self._idle_max:
+            self._close(connection)
+            return
+        self._idle.append((self._now_ns() / 1e9 + self._idle_s, connection))
+        if self._timer is None and self._idle_s < math.inf:
+            self._timer = asyncio.get_running_loop().call_later(self._idle_s, self._on_timer)
+
+    def clear(self) -> None:
+        """Close the idle connections."""
+        while self._idle:
+            self._close(self._idle.pop()[1])
+
+    def close(self) -> None:
+        """Close the idle connections, and those that are given back later."""
+        self.closed = True
+        if self._timer is not None:
+            self._timer.cancel()
+        self.clear()
+
+    def _close_expired(self) -> None:
+        now_s = self._now_ns() / 1e9
+        while self._idle and self._idle[0][0] <= now_s:
+            self._close(self._idle.pop(0)[1])
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        self._close_expired()
+        if self._idle:
+            wait_s = self._idle[0][0] - self._now_ns() / 1e9
+            self._timer = asyncio.get_running_loop().call_later(wait_s, self._on_timer)
