@@ -16,8 +16,9 @@ from typing import Final
 
 from incumbent.consensus.api import Role, Saved, Status
 from incumbent.consensus.protocols import protocol_named
-from incumbent.errors import InvalidInput, StorageCorrupt
+from incumbent.errors import IncumbentError, InvalidInput, StorageCorrupt
 from incumbent.ids import ClusterName, NodeId, make_node_id, name_of
+from incumbent.kv.api import ReportDigest
 from incumbent.net.address import Address, is_loopback
 from incumbent.net.tls import Tls
 from incumbent.node.api import RequestDone
@@ -30,7 +31,6 @@ from incumbent.system.threads import in_thread
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.cluster_formation import ClusterFormation
 from incumbent.voter.config import VoterConfig, bind, check_config
-from incumbent.voter.digest_reporter import DigestReporter
 from incumbent.voter.levels import keep_level
 from incumbent.voter.loop.driver import Driver, DriverStatus
 from incumbent.voter.loop.notes import Notes, logger
@@ -39,6 +39,7 @@ from incumbent.voter.unused_rules import warn_of_unused_rules
 
 __all__ = ["Voter", "VoterConfig", "VoterStatus"]
 
+DIGEST_TIMEOUT_S: Final = 10.0
 HAND_OVER_TIMEOUT_S: Final = 1.0
 STOP_TIMEOUT_S: Final = 5.0
 """How long a clean stop waits for an unfinished write."""
@@ -259,3 +260,30 @@ def _check_log_is_there(config: VoterConfig, identity: Identity) -> None:
         raise StorageCorrupt(
             f"{config.data_dir / DIRECTORY} is missing, and with it this node's vote; {ADVICE}"
         )
+
+
+class DigestReporter:
+    """Adds this voter's digests to the log, one at a time. A lost report does no harm: the next one follows soon."""
+
+    def __init__(self) -> None:
+        self.client: ClusterClient | None = None
+        """The voter's client, closed by this object."""
+        self._telling: asyncio.Task[None] | None = None
+
+    def report(self, report: ReportDigest) -> None:
+        if self.client is not None and (self._telling is None or self._telling.done()):
+            self._telling = asyncio.create_task(
+                self._tell(self.client, report), name="incumbent reports a digest"
+            )
+
+    async def close(self) -> None:
+        if self._telling is not None:
+            self._telling.cancel()
+        if self.client is not None:
+            await self.client.close()
+
+    async def _tell(self, client: ClusterClient, report: ReportDigest) -> None:
+        try:
+            await client.submit(report, timeout=DIGEST_TIMEOUT_S)
+        except IncumbentError as error:
+            logger.info("node=%s did not report its digest at %d: %s", report.voter, report.index, error)

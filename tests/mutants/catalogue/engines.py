@@ -6,7 +6,6 @@ from typing import Final
 
 from tests.mutants.mutant import Mutant, suite
 
-FRAMES: Final = "voter/transport/frames.py"
 DIRECTORY: Final = "engines/local/directory.py"
 LOCAL_INPUT: Final = "tests/engines/test_local_input.py"
 REDIS_INPUT: Final = "tests/engines/test_redis_input.py"

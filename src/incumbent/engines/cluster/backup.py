@@ -42,7 +42,6 @@ from incumbent.system.atomic_file import write_atomically
 
 MAGIC: Final = b"INCBAK\x00\x01"
 FORMAT: Final = 1
-HEAD_BYTES_MAX: Final = 1 << 20
 _LENGTH: Final = struct.Struct("<I")
 
 

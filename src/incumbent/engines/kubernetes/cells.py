@@ -56,10 +56,6 @@ class CellEntry:
     inline: bytes | None = None
     pieces: tuple[str, ...] = ()
 
-    @property
-    def is_absent(self) -> bool:
-        return self.inline is None and not self.pieces
-
 
 ABSENT: Final = CellEntry(0, "")
 Table = dict[str, CellEntry]

@@ -13,13 +13,13 @@ server.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from incumbent.engines.api import Claimed, Member, Waiting
 from incumbent.engines.kubernetes import ending
 from incumbent.engines.kubernetes.cell_store import CellStore
 from incumbent.engines.kubernetes.client import Conflict, Leases, NotThere
-from incumbent.engines.kubernetes.cursor import LeaseCursor
 from incumbent.engines.kubernetes.group_reader import GroupReader
 from incumbent.engines.kubernetes.leases import (
     JOINED,
@@ -46,6 +46,14 @@ from incumbent.ids import TOKEN_NATIVE_MAX, make_token
 
 BEHIND_OURS_RETRY_S: Final = 1.0
 RETRY_AFTER_S_MIN: Final = 0.001
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseCursor:
+    """Watching from this revision wakes for these Leases: that of the member ahead, and its own."""
+
+    revision: int
+    keys: tuple[str, ...]
 
 
 class Claims:

@@ -27,9 +27,8 @@ from incumbent.engines.kubernetes import ending
 from incumbent.engines.kubernetes.access import open_access
 from incumbent.engines.kubernetes.calls import Calls
 from incumbent.engines.kubernetes.cell_store import CellStore, CellWriteStep, Undecidable
-from incumbent.engines.kubernetes.claims import Claims, member_gone
+from incumbent.engines.kubernetes.claims import Claims, LeaseCursor, member_gone
 from incumbent.engines.kubernetes.client import ApiServer, Conflict, Exists, Leases, NotThere
-from incumbent.engines.kubernetes.cursor import LeaseCursor
 from incumbent.engines.kubernetes.ending import Leaving
 from incumbent.engines.kubernetes.group_reader import GroupReader
 from incumbent.engines.kubernetes.guarantees import GUARANTEES
