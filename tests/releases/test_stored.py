@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import sqlite3
-import tarfile
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -17,7 +16,7 @@ from incumbent.cli import main
 from incumbent.errors import StaleToken
 from incumbent.fencing import files, sqlite
 from tests.net.ports import free_addresses
-from tests.releases.trees import RECORDED, releases
+from tests.releases.trees import RECORDED, releases, untar
 
 ARCHIVES = {version: RECORDED / version / "files.tar.gz" for version in releases()}
 ARCHIVES["1dad7c1"] = RECORDED / "files-1dad7c1.tar.gz"  # a commit between 0.1.0 and 0.2.0
@@ -26,8 +25,7 @@ ELECTION = "billing"
 
 @pytest.fixture(params=ARCHIVES)
 def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    with tarfile.open(ARCHIVES[request.param]) as archive:
-        archive.extractall(tmp_path, filter="data")
+    untar(ARCHIVES[request.param].read_bytes(), tmp_path)
     return tmp_path
 
 

@@ -6,7 +6,6 @@ They are two files of that release's `tests/engines`, kept in an archive so that
 from __future__ import annotations
 
 import sys
-import tarfile
 from importlib import import_module
 
 import pytest
@@ -15,7 +14,7 @@ from incumbent.engines import registry
 from incumbent.testing import check_engine
 from tests.releases import workloads
 from tests.releases.outputs import command
-from tests.releases.trees import RECORDED
+from tests.releases.trees import RECORDED, untar
 
 pytestmark = pytest.mark.slow
 
@@ -40,8 +39,7 @@ def make_ender():
 
 @pytest.fixture(autouse=True)
 def installed(tmp_path, monkeypatch):
-    with tarfile.open(RECORDED / "0.1.0" / "third-party-engine.tar.xz") as archive:
-        archive.extractall(tmp_path / "thirdparty", filter="data")
+    untar((RECORDED / "0.1.0" / "third-party-engine.tar.xz").read_bytes(), tmp_path / "thirdparty")
     for name, text in PACKAGE.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)

@@ -34,6 +34,13 @@ def releases(since: str = "0.1.0") -> list[str]:
     return sorted((each for each in versions if as_tuple(each) >= as_tuple(since)), key=as_tuple)
 
 
+def untar(data: bytes, directory: Path) -> None:
+    with tarfile.open(fileobj=io.BytesIO(data)) as archive:
+        # Python 3.11.2, which Debian 12 ships, has no filters.
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(directory)
+
+
 @cache
 def extract(commit: str) -> Path:
     """Extract a commit into a directory that lasts as long as this process."""
@@ -41,8 +48,7 @@ def extract(commit: str) -> Path:
     archived = subprocess.run(command, cwd=ROOT, capture_output=True, check=True)
     tree = Path(tempfile.mkdtemp(prefix="incumbent-release-"))
     atexit.register(shutil.rmtree, tree, ignore_errors=True)
-    with tarfile.open(fileobj=io.BytesIO(archived.stdout)) as archive:
-        archive.extractall(tree, filter="data")
+    untar(archived.stdout, tree)
     return tree
 
 
@@ -68,6 +74,5 @@ def released_env(version: str) -> dict[str, str]:
 
 def unpack(version: str, name: str, directory: Path):
     """Extract a recorded fixture to `directory/data`, and return what its release read from that data."""
-    with tarfile.open(RECORDED / version / f"{name}.tar.xz") as archive:
-        archive.extractall(directory, filter="data")
+    untar((RECORDED / version / f"{name}.tar.xz").read_bytes(), directory)
     return json.loads((directory / "expected.json").read_text())
