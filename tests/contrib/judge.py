@@ -22,11 +22,11 @@ def acts(history: Path) -> list[Act]:
         return []
     lines = history.read_text().split("\n")[:-1]
     fields = [line.split(" ", 4) for line in lines]
-    return [Act(int(at_ns), int(pid), int(token), what, detail) for at_ns, pid, token, what, detail in fields]
+    return sorted(Act(int(at_ns), int(pid), int(token), *rest) for at_ns, pid, token, *rest in fields)
 
 
 SENT_EVERY_S = 0.5  # by programs/beats.py
-TOO_SOON_NS = 0.5 * SENT_EVERY_S * 1e9
+TOO_SOON_S = 0.9 * SENT_EVERY_S
 
 
 def faults(history: list[Act]) -> list[str]:
@@ -38,10 +38,10 @@ def faults(history: list[Act]) -> list[str]:
             found.append(f"{act} came after an act with token {highest}")
         highest = max(highest, act.token)
     ticks = Counter(act.detail for act in history if act.what == "tick")
-    sent = [act for act in history if act.what == "sent"]
+    sent = sorted((act for act in history if act.what == "sent"), key=lambda act: float(act.detail))
     found += [
         f"{after} came too soon after {before}"
         for before, after in pairwise(sent)
-        if after.at_ns - before.at_ns < TOO_SOON_NS
+        if float(after.detail) - float(before.detail) < TOO_SOON_S
     ]
     return found + [f"the tick {tick} began {times} times" for tick, times in ticks.items() if times > 1]

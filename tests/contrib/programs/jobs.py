@@ -15,11 +15,9 @@ scheduler = BlockingScheduler(
 
 
 def work():
-    token = scheduler.term.token
+    term = scheduler.term
     for _ in range(3):
-        if scheduler.term.token != token:  # lost, and won again meanwhile
-            return
-        note("act", token)
+        note("act", term.token, check=term.check)
         time.sleep(0.01)
 
 

@@ -12,8 +12,8 @@ from incumbent.contrib.fastapi import leader_lifespan
 async def work(term):
     note("begin", term.token)
     while True:
-        term.check()  # a process that was stopped may do one more step before it is cancelled
-        note("act", term.token)
+        # A process that was stopped may do one more step before it is cancelled.
+        note("act", term.token, check=term.check)
         await asyncio.sleep(0.005)
 
 
