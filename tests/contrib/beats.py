@@ -119,6 +119,7 @@ class Beats:
 def beats(election_engine, monkeypatch):
     monkeypatch.setattr(Backoff, "pause", lambda _: asyncio.sleep(0.005))
     monkeypatch.setattr(election, "RELEASE_DELAY_S", 0)
+    monkeypatch.setattr(job_leader, "START_S_MAX", 30)  # beats join the election in the order they start
     for name in ("LOOK_S", "STANDBY_LOOK_S", "RETRY_S"):
         monkeypatch.setattr(job_leader, name, 0.01)
     for name in ("BROKER_TRUSTED_S", "RETRY_S"):

@@ -12,6 +12,7 @@ import pytest
 from apscheduler.events import EVENT_JOB_SUBMITTED
 
 import incumbent
+from incumbent.contrib import job_leader
 from incumbent.contrib.apscheduler import BackgroundScheduler
 from incumbent.contrib.pytest import election_engine
 from incumbent.errors import InvalidInput, LeadershipLost
@@ -87,10 +88,11 @@ def test_a_job_for_one_time_runs_once_in_all_processes(election_engine: MemoryEn
     assert (one.ticks, two.ticks) == ([soon], [])
 
 
-def test_leadership_waits_for_a_running_job(election_engine: MemoryEngine) -> None:
+def test_leadership_waits_for_a_running_job(election_engine: MemoryEngine, monkeypatch) -> None:
+    monkeypatch.setattr(job_leader, "START_S_MAX", 30)  # the standby has joined when `start` returns
     one, two = Process(election_engine.url), Process(election_engine.url)
     began, end = threading.Event(), threading.Event()
-    one.scheduler.add_job(lambda: (began.set(), end.wait(20)), id="long")
+    one.scheduler.add_job(lambda: (began.set(), end.wait(20)), id="long", misfire_grace_time=60)
     one.scheduler.start()
     assert began.wait(20)
     two.every(EVERY_S)

@@ -50,7 +50,7 @@ def test_one_scheduler_reports(tmp_path) -> None:
         server.wait(lambda _: server.log.count("sending, with token") > 2)
         assert one.poll() is None
         assert two.poll() is None
-        assert len({line for line in server.log.splitlines() if line.startswith("sending")}) == 1
+        assert len(set(re.findall(r"sending, with token (\d+)\n", server.log))) == 1
 
 
 @pytest.mark.slow

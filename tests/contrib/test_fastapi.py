@@ -24,6 +24,7 @@ SERVERS = {
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(150)
 @pytest.mark.parametrize("command", SERVERS.values(), ids=SERVERS)
 def test_a_worker_that_ends_is_replaced(command: str, tmp_path) -> None:
     server = Server(tmp_path, FENCED="1")
@@ -37,11 +38,14 @@ def test_a_worker_that_ends_is_replaced(command: str, tmp_path) -> None:
         following = server.next_act(leader.at_ns, leader.pid)
         assert following.token > leader.token
         process.terminate()
-        process.wait(20)
+        process.wait(60)  # if the kill interrupted a health check, uvicorn first waits 30 s for it
     assert faults(acts(server.history)) == []
 
 
-async def test_the_task_that_returns_is_not_run_again_and_one_that_fails_is(tmp_path, caplog) -> None:
+async def test_the_task_that_returns_is_not_run_again_and_one_that_fails_is(
+    tmp_path, caplog, monkeypatch
+) -> None:
+    monkeypatch.setattr(fastapi, "STAND_AGAIN_S", 0.01)
     runs = []
 
     async def work(term) -> None:
@@ -50,13 +54,13 @@ async def test_the_task_that_returns_is_not_run_again_and_one_that_fails_is(tmp_
             raise ValueError("on purpose")
 
     url = f"local://{tmp_path}/x"
-    one, two = (leader_lifespan(url, "e", work, fenced=True) for _ in range(2))
+    one, two = (leader_lifespan(url, "e", work, ttl=30, fenced=True) for _ in range(2))
     async with one(None), two(None):
         async with asyncio.timeout(20):
             while len(runs) < 2:
                 await asyncio.sleep(0.01)
         await asyncio.sleep(0.3)
-    assert len(runs) == 2
+        assert len(runs) == 2  # before shutdown, during which the other worker may be elected
     assert "on purpose" in caplog.text
 
 

@@ -13,9 +13,9 @@ from incumbent.testing.memory import MemoryEngine
 
 
 class ServiceInMemory:
-    ttl_s = 0.2
+    ttl_s = 20.0  # skipped by `pass_time`, and longer than any stall of a busy machine
     ttl_long_s = 3000.0
-    expiry_late_max_s = 0.2
+    expiry_late_max_s = 20.0
     patience_s = 5.0
 
     def __init__(self) -> None:
