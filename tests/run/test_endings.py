@@ -16,6 +16,7 @@ import pytest
 from incumbent.run.tree import descendants
 from tests.run.hosts import (
     Hosts,
+    as_a_service,
     beat,
     candidates,
     environment,
@@ -64,7 +65,7 @@ def test_a_stop_reaches_the_program_behind_a_shell_and_then_frees_the_election(h
 def test_other_signals_are_the_commands(hosts: Hosts, number: int) -> None:
     out, heard = hosts.path("out"), hosts.path("heard")
     script = f'trap "echo heard > {heard}" {number}; echo on > {out}; while :; do sleep 0.05; done'
-    process = hosts.start("sh", "-c", script)
+    process = hosts.start("sh", "-c", script, preexec_fn=as_a_service)
     until_written(out)
     process.send_signal(number)
     until_written(heard)
@@ -74,7 +75,7 @@ def test_other_signals_are_the_commands(hosts: Hosts, number: int) -> None:
 @pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGQUIT])
 def test_a_signal_that_ends_the_command_frees_the_election(hosts: Hosts, number: int) -> None:
     out = hosts.path("out")
-    process = hosts.start("sh", "-c", f"echo on > {out}; exec sleep 300")
+    process = hosts.start("sh", "-c", f"echo on > {out}; exec sleep 300", preexec_fn=as_a_service)
     until_written(out)
     process.send_signal(number)
     assert process.wait(30) == 128 + number

@@ -55,7 +55,7 @@ def lead(hosts: Hosts, *options: str) -> tuple[subprocess.Popen[bytes], int]:
             "sh", "-c", script, "sh", *beat(beats), options=options, stderr=file, start_new_session=True
         )
     until_written(beats)
-    assert hosts.kind in log.read_text()  # the log says which proof there is
+    until(lambda: f"a {hosts.kind} holds" in log.read_text(), "the log says which proof there is")
     return leader, int(pid.read_text())
 
 
@@ -132,14 +132,20 @@ def test_a_process_that_no_signal_ends_is_reported_and_never_called_dead(tmp_pat
     """P72: the lease is renewed as long as it may still write."""
     with hosts_in(tmp_path) as hosts, frozen_disk(tmp_path) as mount:
         log = hosts.path("log")
-        script = f"echo on > {hosts.path('on')}; sleep 1; echo late > {mount}/late"
+        script = f"echo $$ > {hosts.path('on')}; read frozen; echo late > {mount}/late"
         with log.open("w") as file:
             leader = hosts.start(
-                "sh", "-c", script, options=("--ttl", "2", "--stop-grace", "0.1"), stderr=file
+                "sh",
+                "-c",
+                script,
+                options=("--ttl", "2", "--stop-grace", "0.1"),
+                stdin=subprocess.PIPE,
+                stderr=file,
             )
-        until_written(hosts.path("on"))
-        subprocess.run(("fsfreeze", "-f", mount), check=True)
-        time.sleep(1.5)
+        with leader.stdin:
+            status = Path(f"/proc/{int(until_written(hosts.path('on')))}/status")
+            subprocess.run(("fsfreeze", "-f", mount), check=True)
+        until(lambda: "(disk sleep)" in status.read_text(), "the write blocks")
         leader.terminate()
         until(lambda: "lives on after SIGKILL" in log.read_text(), "it is reported")
         time.sleep(3)  # longer than the TTL

@@ -113,8 +113,8 @@ def status_of(port: int, page: str) -> int:
 def test_pages_tell_load_balancers_who_leads(hosts: Hosts) -> None:
     ports = [port for _, port in free_addresses("a", "b").values()]
     on = hosts.path("on")
-    stubborn = f"trap '' TERM; echo on > {on}; while :; do sleep 0.2; done"
-    leader = hosts.start("sh", "-c", stubborn, options=("--http", str(ports[0]), "--stop-grace", "2"))
+    stubborn = f"trap '' TERM; echo on > {on}; while [ -e {on} ]; do sleep 0.1; done"
+    leader = hosts.start("sh", "-c", stubborn, options=("--http", str(ports[0]), "--stop-grace", "60"))
     until_written(on)
     hosts.start("sleep", "300", options=("--http", str(ports[1])))
     until(lambda: status_of(ports[1], "/ready") == 200, "a host that waits is ready")
@@ -123,6 +123,7 @@ def test_pages_tell_load_balancers_who_leads(hosts: Hosts) -> None:
     leader.terminate()
     until(lambda: status_of(ports[0], "/ready") == 503, "before the program has ended")
     assert leader.poll() is None
+    on.unlink()
     until(lambda: status_of(ports[1], "/leader") == 200, "the next one leads")
 
 

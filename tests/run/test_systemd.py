@@ -88,7 +88,7 @@ def manager(tmp_path: Path) -> Iterator[Manager]:
 def test_the_unit_is_ready_leads_in_a_cgroup_and_stops_in_order(manager: Manager, tmp_path: Path) -> None:
     until_written(tmp_path / "on")
     until(lambda: "SubState=running" in manager.ask("show scheduler -p SubState"), "it is ready")
-    assert "leads with token" in manager.ask("show scheduler -p StatusText")
+    until(lambda: "leads with token" in manager.ask("show scheduler -p StatusText"), "it reports its term")
     assert "scheduler.service/incumbent-" in until_written(tmp_path / "cgroup")
     manager.ask("stop scheduler")
     assert manager.ask("show scheduler -p SubState -p Result").splitlines() == [

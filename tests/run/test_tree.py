@@ -16,11 +16,10 @@ def test_a_thread_that_ends_is_no_reason_to_search_all_processes(monkeypatch: py
     """Reading all of /proc delayed the next leader by a tenth of a second."""
     searched: list[int] = []
     monkeypatch.setattr(tree, "_children_by_search", lambda pid: searched.append(pid) or [])
-    with subprocess.Popen(["sleep", "3"]) as child:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
         for _ in range(100):
             threading.Thread(target=lambda: None).start()
             assert child.pid in tree.children(os.getpid())
-        child.kill()
     assert not searched
 
 
@@ -35,8 +34,7 @@ def test_a_process_that_ends_does_not_break_the_search(monkeypatch: pytest.Monke
 
         return call
 
-    with subprocess.Popen(["sleep", "3"]) as child:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
         monkeypatch.setattr(Path, "stat", ending(Path.stat))
         monkeypatch.setattr(Path, "open", ending(Path.open))
         assert child.pid in tree._children_by_search(os.getpid())
-        child.kill()
