@@ -192,6 +192,17 @@ def test_url_precedence(url_for, monkeypatch, tmp_path, caplog) -> None:
         assert url_for() == "local:///setting"
 
 
+def test_database_that_is_overridden_is_reported(url_for, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(adapter, "connections", ConnectionHandler({"default": {}, "other": dict(SQLITE)}))
+    monkeypatch.setenv("INCUMBENT_URL", "local:///variable")
+    assert (adapter.engine_url(), caplog.text) == ("local:///variable", "")
+    assert adapter.engine_url("other") == "local:///variable"
+    assert "environment variable INCUMBENT_URL, not the database 'other'" in caplog.text
+    with override_settings(INCUMBENT_URL="local:///setting"):
+        assert adapter.engine_url("other") == "local:///setting"
+    assert "setting INCUMBENT_URL, not the database 'other'" in caplog.text
+
+
 @pytest.fixture(scope="module")
 def database():
     with postgres(fsync="off", unix_socket_directories=".") as server:

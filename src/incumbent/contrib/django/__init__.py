@@ -42,6 +42,7 @@ def engine_url(database: str = "default") -> str:
     Raises InvalidInput.
     """
     if given := getattr(settings, "INCUMBENT_URL", None):
+        _warn_if_selected(database, "setting")
         return str(given)
     if database not in connections:
         raise InvalidInput("DATABASES", f"has no alias {database!r}", f"use one of {', '.join(connections)}")
@@ -57,12 +58,20 @@ def engine_url(database: str = "default") -> str:
             )
         return url
     if variable:
+        _warn_if_selected(database, "environment variable")
         return variable
     if connection.vendor == "sqlite":
         return _sqlite_url(connection)
     raise InvalidInput(
         "DATABASES", f"{database!r} is neither PostgreSQL nor SQLite, so it cannot hold elections", SET_URL
     )
+
+
+def _warn_if_selected(database: str, source: str) -> None:
+    if database != "default":
+        logger.warning(
+            "using the %s INCUMBENT_URL, not the database %r; remove one of them", source, database
+        )
 
 
 def _sqlite_url(connection: Any) -> str:
