@@ -416,3 +416,11 @@ async def test_tls_proves_who_the_server_is(tmp_path: Path, monkeypatch: pytest.
             await engine.renew((await lead(engine))[0])
         with pytest.raises(EngineUnavailable, match="certificate verify failed"):
             await connect(f"{url}&tls_ca={paths['other']}")
+        unverified = f"{url.replace('redis://', 'valkeys://')}&tls_ca={paths['other']}&tls_verify=0"
+        async with opened(unverified) as engine:
+            guardian = registry.ender(unverified)
+            assert await guardian.end((await engine.open_session(60, "0123456789abcdef" * 2)).ref) is True
+            await guardian.close()
+        assert "redis-unverified" in {
+            finding.code for finding in (await registry.examine(unverified)).findings
+        }

@@ -21,7 +21,7 @@ from urllib.parse import urlencode
 
 from incumbent.engines.api import Ender, Engine, Guarantees
 from incumbent.engines.examination import Examination
-from incumbent.engines.url import EngineUrl, read_url, scheme_of
+from incumbent.engines.url import EngineUrl, in_own_scheme, read_url, scheme_of
 from incumbent.errors import InvalidInput, Unsupported
 
 ENTRY_POINT_GROUP: Final = "incumbent.engines"
@@ -33,6 +33,11 @@ BUILT_IN: Final = {
     "zookeeper": "incumbent.engines.zookeeper",
     "postgresql": "incumbent.engines.postgres",
     "redis": "incumbent.engines.redis",
+}
+_SCHEME_HINTS: Final = {
+    "http": "for etcd, write etcd://host:2379,host:2379",
+    "https": "for etcd, write etcd://host:2379,host:2379?tls=1",
+    **dict.fromkeys(("unix", "redis+socket"), "Redis is reached over TCP only: write redis://host:6379/0"),
 }
 REQUIRABLE: Final = tuple(f.name for f in fields(Guarantees) if f.type in (bool, "bool"))
 """The guarantees that a caller can require: those that are true or false."""
@@ -58,7 +63,7 @@ def resolve(url: str | ResolvedUrl) -> ResolvedUrl:
     """Find the engine and parse the URL, unless that is already done. Opens no file or connection. Raises InvalidInput."""
     if isinstance(url, ResolvedUrl):
         return url
-    scheme = scheme_of(url)
+    scheme = _engine_scheme(url)
     module, _ = _find(scheme)
     if scheme in BUILT_IN and hasattr(package := import_module(module), "read_settings"):
         parsed = read_url(url)
@@ -109,7 +114,7 @@ async def look(url: str) -> Engine:
 
 async def _opened_by(wanted: str, url: str) -> Engine:
     """Call the function `wanted` of the engine's package, or `connect` if there is none."""
-    module, function = _find(scheme_of(url))
+    module, function = _find(_engine_scheme(url))
     package = import_module(module)
     return cast(Engine, await getattr(package, wanted, getattr(package, function))(url))
 
@@ -143,7 +148,7 @@ def ender(url_or_scheme: str) -> Ender:
 
     Raises InvalidInput(field="url") for an unknown scheme.
     """
-    scheme = scheme_of(url_or_scheme) if "://" in url_or_scheme else url_or_scheme.lower()
+    scheme = _engine_scheme(url_or_scheme) if "://" in url_or_scheme else url_or_scheme.lower()
     module, _ = _find(scheme)
     return cast(Ender, import_module(f"{module}.ender").make_ender())
 
@@ -179,10 +184,16 @@ def _guarantee_names(require: Iterable[str]) -> tuple[str, ...]:
 
 def _part(url: str, part: str) -> ModuleType:
     """An optional module of the engine. Raises Unsupported when there is none."""
-    module, _ = _find(scheme_of(url))
+    module, _ = _find(_engine_scheme(url))
     if find_spec(f"{module}.{part}") is None:
-        raise Unsupported(f"{scheme_of(url)}:// has no {part}")
+        raise Unsupported(f"{_engine_scheme(url)}:// has no {part}")
     return import_module(f"{module}.{part}")
+
+
+def _engine_scheme(url: str) -> str:
+    """The scheme under which the URL's engine is listed. A third-party ``valkey://`` comes before our reading of it."""
+    scheme = scheme_of(url)
+    return scheme if scheme in BUILT_IN or scheme in _registered() else scheme_of(in_own_scheme(url))
 
 
 def _find(scheme: str) -> tuple[str, str]:
@@ -193,7 +204,9 @@ def _find(scheme: str) -> tuple[str, str]:
         return _registered()[scheme]
     except KeyError:
         raise InvalidInput(
-            "url", f"{scheme!r} is not a known engine", f"known: {', '.join(known_schemes())}"
+            "url",
+            f"{scheme!r} is not a known engine",
+            _SCHEME_HINTS.get(scheme, f"known: {', '.join(known_schemes())}"),
         ) from None
 
 

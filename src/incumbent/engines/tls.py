@@ -23,6 +23,8 @@ class ClientTls:
     ca: str = ""  # empty: the system's authorities
     certificate: str | None = None
     key: str | None = None
+    verify: bool = True  # False: any server certificate is accepted
+    check_hostname: bool = True
 
     @classmethod
     def from_options(cls, options: Mapping[str, str]) -> ClientTls | None:
@@ -54,6 +56,9 @@ class ClientTls:
             context = checking_context(self.ca or None)
         except OSError as error:  # includes ssl.SSLError
             raise _unusable("tls_ca", error) from error
+        context.check_hostname = self.verify and self.check_hostname
+        if not self.verify:
+            context.verify_mode = ssl.CERT_NONE
         if self.certificate:
             try:
                 context.load_cert_chain(self.certificate, self.key)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Final
@@ -17,6 +18,13 @@ ALIASES: Final[Mapping[str, tuple[str, Mapping[str, str]]]] = {
     "rediss": ("redis", {"tls": "1"}),
 }
 """Other schemes that hosting services use: the engine's scheme, and the options that they imply."""
+_DIALECTS: Final = (
+    (r"((db|sqla)\+)?postgres(ql)?(\+[a-z0-9]+)?|postgis|pgsql|psql", "postgresql"),
+    (r"valkey|rediscache", "redis"),
+    (r"valkeys", "rediss"),
+)
+"""Schemes of SQLAlchemy, Celery, Django's URL packages and Valkey. Unlike ALIASES, a third-party engine can claim them."""
+_ESCAPE_PASSWORD: Final = "in a password, write / as %2F, ? as %3F and # as %23"  # noqa: S105
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,16 +56,20 @@ class EngineUrl:
         if not url.isprintable():
             raise _bad_url("holds characters that cannot be printed")
         if "#" in url:
-            raise _bad_url("has a fragment (#…)")
+            raise _bad_url("has a fragment (#…)", _ESCAPE_PASSWORD)
         # urlsplit() allows one host only, and refuses the brackets of an IPv6 address among several hosts.
         address, _, query = url.partition("://")[2].partition("?")
         netloc, slash, path = address.partition("/")
         try:
             pairs = parse_qsl(query, keep_blank_values=True, strict_parsing=bool(query))
-        except ValueError as error:
-            raise _bad_url("cannot be read") from error  # `error` may quote a secret
+        except ValueError:  # not chained, because it quotes the text
+            raise _bad_url(
+                "has an option that is not name=value", f"correct it; {_ESCAPE_PASSWORD}"
+            ) from None
         if len(dict(pairs)) != len(pairs):
-            raise _bad_url("gives an option twice")
+            raise _bad_url(
+                "gives an option twice", "give each once, and list several hosts as host:port,host:port"
+            )
         _, implied = ALIASES.get(_written_scheme(url), (scheme, {}))
         options = {**implied, **dict(pairs)}
         login, _, hosts = netloc.rpartition("@")
@@ -77,6 +89,9 @@ class EngineUrl:
         unknown = sorted(set(self.options) - set(known))
         if unknown:
             allowed = ", ".join(sorted(known)) or "no options"
+            address, _, query = self.text.partition("?")
+            if "@" in query and ":///" not in address:  # the "option" may be the end of a password
+                raise _bad_url("has an unknown option", f"use only {allowed}; {_ESCAPE_PASSWORD}")
             raise InvalidInput(
                 "url", f"{self.scheme}:// does not know the option {unknown[0]!r}", f"it knows {allowed}"
             )
@@ -94,14 +109,26 @@ class EngineUrl:
             raise InvalidInput("url", f"{option}={text!r} is not a duration", "give seconds, above 0")
         return value
 
+    def either(self, option: str, elsewhere: str | None) -> str | None:
+        """A value that can be given as this option or elsewhere in the URL.
+
+        Raises InvalidInput if the two differ, because libraries disagree about which one counts.
+        """
+        given = self.options.get(option)
+        if given and elsewhere and given != elsewhere:
+            raise _bad_url(f"has an option {option} that contradicts another part", "remove one of them")
+        return given or elsewhere or None
+
     def __str__(self) -> str:
         login = "" if self.user is None else self.user
         if self.password is not None:
             login += f":{REDACTED}"
+        elif login and self.scheme == "redis":  # redis-cli reads redis://WORD@host as a password
+            login = REDACTED
         if login:
             login += "@"
         query = "&".join(
-            f"{name}={REDACTED if name in SECRET_OPTIONS else value}" for name, value in self.options.items()
+            f"{name}={REDACTED if _is_secret(name) else value}" for name, value in self.options.items()
         )
         hosts = ",".join(map(str, self.hosts))
         return f"{self.scheme}://{login}{hosts}{self.path}" + (f"?{query}" if query else "")
@@ -112,7 +139,49 @@ class EngineUrl:
 
 def read_url(url: str | EngineUrl) -> EngineUrl:
     """Parse the URL of a built-in engine, unless this function has already done so. Raises InvalidInput(field="url")."""
-    return url if isinstance(url, EngineUrl) else EngineUrl.parse(url)
+    if isinstance(url, EngineUrl):
+        return url
+    url = in_own_scheme(url)
+    parsed = EngineUrl.parse(url)
+    _reject_ambiguous(url)
+    _reject_stray_password(parsed)
+    return parsed
+
+
+def in_own_scheme(url: str) -> str:
+    """`url` with another library's scheme, such as ``postgresql+psycopg2``, replaced by ours."""
+    written = _written_scheme(url)
+    own = next((own for pattern, own in _DIALECTS if re.fullmatch(pattern, written)), None)
+    return url if own is None else own + url[len(written) :]
+
+
+def _reject_ambiguous(url: str) -> None:
+    """The path says where the elections are. If something else ends up in it, this process leads beside all others."""
+    netloc, _, path = url.partition("://")[2].partition("?")[0].partition("/")
+    if ":" in netloc and "@" in path:
+        raise _bad_url("has an @ after the first /", f"{_ESCAPE_PASSWORD}; in a path, write @ as %40")
+    if netloc and "://" in f"{netloc}/{path}":
+        raise _bad_url("has a second scheme", "write one, then all hosts: scheme://host:port,host:port/path")
+    if netloc and "," in path:
+        raise _bad_url(
+            "has a comma in its path",
+            "write the path once, after all hosts: host,host/path; if the comma belongs to the path, write %2C",
+        )
+    if re.search(r"&\w+=", path):
+        raise _bad_url("has an option in its path", "begin the options with ?; in a path, write & as %26")
+    if path.endswith(" "):
+        raise _bad_url("has a space at the end of its path", "remove it, or write %20")
+
+
+def _reject_stray_password(url: EngineUrl) -> None:
+    """Messages quote hosts, paths and values, so a password that slipped into one of them must not get that far."""
+    values = (value for name, value in url.options.items() if not _is_secret(name))
+    if any("password=" in part.lower() for part in (*map(str, url.hosts), url.path, *values)):
+        raise _bad_url("has password= inside a host, the path or another option", "write user:password@host")
+
+
+def _is_secret(option: str) -> bool:
+    return option.lower() in SECRET_OPTIONS or option.lower().endswith("password")
 
 
 def scheme_of(url: str) -> str:
@@ -124,17 +193,21 @@ def scheme_of(url: str) -> str:
 def _written_scheme(url: str) -> str:
     scheme, separator, _ = url.partition("://")
     if not separator or not scheme or not all(c.isascii() and (c.isalnum() or c in "+-.") for c in scheme):
-        raise _bad_url("has no scheme")
+        raise _bad_url(
+            "has no scheme", "begin with one such as postgresql://, without a prefix such as jdbc:"
+        )
     return scheme.lower()
 
 
 def _host(text: str) -> Host:
     found = split_address(text)
     if found is None or found[1] == 0:
-        raise _bad_url("has an unreadable host, or a port outside 1 to 65535")
+        raise _bad_url(
+            "has an unreadable host", f"write host:port, with a port from 1 to 65535; {_ESCAPE_PASSWORD}"
+        )
     return Host(*found)
 
 
-def _bad_url(problem: str) -> InvalidInput:
+def _bad_url(problem: str, fix: str = "write scheme://hosts/path?option=value") -> InvalidInput:
     # The URL itself is not shown: it may hold a password, and it could not be parsed to hide it.
-    return InvalidInput("url", f"the URL {problem}", "write scheme://hosts/path?option=value")
+    return InvalidInput("url", f"the URL {problem}", fix)

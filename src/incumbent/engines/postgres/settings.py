@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias, cast, get_args
+from urllib.parse import unquote
 
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
@@ -27,7 +28,16 @@ LIBPQ_OPTIONS: Final = (
     *_INTEGERS,
 )
 """Passed to libpq unchanged."""
-OPTIONS: Final = ("schema", "timeout", "wakeups", "poll", "standby", "assume_role", *LIBPQ_OPTIONS)
+_IGNORED: Final = (
+    *("client_encoding", "pgbouncer", "connection_limit", "pool_timeout", "supa"),
+    *("prepared_statement_cache_size", "conn_max_age", "conn_health_checks"),
+)
+"""They configure the application's own driver or pool, and do not affect where or as whom it connects."""
+OPTIONS: Final = (
+    *("schema", "timeout", "wakeups", "poll", "standby", "assume_role", "user", "password", "dbname", "ssl"),
+    *LIBPQ_OPTIONS,
+    *_IGNORED,
+)
 _DEFAULTS: Final = {
     "application_name": "incumbent",
     # A proxy may drop a quiet connection silently.
@@ -73,7 +83,19 @@ class PostgresSettings:
         if "fallback_application_name" in parameters:
             parameters.setdefault("application_name", parameters["fallback_application_name"])
         places = _places(parsed)
-        named = {"user": parsed.user, "password": parsed.password, "dbname": parsed.path.strip("/") or None}
+        if places and unquote(places[0]["host"]).startswith(
+            "/"
+        ):  # libpq resolves a socket's directory itself
+            parameters |= {
+                part: ",".join(unquote(place[part]) for place in places) for part in ("host", "port")
+            }
+            places = ()
+        named = {
+            "user": parsed.either("user", parsed.user),
+            "password": parsed.either("password", parsed.password),
+            "dbname": parsed.either("dbname", parsed.path.strip("/")),
+            "sslmode": _sslmode(parsed),
+        }
         parameters.update({name: value for name, value in named.items() if value is not None})
         for name, value in _DEFAULTS.items():
             parameters.setdefault(name, value)
@@ -100,6 +122,18 @@ def _places(url: EngineUrl) -> tuple[HostParameters, ...]:
         if not (re.fullmatch(r"[0-9]{1,5}", each) and 0 < int(each) < 1 << 16):
             raise InvalidInput("url", f"port={port!r} is not valid", "use a number from 1 to 65535")
     return tuple({"host": host.name, "port": str(host.port or port)} for host in url.hosts)
+
+
+def _sslmode(url: EngineUrl) -> str | None:
+    """JDBC, asyncpg and several providers write ``ssl=``."""
+    ssl, mode = url.options.get("ssl"), url.options.get("sslmode")
+    if ssl is None:
+        return mode
+    if ssl.lower() in ("true", "1"):
+        if mode in ("disable", "allow", "prefer"):
+            raise InvalidInput("url", f"ssl={ssl} contradicts sslmode={mode}", "remove one of them")
+        return mode or "require"
+    return url.either("sslmode", "disable" if ssl.lower() in ("false", "0") else ssl)
 
 
 def _one_of(url: EngineUrl, option: str, allowed: tuple[str, ...]) -> str:

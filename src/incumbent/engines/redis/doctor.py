@@ -100,6 +100,12 @@ def _judge(
         )  # fmt: skip
     if not settings.tls:
         yield from plain_text("redis", [settings.host], "give tls=1")
+    elif not (settings.tls.verify and settings.tls.check_hostname):
+        yield Finding(
+            Severity.WARNING, "redis-unverified",
+            "the server's certificate is not fully verified, so another host could pose as the server; name its authority with "
+            "tls_ca, and remove the option that turns the check off",
+        )  # fmt: skip
     if not info or not config:
         yield Finding(
             Severity.INFO, "redis-untold",

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import ssl
-from dataclasses import dataclass, field
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
@@ -12,7 +13,32 @@ from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 from incumbent.text import get_logger
 
-OPTIONS: Final = ("accept", "namespace", "timeout", *TLS_OPTIONS)
+_REDIS_PY_FILES: Final = {
+    "ssl_ca_certs": "tls_ca",
+    "ssl_certfile": "tls_certificate",
+    "ssl_keyfile": "tls_key",
+}
+_IGNORED: Final = (
+    *(
+        "socket_timeout",
+        "socket_connect_timeout",
+        "socket_keepalive",
+        "retry_on_timeout",
+        "health_check_interval",
+    ),
+    *("max_connections", "decode_responses", "encoding", "protocol", "client_name"),
+)
+"""They configure the application's own client, and do not affect where or as whom it connects."""
+OPTIONS: Final = (
+    *("accept", "namespace", "timeout", *TLS_OPTIONS, "tls_verify"),
+    *("db", "username", "password", "ssl", "ssl_cert_reqs", "ssl_check_hostname", *_REDIS_PY_FILES),
+    *_IGNORED,
+)
+_SWITCH: Final = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
+_CERT_REQS: Final = {
+    **dict.fromkeys(("required", "cert_required", "optional", "cert_optional"), True),
+    **dict.fromkeys(("none", "cert_none"), False),
+}
 ADVISORY: Final = "advisory"
 _NAMESPACE: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}")
 
@@ -26,7 +52,7 @@ class RedisSettings:
     host: str
     port: int
     database: int
-    user: str | None
+    user: str | None = field(repr=False)  # may be a password that lacks its colon
     password: str | None = field(repr=False)
     namespace: str
     timeout_s: float
@@ -40,9 +66,11 @@ class RedisSettings:
         parsed.allow_options(OPTIONS)
         if len(parsed.hosts) != 1:
             raise InvalidInput("url", f"names {len(parsed.hosts)} hosts", "write redis://host:6379/0")
-        database = parsed.path.strip("/") or "0"
+        database = parsed.either("db", parsed.path.strip("/")) or "0"
         if not (database.isascii() and database.isdigit() and len(database) < 6):
-            raise InvalidInput("url", "the path is not the number of a database", "write redis://host:6379/0")
+            raise InvalidInput(
+                "url", "the path or db is not the number of a database", "write redis://host:6379/0"
+            )
         namespace = parsed.options.get("namespace", "incumbent")
         if not _NAMESPACE.fullmatch(namespace):
             raise InvalidInput(
@@ -52,8 +80,9 @@ class RedisSettings:
         if accept not in ("", ADVISORY):
             raise InvalidInput("url", f"accept={accept!r} is not known", f"use accept={ADVISORY}")
         host = parsed.hosts[0]
+        user, password = parsed.either("username", parsed.user), parsed.either("password", parsed.password)
         return cls(
-            parsed.text, str(parsed), host.name, host.port or 6379, int(database), parsed.user, parsed.password, namespace,
+            parsed.text, str(parsed), host.name, host.port or 6379, int(database), user, password, namespace,
             parsed.seconds("timeout", 5.0), accept == ADVISORY, _tls(parsed),
         )  # fmt: skip
 
@@ -64,6 +93,16 @@ class RedisSettings:
 
 def _tls(url: EngineUrl) -> ClientTls | None:
     options = dict(url.options)
+    for theirs, ours in _REDIS_PY_FILES.items():
+        options[ours] = url.either(theirs, options.get(ours)) or ""
+    verify = [_choice(url, "tls_verify", _SWITCH), _choice(url, "ssl_cert_reqs", _CERT_REQS)]
+    check_hostname, wanted = _choice(url, "ssl_check_hostname", _SWITCH), _choice(url, "ssl", _SWITCH)
+    if True in verify and False in verify:
+        raise InvalidInput("url", "tls_verify contradicts ssl_cert_reqs", "remove one of them")
+    if wanted is not None:
+        options["tls"] = url.either("tls", str(int(wanted))) or ""
+    elif any(said is not None for said in (*verify, check_hostname)):
+        options.setdefault("tls", "1")
     if options.get("tls_key") and not options.get("tls_certificate"):
         # Up to 0.2.0 such a key only turned TLS on.
         get_logger("incumbent").warning(
@@ -71,4 +110,15 @@ def _tls(url: EngineUrl) -> ClientTls | None:
         )
         del options["tls_key"]
         options.setdefault("tls", "1")
-    return ClientTls.from_options(options)
+    tls = ClientTls.from_options(options)
+    return tls and replace(tls, verify=False not in verify, check_hostname=check_hostname is not False)
+
+
+def _choice(url: EngineUrl, option: str, meanings: Mapping[str, bool]) -> bool | None:
+    """None if the option is not given."""
+    value = url.options.get(option)
+    if value is not None and value.lower() not in meanings:
+        raise InvalidInput(
+            "url", f"{option}={value[:20]!r} is not known", f"use one of {', '.join(meanings)}"
+        )
+    return None if value is None else meanings[value.lower()]
