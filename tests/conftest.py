@@ -10,8 +10,14 @@ pytest_plugins = ["tests.skips"]
 
 # No deadline per example: a busy machine is no fault of the code. A failure prints the line that replays it.
 settings.register_profile(
-    "incumbent", deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow]
+    "random",
+    settings.get_profile("default"),
+    deadline=None,
+    print_blob=True,
+    suppress_health_check=[HealthCheck.too_slow],
 )
+# The same examples in every run, with or without CI=true. For new ones, pass --hypothesis-profile=random.
+settings.register_profile("incumbent", settings.get_profile("random"), derandomize=True, database=None)
 settings.load_profile("incumbent")
 
 # A shell starts what a script runs in its background with these ignored, and children would inherit that: tests that send them to
