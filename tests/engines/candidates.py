@@ -16,6 +16,7 @@ from incumbent.check.history import HistoryEvent, HistoryEventKind, parse
 from incumbent.check.leadership import ElectionVerdict, judge
 from incumbent.demo.election.guardians import GuardianProcesses
 from incumbent.demo.election.recorder import CLOCK, Recorder, process_name
+from tests.lines import complete_lines
 from tests.servers import family
 
 ROOT: Final = Path(__file__).parents[2]
@@ -56,9 +57,7 @@ class Candidates:
         process = self._processes.pop(name)
         named = process_name(process.pid)
         # Stopped first: between a look at the clock and the kill it would act on, and after the kill a successor may be first.
-        process.send_signal(signal.SIGSTOP)
-        while Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()[0] not in "TZ":
-            time.sleep(0.0001)
+        family.pause(process.pid)
         killed_ns = CLOCK.now_ns()
         process.kill()
         process.wait()
@@ -106,7 +105,7 @@ class Candidates:
     # --- what they wrote down -------------------------------------------------------------------------------------
 
     def events(self, *kinds: HistoryEventKind) -> list[HistoryEvent]:
-        found = parse(self.history.read_text().splitlines())
+        found = parse(complete_lines(self.history))
         return [event for event in found if not kinds or event.kind in kinds]
 
     def elected(self) -> list[HistoryEvent]:

@@ -22,6 +22,8 @@ from incumbent.check.history import HistoryEvent, HistoryEventKind
 from incumbent.check.leadership import ElectionJudgement, ElectionVerdict, judge
 from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder, process_name
 from incumbent.system.parent_death import die_with
+from tests.lines import complete_lines
+from tests.servers import family
 
 ROOT = Path(__file__).parents[2]
 ELECTION = "e"
@@ -70,13 +72,15 @@ class Candidates:
     def signal(self, name: str, number: signal.Signals) -> None:
         """Also into the history, which must know of whom it hears nothing any more."""
         process, known_as = self._processes[name]
-        process.send_signal(number)
+        if number is signal.SIGKILL:  # recorded first: a guardian may let a successor lead at once
+            family.pause(process.pid)
         kinds = {
             signal.SIGKILL: HistoryEventKind.KILLED,
             signal.SIGSTOP: HistoryEventKind.STOPPED,
             signal.SIGCONT: HistoryEventKind.CONTINUED,
         }
         self._recorder.record(kinds[number].value, process=known_as)
+        process.send_signal(number)
 
     def leading(self) -> tuple[str, int] | None:
         """Who has acted last, and with which token."""
@@ -109,9 +113,7 @@ class Candidates:
         )
 
     def history(self) -> Sequence[HistoryEvent]:
-        return history.parse(
-            line for line in self._path.read_text().splitlines(keepends=True) if line.endswith("\n")
-        )
+        return history.parse(complete_lines(self._path))
 
     def judged(self) -> ElectionJudgement:
         """Raises AssertionError unless the history is clean."""

@@ -51,7 +51,7 @@ async def until_reached(ask: Callable[[], Awaitable[Any]]) -> Any:
 
 async def incarnation_raised(engine: Engine, url: str) -> None:
     """Nobody claims beside who still believes; its session ends like any other."""
-    session, claimed = await lead(engine, ttl=0.5)
+    session, claimed = await lead(engine, ttl=2.0)
     assert await registry.bump(url) == 1
     for refused in (
         lambda: engine.renew(session),
@@ -65,7 +65,7 @@ async def incarnation_raised(engine: Engine, url: str) -> None:
     member = await engine.join(heir, "g", "r", b"")
     assert not isinstance(await engine.claim(member), Claimed)
     assert (await engine.roster("g")).token is None
-    await asyncio.sleep(0.7)
+    await asyncio.sleep(2.2)
     after = await engine.claim(member)
     assert isinstance(after, Claimed)
     assert after.token > claimed.token

@@ -88,7 +88,7 @@ async def test_a_write_that_was_overwritten_before_anybody_looked_is_unknown(lab
     """Done, the answer lost, and another's write over it: nobody can tell, and it is not said that it failed."""
     engine, other = await lab.engine(), await lab.engine()
     await other.write_cells("e", [CellWrite("c", b"0", 0)], None)
-    lab.api.faults.append(Fault(Harm.DROP_REPLY, "update", "e", seconds=0.3))
+    lab.api.faults.append(Fault(Harm.DROP_REPLY, "update", "e", seconds=1.0))
     lost = asyncio.create_task(engine.write_cells("e", [CellWrite("c", b"mine", None)], None))
     async with asyncio.timeout(5):
         while (await other.read_cell("e", "c")).value != b"mine":
@@ -216,7 +216,7 @@ async def test_a_claim_under_way_while_its_session_ends_is_never_answered(
     await elected_before(lab, by)
     engine, other = await lab.engine(), await lab.engine()
     session, member = await joined(engine)
-    lab.api.faults.append(Fault(Harm.DELAY, "update", "e", seconds=0.3))
+    lab.api.faults.append(Fault(Harm.DELAY, "update", "e", seconds=1.0))
     claim = asyncio.create_task(engine.claim(member))
     await asyncio.sleep(0.1)
     await other.end_session(session.ref)
@@ -235,7 +235,7 @@ async def test_a_claim_under_way_while_the_incarnation_is_raised_is_never_answer
     await elected_before(lab, by)
     engine = await lab.engine()
     _, member = await joined(engine)
-    lab.api.faults.append(Fault(Harm.DELAY, "update", "e", seconds=0.3))
+    lab.api.faults.append(Fault(Harm.DELAY, "update", "e", seconds=1.0))
     claim = asyncio.create_task(engine.claim(member))
     await asyncio.sleep(0.1)
     await bump(lab.url)

@@ -216,7 +216,7 @@ async def test_who_has_let_go_to_leave_claims_no_more(lab: KubernetesLab) -> Non
     """P12: also by another's hand, while its own Lease is still there: or a write under it would pass after a roster without it."""
     engine, other = await lab.engine(), await lab.engine()
     member, _ = await stood(engine, await opened(engine))
-    lab.api.faults.append(Fault(Harm.DELAY, "delete", member.id, seconds=0.3))
+    lab.api.faults.append(Fault(Harm.DELAY, "delete", member.id, seconds=1.0))
     leaving = asyncio.create_task(engine.leave(member))
     await asyncio.sleep(0.1)
     with pytest.raises(MemberGone):

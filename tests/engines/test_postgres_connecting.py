@@ -6,6 +6,7 @@ import asyncio
 import socket
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 
 import pytest
 
@@ -43,9 +44,13 @@ async def test_a_silent_host_costs_its_share_of_the_time_and_once(server: Postgr
         async with opened(url) as engine:
             session, _ = await lead(engine)
             engine._calls.forget()
-            begun = time.monotonic()
+            silent.setblocking(False)
+            with suppress(BlockingIOError):
+                while True:
+                    silent.accept()[0].close()
             await engine.read_cell("g", "c")
-            assert time.monotonic() - begun < 0.5, "the one that worked is asked first"
+            with pytest.raises(BlockingIOError):  # the one that worked is asked first
+                silent.accept()
             guardian = registry.ender(url)
             assert await guardian.end(session.ref) is True
             await guardian.close()
@@ -58,7 +63,7 @@ async def test_a_promoted_standby_is_found_behind_a_primary_that_says_nothing() 
         url = f"postgresql://postgres@{hosts}/postgres?timeout=1&standby=asynchronous"
         async with opened(url) as engine:
             await lead(engine)
-            await asyncio.sleep(0.3)
+            server.until_replicated()
             server.stop()
             server.promote()
             begun = time.monotonic()
@@ -80,15 +85,14 @@ async def test_a_connection_that_was_quiet_is_closed(server: Postgres) -> None:
     """Something on the way may have forgotten it, and would not say so."""
     settings = PostgresSettings.parse(f"{server.url()}?schema=quiet&application_name=quiet")
     await (await connect(settings.url)).close()
-    pool = PostgresPool(PostgresHosts(settings), 4, idle_s=0.4)
+    pool = PostgresPool(PostgresHosts(settings), 4, idle_s=1.0)
     count = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'quiet'"
     await asyncio.gather(*(pool.ask(peek("g")) for _ in range(4)))
     assert server.ask(count) == [(4,)]
-    for _ in range(6):
-        await asyncio.sleep(0.1)
-        await pool.ask(peek("g"))
-    assert server.ask(count) == [(1,)], "the one that was used is left"
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(20):
+        while server.ask(count) != [(1,)]:  # the one in use is left
+            await asyncio.sleep(0.05)
+            await pool.ask(peek("g"))
         while server.ask(count) != [(0,)]:
             await asyncio.sleep(0.05)
     await pool.ask(peek("g"))

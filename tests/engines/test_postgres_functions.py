@@ -147,9 +147,9 @@ async def test_who_may_use_the_tables_may_call_the_functions(
     server.ask(f"GRANT SELECT ON {schema}.meta TO {schema}_user")
     async with opened(theirs) as poor:
         server.ask(f"GRANT SELECT ON ALL TABLES IN SCHEMA {schema} TO {schema}_user")
+        engine._expiry_task.cancel()
         dead = await engine.open_session(0.2, secrets.token_hex(16))
         await engine.join(dead, "dead", "r", b"")
-        engine._expiry_task.cancel()
         for shown in (1, 0, 0):  # a read-only client cannot end an expired session, and leaves it out
             assert len((await poor.roster("dead")).members) == shown
             await asyncio.sleep(0.3)

@@ -273,9 +273,9 @@ async def test_tokens_rise_over_steps_of_the_servers_clock(tmp_path: Path) -> No
 
 async def test_who_stands_alone_among_the_dead_is_first(engine: RedisEngine) -> None:
     """Nobody has swept them yet."""
-    await lead(engine, ttl=0.1)
+    await lead(engine, ttl=1.0)
     heir = await engine.open_session(60.0, secrets.token_hex(16))
-    await asyncio.sleep(0.2)
+    await asyncio.sleep(1.1)
     _, answer = await engine.stand(heir, "g", "r", b"")
     assert isinstance(answer, Claimed)
 

@@ -170,7 +170,7 @@ async def test_a_server_that_takes_no_writes_now_is_waited_for(
     """Whoever leads may always leave where memory is full; on the others only time ends a session."""
     async with opened(url) as engine:
         session, claimed = await lead(engine)
-        short, _ = await lead(engine, "short", ttl=0.3)
+        short, _ = await lead(engine, "short", ttl=1.0)
         request = secrets.token_hex(16)
         with trouble(server):
             with pytest.raises(error):
@@ -192,7 +192,7 @@ async def test_a_server_that_takes_no_writes_now_is_waited_for(
                 ):
                     with pytest.raises(error):
                         await refused()
-            await asyncio.sleep(0.35)
+            await asyncio.sleep(1.05)
             assert (await engine.roster("short")).members == ()
         heir = await engine.open_session(60.0, request)
         _, answer = await engine.stand(heir, "short", "r", b"")

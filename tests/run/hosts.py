@@ -18,6 +18,7 @@ from incumbent.engines import registry
 from incumbent.run.tree import children, descendants
 from incumbent.system.cgroup import own_cgroup
 from incumbent.system.process import process_start_ticks
+from tests.lines import complete_lines
 
 PATIENCE_S = 30.0
 BEAT = (
@@ -142,7 +143,7 @@ def watchdog_of(supervisor: int) -> int:
 def tokens(path: Path) -> list[int]:
     """The tokens in a file of `BEAT`, in the order in which their programs began. Fails if two programs ever ran at once."""
     spans: dict[int, tuple[int, int]] = {}
-    for line in path.read_text().splitlines():
+    for line in complete_lines(path):
         token, _, at_ns = map(int, line.split())
         first, last = spans.get(token, (at_ns, at_ns))
         spans[token] = min(first, at_ns), max(last, at_ns)

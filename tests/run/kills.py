@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.run.tree import children
+from tests.lines import complete_lines
 from tests.run.hosts import Hosts, hosts_in, until, watchdog_of, without_cgroup
 
 TTL_S: Final = 3
@@ -116,7 +117,7 @@ FAULTS: Final = (
 def verdict(beats: Path) -> tuple[int, list[str]]:
     """How many terms there were, and what is wrong."""
     spans: dict[int, list[int]] = {}
-    for line in beats.read_text().splitlines():
+    for line in complete_lines(beats):
         token, _, _, at_ns = map(int, line.split())
         spans.setdefault(token, []).append(at_ns)
     order = sorted(spans, key=lambda token: min(spans[token]))

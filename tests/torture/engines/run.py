@@ -17,6 +17,7 @@ from incumbent.check.progress import progress_bound_ns
 from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder
 from incumbent.errors import IncumbentError
 from incumbent.leadership.campaign.candidate import BehindAnother
+from tests.lines import complete_lines
 from tests.servers.spaces import OUTSIDE, apart
 from tests.torture.engines.candidate import Candidate
 from tests.torture.engines.faults import CANDIDATES, Fault, Kind, Verb, Whom, plan
@@ -218,7 +219,7 @@ async def run(engine: str, directory: Path, seconds: float, seed: int) -> dict[s
             await torment.short_lived_clients(visitor)
         lasted_s = time.monotonic() - began
     judged = report(
-        sorted([*parse(history.read_text().splitlines()), *progress.events], key=lambda event: event.time_ns),
+        sorted([*parse(complete_lines(history)), *progress.events], key=lambda event: event.time_ns),
         torment.struck,
         setting.excused,
         TTL_S,
