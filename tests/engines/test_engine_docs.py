@@ -2,7 +2,8 @@
 
 .venv/bin/python -m tests.engines.test_engine_docs
 
-What was found on each server is written into tests/interop/results.md by `make interop ARGS=--write`.
+The tested servers are those of tests/interop/versions.py. Their results are written into
+tests/interop/results.md by `make interop ARGS=--write`.
 """
 
 from __future__ import annotations

@@ -44,14 +44,14 @@ def read() -> tuple[str, dict[Name, str]]:
 
 
 def summary() -> str:
-    """Each engine's servers, and how long leaders of other libraries went on there beside the next one."""
+    """The servers that `make interop` runs, and the longest recorded overlap with another library's leader."""
     _, lines = read()
     rows = ["| engine | tested with | other libraries led on for up to |\n|---|---|---|\n"]
-    for engine, of_engine in groupby(lines.items(), key=lambda each: each[0][0]):
-        found = list(of_engine)
-        overlaps = [float(s) for _, line in found for s in re.findall(r"up to ([\d.]+) s", line)]
+    for engine, of_engine in groupby(map(_name, EVERY), key=lambda name: name[0]):
+        names = list(of_engine)
+        overlaps = [float(s) for name in names for s in re.findall(r"up to ([\d.]+) s", lines.get(name, ""))]
         longest = f"{max(overlaps)} s" if overlaps else "–"  # noqa: RUF001
-        rows.append(f"| {engine} | {', '.join(server for (_, server), _ in found)} | {longest} |\n")
+        rows.append(f"| {engine} | {', '.join(server for _, server in names)} | {longest} |\n")
     return "".join(rows)
 
 
