@@ -24,7 +24,7 @@ async def test_a_campaign(counts, tmp_path):
     assert counts() == {"parsed": 1, "validated": 1}
     async with connecting as cluster, cluster.election("e").campaign() as term:
         assert term.is_valid
-    assert counts() == {"parsed": 2, "validated": 1}  # `seen_at` parses it too
+    assert counts() == {"parsed": 1, "validated": 1}
 
 
 @pytest.mark.slow  # imports the drivers

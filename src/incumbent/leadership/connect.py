@@ -242,7 +242,7 @@ async def _connected(
         engine_status = EngineStatus(world.clock)
         sessions = SessionPool(engine, world, tasks, engine_status, ttl=ttl, death_watches=watches)
         history_writer = HistoryWriter(engine, world.rng, world.wall_ms, tasks, ttl)
-        tokens = SeenTokens() if url is None else seen_at(url.text)
+        tokens = SeenTokens() if url is None else seen_at(url.parsed or url.text)
         context = ClientContext(
             engine,
             world,

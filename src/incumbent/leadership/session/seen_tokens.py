@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from incumbent.engines.api import Claimed, Roster
 from incumbent.engines.url import EngineUrl
-from incumbent.errors import IncarnationChanged, InvalidInput
+from incumbent.errors import IncarnationChanged
 from incumbent.system.fork import call_in_child
 
 ENGINES_MAX: Final = 1_024
@@ -94,14 +94,12 @@ class SeenTokens:
 _of_engines: Final[dict[str, SeenTokens]] = {}
 
 
-def seen_at(url: str) -> SeenTokens:
+def seen_at(url: EngineUrl | str) -> SeenTokens:
     """Return the tokens seen at the engine that `url` names, whatever the login and the order of its hosts."""
-    try:
-        parsed = EngineUrl.parse(url)
-        hosts = tuple(sorted(parsed.hosts, key=str))
-        name = str(replace(parsed, hosts=hosts, user=None, password=None))
-    except InvalidInput:  # an engine from outside this package may have another form of URL
+    if isinstance(url, str):  # a third-party engine's own syntax
         name = url
+    else:
+        name = str(replace(url, hosts=tuple(sorted(url.hosts, key=str)), user=None, password=None))
     while len(_of_engines) >= ENGINES_MAX and name not in _of_engines:
         _of_engines.pop(next(iter(_of_engines)), None)
     return _of_engines.setdefault(name, SeenTokens())
