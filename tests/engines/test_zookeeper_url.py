@@ -16,6 +16,7 @@ from incumbent.engines.zookeeper.layout import (
 )
 from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.settings import QueueLayout, ZooKeeperSettings, parse
+from incumbent.engines.zookeeper.store import ZooKeeperStore
 from incumbent.errors import IncarnationChanged, InvalidInput, Unsupported
 
 SESSION = 0xFEDC_BA98_7654_3210
@@ -51,6 +52,12 @@ def test_a_bad_url_is_refused(url: str, field: str) -> None:
     with pytest.raises(InvalidInput) as caught:
         parse(url)
     assert caught.value.field == field
+
+
+def test_the_timeout_limits_calls() -> None:
+    for query, seconds in (("", 5.0), ("?timeout=0.25", 0.25)):
+        store = ZooKeeperStore(parse(f"zookeeper://h{query}"), NodePaths("/r"), kazoo=None)
+        assert store.call_timeout_s == seconds
 
 
 def test_names_become_nodes_and_never_the_same() -> None:

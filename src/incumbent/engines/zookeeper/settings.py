@@ -16,7 +16,9 @@ from incumbent.net.address import Address
 
 __all__ = ["OPTIONS", "Address", "ZooKeeperSettings", "parse", "parse_text"]
 
-OPTIONS: Final = ("layout", *TLS_OPTIONS)
+OPTIONS: Final = ("layout", "timeout", *TLS_OPTIONS)
+CALL_TIMEOUT_S: Final = 5.0
+"""How long one call may take, with all its attempts."""
 PORT: Final = 2181
 ROOT: Final = "/incumbent"
 ROOT_BYTES_MAX: Final = 512
@@ -30,6 +32,7 @@ class ZooKeeperSettings:
     layout: QueueLayout = QueueLayout.KAZOO
     login: str | None = field(default=None, repr=False)  # user:password
     tls: ClientTls | None = None
+    timeout_s: float = CALL_TIMEOUT_S
 
     def check_files(self) -> None:
         """Raises InvalidInput for a TLS file that cannot be used, with which kazoo would retry for ever."""
@@ -58,6 +61,7 @@ def parse_text(url: str | EngineUrl) -> ZooKeeperSettings:
         _layout(parsed.options.get("layout", QueueLayout.KAZOO)),
         None if parsed.user is None else f"{parsed.user}:{parsed.password}",
         _tls(parsed),
+        parsed.seconds("timeout", CALL_TIMEOUT_S),
     )
 
 

@@ -21,9 +21,6 @@ from incumbent.engines.zookeeper.settings import ZooKeeperSettings
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
 from incumbent.system.fork import OwningProcess
 
-CALL_TIMEOUT_S: Final = 5.0
-"""How long one call may take, with all its attempts."""
-
 Op = Callable[[KazooClient], Any]
 NoNode: Final = kazoo_errors.NoNodeError
 NodeExists: Final = kazoo_errors.NodeExistsError
@@ -48,13 +45,14 @@ class ZooKeeperStore:
     kazoo: KazooConnection
     history: ZooKeeperHistory = field(default_factory=ZooKeeperHistory)
     hosts: ZooKeeperHosts = field(init=False)  # for the connections of sessions; kazoo keeps its own order
-    call_timeout_s: float = CALL_TIMEOUT_S
+    call_timeout_s: float = field(init=False)
     owner: OwningProcess = field(default_factory=OwningProcess)
     closed: bool = False
     only_reads: bool = False  # for commands that look: no node is created
 
     def __post_init__(self) -> None:
         self.hosts = ZooKeeperHosts(self.settings.hosts)
+        self.call_timeout_s = self.settings.timeout_s
 
     def check_open(self) -> None:
         self.owner.check()
