@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 SOURCE = Path(__file__).with_name("faults.c")
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture(scope="module")
