@@ -15,7 +15,7 @@ from incumbent.contrib import celery as adapter
 from incumbent.contrib import job_leader
 from incumbent.contrib.tick_record import TickCell
 from incumbent.leadership import election
-from incumbent.leadership.support.environment import Backoff
+from incumbent.system.backoff import Backoff
 from tests.contrib.differential import until
 
 TTL_S = 30

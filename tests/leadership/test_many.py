@@ -9,9 +9,9 @@ import pytest
 
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.election import RELEASE_DELAY_S
-from incumbent.leadership.support.environment import BACKOFF_MAX_S
 from incumbent.leadership.term import Term
 from incumbent.sim.loop import Simulation, simulate
+from incumbent.system.backoff import BACKOFF_MAX_S
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until
 

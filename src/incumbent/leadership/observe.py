@@ -16,10 +16,11 @@ from incumbent.leadership.rules.leader import (
     needs_history,
 )
 from incumbent.leadership.rules.lease import NS_PER_S
-from incumbent.leadership.support.environment import Backoff, log
+from incumbent.leadership.support.environment import log
 from incumbent.leadership.view.dead_members import before_first_live, read_without_dead
 from incumbent.leadership.view.election_state import ElectionState
 from incumbent.leadership.watch import follow_group, read_within_ttl
+from incumbent.system.backoff import Backoff
 
 SETTLE_S: Final = 0.5
 """A first candidate that says nothing within this time does not lead: it died, or its release does not know `waits`."""

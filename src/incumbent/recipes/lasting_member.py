@@ -20,7 +20,7 @@ from incumbent.errors import (
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.session.keepalive import SessionKeepalive
-from incumbent.leadership.support.environment import Backoff
+from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

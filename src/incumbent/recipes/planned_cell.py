@@ -11,9 +11,9 @@ from typing import Final, Generic, TypeVar
 from incumbent.engines.api import Cell, CellWrite, Roster
 from incumbent.errors import MemberGone, NotFirst, VersionConflict
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.support.environment import Backoff
 from incumbent.leadership.term import Term
 from incumbent.leadership.watch import GroupWatch, follow_group, read_within_ttl, renewed_watch
+from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
 T = TypeVar("T")

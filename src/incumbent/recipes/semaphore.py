@@ -22,10 +22,10 @@ from incumbent.leadership.campaign.enter_within import enter_within
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.rules.leader import Sighting
-from incumbent.leadership.support.environment import Backoff
 from incumbent.leadership.term import Term
 from incumbent.leadership.view.dead_members import all_expire_in, poll_interval
 from incumbent.leadership.watch import GroupWatch
+from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

@@ -154,7 +154,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "who tried in vain tries again later each time, without a bound",
-        "leadership/support/environment.py",
+        "system/backoff.py",
         "        self._pause_s = min(2 * pause_s, self._max_s)",
         "        self._pause_s = 8 * pause_s",
         (suite(OF_MANY),),

@@ -37,8 +37,9 @@ from incumbent.leadership.session.keepalive import SessionKeepalive
 from incumbent.leadership.supervision.body import Body, BodyDied
 from incumbent.leadership.supervision.health_probe import HealthProbe
 from incumbent.leadership.supervision.options import OnStuck, SupervisionOptions, WorkEnder
-from incumbent.leadership.support.environment import Backoff, log
+from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Notice, Term, TermState
+from incumbent.system.backoff import Backoff
 
 LEAVE_WAIT_PARTS: Final = 3
 """At a clean end the caller waits up to TTL/3 for the engine to confirm. After that, leaving goes on in the background."""

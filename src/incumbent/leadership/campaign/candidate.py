@@ -46,10 +46,11 @@ from incumbent.leadership.rules.preference import Lead, Preference, Yield
 from incumbent.leadership.session.keepalive import SessionKeepalive, SessionObserver
 from incumbent.leadership.session.seen_tokens import TokenFell
 from incumbent.leadership.support.engine_status import RetryReport
-from incumbent.leadership.support.environment import Backoff, log
+from incumbent.leadership.support.environment import log
 from incumbent.leadership.view.dead_members import all_expire_in, log_wait, poll_interval
 from incumbent.leadership.view.election_state import ElectionState
 from incumbent.leadership.watch import GroupWatch, renewed_watch
+from incumbent.system.backoff import Backoff
 
 CLAIM_AGAIN_S: Final = 30.0
 """A candidate claims again, and a leader checks again that it is first, at least this often. Servers can lose wake-ups, and a

@@ -21,9 +21,10 @@ from incumbent.leadership.rules.lease import NS_PER_S, Reason
 from incumbent.leadership.supervision.health_probe import HealthProbe
 from incumbent.leadership.supervision.options import SupervisionOptions
 from incumbent.leadership.support.engine_status import in_words
-from incumbent.leadership.support.environment import BACKOFF_MAX_S, Backoff, log, log_aside
+from incumbent.leadership.support.environment import log, log_aside
 from incumbent.leadership.term import TermState
 from incumbent.leadership.watch import GroupWatch, renewed_watch
+from incumbent.system.backoff import BACKOFF_MAX_S, Backoff
 
 UNCLEAR_PARTS: Final = 3
 """A leader that checks whether it is still first, and gets only errors, leads on for at most TTL/3."""

@@ -11,8 +11,9 @@ from incumbent.errors import LeadershipLost
 from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.rules.lease import RELEASED, YIELDED, Reason
-from incumbent.leadership.support.environment import Backoff, log
+from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term
+from incumbent.system.backoff import Backoff
 
 T = TypeVar("T")
 

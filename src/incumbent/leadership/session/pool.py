@@ -11,7 +11,8 @@ from incumbent.errors import IncarnationChanged, Unsupported
 from incumbent.leadership.rules.lease import NS_PER_S, Reason, hold_ns
 from incumbent.leadership.session.keepalive import SessionKeepalive
 from incumbent.leadership.support.engine_status import EngineStatus
-from incumbent.leadership.support.environment import Backoff, Environment, Tasks, log, until_answered
+from incumbent.leadership.support.environment import Environment, Tasks, log, until_answered
+from incumbent.system.backoff import Backoff
 
 RESET_PAUSE_S_MIN: Final = 0.25
 RESET_PAUSE_S_MAX: Final = 10.0

@@ -13,6 +13,7 @@ from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.leadership.events import Listener, TermEvent
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
 from incumbent.ports import Clock
+from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
 T = TypeVar("T")
@@ -20,8 +21,6 @@ log = get_logger("incumbent.leadership")
 
 TRANSIENT: Final = (EngineUnavailable, Overloaded, OutcomeUnknown, TimeoutError)
 """After these errors the same call is made again with the same arguments."""
-BACKOFF_MIN_S: Final = 0.05
-BACKOFF_MAX_S: Final = 2.0
 CALL_S_MAX: Final = 10.0
 """One engine call may take this long. Then its outcome is unknown, and it is made again."""
 
@@ -72,27 +71,6 @@ class Environment:
     tell: Callable[[Listener, TermEvent], None] = tell_here
     wall_ms: Callable[[], int] = lambda: 0
     """Milliseconds since 1970, for people; 0 = not known. No decision depends on it."""
-
-
-class LeadershipBackoff:
-    """Pauses that double up to a bound. Each is drawn at random from its upper half."""
-
-    def __init__(self, rng: Random, *, min_s: float = BACKOFF_MIN_S, max_s: float = BACKOFF_MAX_S) -> None:
-        self._rng = rng
-        self._min_s = min_s
-        self._max_s = max_s
-        self._pause_s = min_s
-
-    async def pause(self) -> None:
-        pause_s = self._pause_s
-        self._pause_s = min(2 * pause_s, self._max_s)
-        await asyncio.sleep(self._rng.uniform(pause_s / 2, pause_s))
-
-    def reset(self) -> None:
-        self._pause_s = self._min_s
-
-
-Backoff = LeadershipBackoff
 
 
 async def until_answered(

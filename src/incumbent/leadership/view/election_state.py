@@ -15,7 +15,7 @@ from incumbent.leadership.rules import history as histories
 from incumbent.leadership.rules.control import CONTROL_CELL, Control
 from incumbent.leadership.rules.history import HISTORY_CELL, Record
 from incumbent.leadership.rules.preference import QueueEntry, queue_of
-from incumbent.leadership.support.environment import Backoff
+from incumbent.system.backoff import Backoff
 
 CHANGES_MAX: Final = 8
 """Attempts to write a cell that others change at the same time."""
