@@ -249,6 +249,7 @@ def test_importing_brings_neither_a_codec_nor_an_engine_nor_asyncio() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 def test_importing_costs_at_most_its_budget() -> None:
     """At most 60 ms over a bare interpreter; the median of a few, since other work may run beside."""
     script = [sys.executable, str(ROOT / "bench" / "import_time.py"), "--json", "-n", "5"]
