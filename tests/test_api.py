@@ -267,3 +267,9 @@ def test_type_checkers_see_what_the_reference_says() -> None:
     command = [sys.executable, "-m", "mypy", "--no-error-summary", "tests/typed_use.py"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (0, "")
+
+
+@pytest.mark.slow
+def test_annotations_of_a_named_tuple_resolve_in_a_fresh_process() -> None:
+    code = "import incumbent, typing; print(typing.get_type_hints(incumbent.Statement)['code'].__name__)"
+    assert subprocess.check_output([sys.executable, "-c", code], text=True) == "StatementCode\n"

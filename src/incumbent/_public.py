@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Iterable
+from typing import ForwardRef, get_type_hints
 
 
 def set_public_module(module: str, values: Iterable[object]) -> None:
@@ -31,7 +32,10 @@ def set_public_module(module: str, values: Iterable[object]) -> None:
 
 def _resolve_annotations(cls: type, home: str) -> None:
     """Replace string annotations by types. typing, msgspec and pydantic would look their names up in `__module__`."""
-    types = inspect.get_annotations(cls, globals=vars(sys.modules[home]), locals={}, eval_str=True)
+    names = vars(sys.modules[home])
+    types = inspect.get_annotations(cls, globals=names, locals={}, eval_str=True)
+    if any(isinstance(each, ForwardRef) for each in types.values()):  # a NamedTuple wraps its strings
+        types = get_type_hints(cls, names, {}, include_extras=True)
     if types:
         cls.__annotations__ = types
     for name, field in vars(cls).get("__dataclass_fields__", {}).items():
