@@ -36,11 +36,21 @@ def test_an_ambiguous_url_is_rejected(scheme, rest, says):
         registry.resolve(f"{scheme}://{rest}")
 
 
-def test_directories():
-    assert str(registry.resolve("local:///a,b@c").settings.directory) == "/a,b@c"
-    for url in ("local:///app ", "local:///app&busy_timeout=1"):
-        with pytest.raises(InvalidInput, match="path"):
-            registry.resolve(url)
+@pytest.mark.parametrize(
+    ("start", "path", "warns"),
+    [
+        ("local://", "/a,b@c", False),
+        ("local://", "/app ", True),
+        ("local://", "/app&busy_timeout=1", True),
+        ("zookeeper://h:2181", "/team@prod", False),
+        ("zookeeper://h:2181", "/eu,us", True),
+        ("etcd://h:2379", "/cn=a,ou=b/jobs", True),
+        ("postgresql://u:pw@h", "/app@prod", False),
+    ],
+)
+def test_unusual_paths_keep_their_released_meaning(start, path, warns, caplog):
+    assert registry.resolve(start + path).parsed.path == path
+    assert ("may name other elections" in caplog.text) == warns
 
 
 def test_an_encoded_path_is_not_ambiguous():
@@ -61,8 +71,8 @@ def test_spaces_around_hosts_are_ignored(scheme):
         ),
         ("postgresql://db?dbname=app&user=me&password=pw", {}),
         ("postgresql://me:pw@db/app?dbname=app&pgbouncer=true&connection_limit=1&supa=base-pooler.x", {}),
-        ("postgresql://me:pw@db/app?ssl=true", {"sslmode": "require"}),
-        ("postgresql://me:pw@db/app?ssl=true&sslmode=verify-full", {"sslmode": "verify-full"}),
+        ("postgresql://me:pw@db/app?ssl=true", {"sslmode": "verify-full"}),
+        ("postgresql://me:pw@db/app?ssl=true&sslmode=require", {"sslmode": "require"}),
         ("postgresql+asyncpg://me:pw@db/app?ssl=verify-ca", {"sslmode": "verify-ca"}),
         ("postgres://me:pw@db/app?options=endpoint%3Dep-1", {"options": "endpoint=ep-1"}),
     ],

@@ -10,7 +10,9 @@ from urllib.parse import parse_qsl, unquote
 
 from incumbent.errors import InvalidInput
 from incumbent.net.address import split_address
+from incumbent.text import get_logger
 
+logger: Final = get_logger(__name__)
 SECRET_OPTIONS: Final = frozenset({"password", "secret", "token", "key_password", "sslpassword"})
 REDACTED: Final = "***"
 ALIASES: Final[Mapping[str, tuple[str, Mapping[str, str]]]] = {
@@ -156,21 +158,33 @@ def in_own_scheme(url: str) -> str:
 
 
 def _reject_ambiguous(url: str) -> None:
-    """The path says where the elections are. If something else ends up in it, this process leads beside all others."""
+    """The path says where the elections are. If something else ends up in it, this process leads beside all others.
+
+    Earlier releases accepted any path, so one that may well be intended only causes a warning.
+    """
     netloc, _, path = url.partition("://")[2].partition("?")[0].partition("/")
-    if ":" in netloc and "@" in path:
+    if ":" in netloc and re.search(r"@[^@]*[:/.]", path):
         raise _bad_url("has an @ after the first /", f"{_ESCAPE_PASSWORD}; in a path, write @ as %40")
     if netloc and "://" in f"{netloc}/{path}":
         raise _bad_url("has a second scheme", "write one, then all hosts: scheme://host:port,host:port/path")
     if netloc and "," in path:
-        raise _bad_url(
+        root, _, rest = path.partition(",")
+        _doubt(
             "has a comma in its path",
             "write the path once, after all hosts: host,host/path; if the comma belongs to the path, write %2C",
+            reject=bool(re.match(rf"[^/]+(:\d+|/{re.escape(root)}/?(,|$))", rest)),
         )
     if re.search(r"&\w+=", path):
-        raise _bad_url("has an option in its path", "begin the options with ?; in a path, write & as %26")
+        fix = "begin the options with ?; in a path, write & as %26"
+        _doubt("has an option in its path", fix, reject=bool(netloc))
     if path.endswith(" "):
-        raise _bad_url("has a space at the end of its path", "remove it, or write %20")
+        _doubt("has a space at the end of its path", "remove it, or write %20", reject=bool(netloc))
+
+
+def _doubt(problem: str, fix: str, *, reject: bool) -> None:
+    if reject:
+        raise _bad_url(problem, fix)
+    logger.warning("the URL %s, so it may name other elections than you meant: %s", problem, fix)
 
 
 def _reject_stray_password(url: EngineUrl) -> None:

@@ -132,7 +132,7 @@ def _sslmode(url: EngineUrl) -> str | None:
     if ssl.lower() in ("true", "1"):
         if mode in ("disable", "allow", "prefer"):
             raise InvalidInput("url", f"ssl={ssl} contradicts sslmode={mode}", "remove one of them")
-        return mode or "require"
+        return mode or "verify-full"  # as in JDBC
     return url.either("sslmode", "disable" if ssl.lower() in ("false", "0") else ssl)
 
 
