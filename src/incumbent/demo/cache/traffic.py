@@ -22,6 +22,7 @@ class CacheTraffic:
     def __init__(self, addresses: Iterable[str]) -> None:
         self._addresses = tuple(addresses)
         self.history: list[Operation] = []
+        self.pause_s = PAUSE_S  # the longest between two requests of a client
         self.begin_count()
 
     def begin_count(self) -> None:
@@ -40,7 +41,7 @@ class CacheTraffic:
                     await self._write(client, name, key, f"{name}-{number}")
                 else:
                     await self._read(client, name, key)
-                await asyncio.sleep(PAUSE_S * rng.random())
+                await asyncio.sleep(self.pause_s * rng.random())
         finally:
             client.close()
 

@@ -37,8 +37,9 @@ class Replicas(ExampleProcesses):
         names: str = REPLICAS,
         symbol: str = "AAPL",
         hosts: Mapping[str, str] | None = None,
+        module: str = "incumbent.demo.matching_engine.replica",
     ) -> None:
-        super().__init__("incumbent.demo.matching_engine.replica", names, hosts)
+        super().__init__(module, names, hosts)
         self._url, self._directory = url, directory
         self._more = ("insecure",) if hosts else ()  # without TLS beyond this host
         self.symbol = symbol
