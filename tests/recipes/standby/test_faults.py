@@ -14,7 +14,7 @@ from incumbent.engines.api import Cell
 from incumbent.errors import OutcomeUnknown, Overloaded, StorageFailed, VersionConflict
 from incumbent.recipes.log.journal import Journal
 from incumbent.recipes.log.messages import LogAcknowledged, LogCut, LogPosition
-from incumbent.recipes.standby import Standby, active
+from incumbent.recipes.standby import Standby, active, rejections
 from incumbent.recipes.standby.cell import StandbyCell
 from incumbent.recipes.standby.frames import ReplicaJoins
 from incumbent.recipes.standby.replica import ReplicaState
@@ -23,7 +23,7 @@ from incumbent.recipes.standby.standby import CELL
 from incumbent.recipes.standby.streams import FrameStream
 from tests.engines.stranger import StrangerEngine, StrangerStore
 from tests.leadership.lab import cut, mend
-from tests.recipes.standby.replicas import Replicas, Total, running
+from tests.recipes.standby.replicas import Replicas, Total, running, steady
 
 pytestmark = pytest.mark.slow
 TTL_S = 1.0
@@ -451,3 +451,49 @@ async def test_a_follower_that_hangs_leaves_the_set_once(tmp_path):
         task.cancel()
     await asyncio.wait(tasks)
     journal.close()
+
+
+async def test_founder_that_stops_before_writing_its_journal_leads_again(tmp_path, monkeypatch):
+    reached = asyncio.Event()
+
+    async def hang(*_):
+        reached.set()
+        await asyncio.Event().wait()
+
+    async with steady(tmp_path, "") as replicas:
+        with monkeypatch.context() as patch:
+            patch.setattr(Journal, "begin_history", hang)
+            replicas.start("a")
+            await replicas.until(reached.is_set)
+            await replicas.stop("a")
+        replicas.start("a")
+        assert await replicas.send(b"1") == 1
+
+
+async def test_follower_acknowledges_a_write_that_ends_while_it_reconnects(tmp_path, monkeypatch):
+    async with steady(tmp_path, "", minimum=2, patience=600) as replicas, replicas.client() as client:
+        monkeypatch.setattr(rejections, "CONFIRM_S", 600)  # any later record would hide the fault
+        await replicas.start_in_order("ab")
+        await client.send(b"1")
+        follower, writing, dialing = replicas.standbys["b"], asyncio.Event(), asyncio.Event()
+        journal, write, dial = follower._state.journal, follower._state.journal.write, follower._host.dial
+
+        async def write_while_dialing():
+            writing.set()
+            await dialing.wait()
+            return await write()
+
+        async def dial_after_write(stream, address):
+            dialing.set()
+            await replicas.until(lambda: journal.stored == journal.log.end)
+            await dial(stream, address)
+
+        monkeypatch.setattr(journal, "write", write_while_dialing)
+        monkeypatch.setattr(follower._host, "dial", dial_after_write)
+        leader = replicas.standbys["a"]._server.active
+        monkeypatch.setattr(leader, "_is_silent", lambda *_: False)  # dropping b would append a record
+        async with asyncio.timeout(20):
+            response = asyncio.ensure_future(client.send(b"1"))
+            await writing.wait()
+            leader._followers["b"].close()
+            assert await response == (b"2",)

@@ -58,6 +58,7 @@ class PassiveReplica:
     async def follow(self, address: Address, host: StandbyHost) -> None:
         """Until the connection ends. Raises OSError when there is none, Refused, ProtocolViolation, StateDiverged."""
         await host.dial(self._stream, address)
+        self._follower.stored = self._state.journal.stored  # a write may have ended meanwhile
         self._state.on_stored = self._stored
         try:
             self._stream.send(self._joins)

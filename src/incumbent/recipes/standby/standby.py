@@ -334,6 +334,9 @@ class Standby:
             self.node, journal.head.processes
         ):
             return True
+        is_new = not journal.head.history and not self._state.log.end
+        if is_new and self._known.in_sync.get(self.node) in journal.head.processes:
+            return True  # the founder writes the cell before its journal, and has stopped in between
         return not self._known.in_sync and not self._known.eligible and not self._state.log.end
 
     async def _lead(self) -> None:
