@@ -7,12 +7,14 @@ the disks of all replicas in the set before it is answered.
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 import tempfile
 import time
 from contextlib import AsyncExitStack
 from pathlib import Path
 from random import Random
+from statistics import median
 from typing import Any, Final
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
@@ -20,6 +22,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 from bench.nodes import running
 from bench.report import case, parser, show
 from bench.rivals.sentinel import sentinels
+from tests.releases.trees import ROOT, env_of, released_tree, releases
 
 import incumbent
 from incumbent.demo.matching_engine.__main__ import Replicas, any_order, run
@@ -30,6 +33,19 @@ CLIENTS: Final = 4
 IN_FLIGHT: Final = 256  # of each client
 BATCH: Final = 1000
 SECONDS: Final = 5.0
+
+
+class ReplicasOfTree(Replicas):
+    """They run the source in `tree`."""
+
+    tree = ROOT
+
+    async def start(self, name: str, *arguments: object) -> None:
+        demos = "incumbent.demo" if (self.tree / "src/incumbent/demo").is_dir() else "incumbent.examples"
+        command = sys.executable, "-m", f"{demos}.processes", os.getpid(), f"{demos}.matching_engine.replica"
+        self._running[name] = await asyncio.create_subprocess_exec(
+            *map(str, (*command, *arguments)), env=env_of(self.tree)
+        )
 
 
 async def trade(client: StandbyClient, name: str, until: float) -> int:
@@ -47,9 +63,10 @@ async def trade(client: StandbyClient, name: str, until: float) -> int:
     return answered
 
 
-async def throughput(url: str, directory: Path, names: str) -> dict[str, Any]:
+async def throughput(url: str, directory: Path, names: str, tree: Path = ROOT) -> dict[str, Any]:
     """The times of single orders, and orders a second of all clients."""
-    replicas = Replicas(url, directory, names, symbol=names)
+    replicas = ReplicasOfTree(url, directory, names, symbol=directory.name)
+    replicas.tree = tree
     try:
         for name in names:
             await replicas.begin(name)
@@ -127,12 +144,36 @@ async def measure(kills: int) -> list[dict[str, Any]]:
     return cases
 
 
+async def compare(release: str, rounds: int) -> list[dict[str, Any]]:
+    """Three replicas of this tree and of `release` take turns. The clients and the engine are this tree's."""
+    trees, cases = {"this tree": ROOT, release: released_tree(release)}, []
+    with tempfile.TemporaryDirectory() as directory:
+        async with running(Path(directory)) as nodes:
+            for turn in range(rounds):
+                for label in list(trees)[:: -1 if turn % 2 else 1]:
+                    found = await throughput(
+                        nodes.url, Path(directory, f"run-{len(cases)}"), "abc", trees[label]
+                    )
+                    cases.append({**found, "name": f"{label}: {found['name']}", "tree": label})
+    ours, theirs = (median(one["per_second"] for one in cases if one["tree"] == label) for label in trees)
+    last, ratio = next(one for one in reversed(cases) if one["tree"] != release), round(ours / theirs, 2)
+    last.update(name=f"{last['name']}; median of all rounds: {ratio} times {release}", ratio=ratio)
+    return cases
+
+
 def main() -> None:
     arguments = parser(__doc__)
     arguments.add_argument("--kills", type=int, default=20)
     arguments.add_argument("--resting", type=int, help="measure snapshots of a book this large instead")
+    arguments.add_argument(
+        "--against", choices=releases("0.2.0"), help="compare throughput with this release"
+    )
+    arguments.add_argument("--rounds", type=int, default=3, help="of each, with --against")
     options = arguments.parse_args()
-    cases = large_book(options.resting) if options.resting else measure(options.kills)
+    if options.against:
+        cases = compare(options.against, options.rounds)
+    else:
+        cases = large_book(options.resting) if options.resting else measure(options.kills)
     show("standby", asyncio.run(cases), as_json=options.json)
 
 
