@@ -20,6 +20,7 @@ from tests.net.ports import free_addresses
 
 BLOCK = re.compile(r"^```(python|console)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 NAMED = re.compile(r"# (\w+\.py)\n")
+PORT = re.compile(r"\b70\d\d\b")
 END = "--- end of the output ---"
 LONGER = 2
 COMMAND_TIMEOUT_S = 60.0
@@ -50,8 +51,9 @@ class WalkthroughShell:
         return lines
 
     def errors(self) -> str:
-        self._errors.seek(0)
-        return self._errors.read()
+        """The shell's stderr, and the logs of background processes."""
+        logs = [Path(self._errors.name), *sorted(Path(self._errors.name).parent.glob("*.log"))]
+        return "\n".join(f"--- {path.name}\n{path.read_text()}" for path in logs)
 
     def close(self) -> None:
         with suppress(ProcessLookupError):
@@ -64,9 +66,9 @@ class WalkthroughShell:
 def follow(page: Path, directory: Path) -> int:
     """How many commands were typed. Raises AssertionError when one of them prints something else."""
     text = page.read_text()
-    ports = sorted(set(re.findall(r"\b70\d\d\b", text)))
-    for port, (_, free) in zip(ports, free_addresses(*ports).values(), strict=True):
-        text = text.replace(port, str(free))
+    ports = sorted(set(PORT.findall(text)))
+    free = free_addresses(*ports)
+    text = PORT.sub(lambda found: str(free[found[0]][1]), text)  # in one pass: 17002 contains 7002
     shell, typed = WalkthroughShell(directory), 0
     try:
         for language, block in BLOCK.findall(text):
