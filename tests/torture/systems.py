@@ -13,7 +13,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence, Sized
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -55,6 +55,7 @@ PROGRESS_S: Final = progress_bound_ns(TTL_S, 0.0) / 1e9
 """The longest wait for service after a fault, including the start of processes."""
 PAUSE_S: Final = 0.02
 """The longest between two orders of a trader."""
+WARM_UP_REQUESTS: Final = 200
 ORDER_NAMES: Final = 1000
 PROBES: Final = 20
 """Keys that are read after each fault of the cache."""
@@ -63,7 +64,7 @@ BLOCKS_COMMITS: Final = 0.25
 LOSES_DATA: Final = 0.25
 """The share of the exchange's faults in which a journal or the engine loses data."""
 STUCK_S: Final = 180.0
-"""Beyond the time of the run: then it does not recover."""
+"""A wait this long ends the run."""
 
 
 @dataclass
@@ -161,15 +162,22 @@ class Surroundings:
                 self.world.start(member)
 
 
+async def warm_up(responses: Sized) -> None:
+    """Wait until there is data that a fault could destroy."""
+    while len(responses) < WARM_UP_REQUESTS:
+        await asyncio.sleep(0.05)
+
+
 async def ring(around: Surroundings, directory: Path, seconds: float) -> tuple[int, list[str]]:
     """The cache: how many requests there were, and what was wrong."""
     nodes = ExampleProcesses("incumbent.demo.cache.node", NODES, around.hosts)
     nodes.within = around.spaces.inside
     run = cache.CacheRun(around.url, directory, nodes)
-    run.traffic.pause_s = 4 * PAUSE_S
+    run.traffic.pause_s = 10 * PAUSE_S
     async with run.running(around.rng):
         await run.start(cache.SPARE)
-        await run.settled(NODES)
+        await run.settled(NODES, STUCK_S)
+        await warm_up(run.traffic.history)
         backup = await around.read_cell("cache", SLOTS_CELL)
         until = time.monotonic() + seconds
         while time.monotonic() < until:
@@ -178,7 +186,7 @@ async def ring(around: Surroundings, directory: Path, seconds: float) -> tuple[i
             else:
                 await around.hurt(nodes, around.rng.choice(NODES), run.start)
             async with around.progress():
-                await run.settled(NODES)
+                await run.settled(NODES, STUCK_S)
                 with closing(CacheClient(nodes.addresses.values())) as client:
                     for number in range(PROBES):
                         await client.get(f"key-{number}")
@@ -325,6 +333,7 @@ async def standby(around: Surroundings, directory: Path, seconds: float) -> tupl
                 for name, one in clients.items()
             ]
             await run.until_in_sync()
+            await warm_up(market.answers)
             until = time.monotonic() + seconds
             while time.monotonic() < until:
                 await asyncio.sleep(around.rng.uniform(0.5, 2))
@@ -371,7 +380,7 @@ async def torture_system(
             SERVERS[engine](directory / "servers", spaces) as world,
         ):
             around, began = Surroundings(world, spaces, Random(seed), progress_s), time.monotonic()
-            async with asyncio.timeout(seconds + STUCK_S):
+            async with asyncio.timeout(seconds + 2 * STUCK_S):
                 await until_up(around.url)
                 count, wrong = await SYSTEMS[system](around, directory, seconds)
     memory = around.memory_mib

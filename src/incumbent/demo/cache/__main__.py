@@ -89,8 +89,8 @@ class CacheRun:
             async for self._view in views:
                 pass
 
-    async def settled(self, names: str) -> None:
-        async with asyncio.timeout(SETTLED_TIMEOUT_S):
+    async def settled(self, names: str, timeout_s: float = SETTLED_TIMEOUT_S) -> None:
+        async with asyncio.timeout(timeout_s):
             while set(_names(self._view)) != set(names) or any(one.next for one in self._view.owners):
                 await asyncio.sleep(POLL_S)
                 for task in self._tasks:
