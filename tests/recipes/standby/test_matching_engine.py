@@ -36,6 +36,14 @@ def test_the_feed_alone_gives_the_book_s_depth():
     assert f"{best_sell}" in data.picture()
 
 
+def test_feed_keeps_an_order_whose_name_a_market_order_reuses():
+    book, data = Book(), MarketData()
+    for order in (b"limit x buy 5 99", b"limit y sell 2 100", b"market x buy 3"):
+        for output in book.apply(order, 0):
+            data.take(output)
+    assert data.waiting() == {"x": ("buy", 99, 5)}
+
+
 def test_the_judge_finds_what_is_wrong():
     book, orders = Book(), [b"limit a buy 5 100", b"limit b sell 3 99", b"cancel a"]
     answers = [(order, tuple(book.apply(order, 0))) for order in orders]

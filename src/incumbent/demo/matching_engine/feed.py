@@ -18,25 +18,30 @@ class MarketData:
         self.last_price = 0
         self.volume = 0
         self._side: Side = "buy"  # of the order that is being answered
+        self._is_market = False  # such an order may have the name of another one that waits
         self._waiting: dict[str, tuple[Side, int, int]] = {}  # order -> side, price, quantity
 
     def take(self, output: bytes) -> None:
-        match output.decode().split():
+        words = output.decode().split()
+        if words[:1] == ["order"]:
+            self._is_market = words[1:2] == ["market"]
+        match words:
             case ["order", "limit" | "market", _, "buy" | "sell" as side, *_]:
                 self._side = side
             case ["order", "replace", name, *_] if name in self._waiting:
                 self._side = self._waiting[name][0]
             case ["trade", name, other, quantity, "at", price]:
-                self._waiting.pop(name, None)  # an order that was replaced, and trades at its new price
+                if not self._is_market:
+                    self._waiting.pop(name, None)  # an order that was replaced, and trades at its new price
                 self._reduce(other, int(quantity))
                 self.last_price = int(price)
                 self.volume += int(quantity)
             case ["rests", name, quantity, "at", price]:
                 self._waiting[name] = self._side, int(price), int(quantity)
-            case ["cancelled", name, *_]:
+            case ["cancelled", name]:
                 self._waiting.pop(name, None)
             case _:
-                pass  # rejected: the book is as it was
+                pass  # a rejection, or the rest of a market order: the book is as it was
 
     def _reduce(self, name: str, quantity: int) -> None:
         side, price, left = self._waiting.pop(name)
