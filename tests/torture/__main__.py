@@ -22,7 +22,8 @@ from incumbent.ids import DEFAULT_PROTOCOL
 from tests.servers.packages import NotAvailable
 from tests.torture.chunks import in_chunks, replay
 from tests.torture.engines.worlds import SETTINGS
-from tests.torture.partitions.run import on_all_engines
+from tests.torture.partitions.run import on_engines
+from tests.torture.partitions.servers import SERVERS
 from tests.torture.run import can_run, torture
 from tests.torture.systems import SYSTEMS, torture_systems
 
@@ -55,6 +56,7 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=30.0, help="how long, each (30)")
     parser.add_argument("--seed", type=int, default=int(time.time()), help="of the faults (the time)")
     parser.add_argument("--system", choices=SYSTEMS, help="the nodes of an example, on each engine in turn")
+    parser.add_argument("--on", choices=SERVERS, help="run `partitions` on this engine only")
     options = parser.parse_args()
     if (why := can_run()) is not None:
         sys.stderr.write(f"torture: {why}\n")
@@ -65,9 +67,10 @@ def main() -> int:
         sys.stdout.write(json.dumps(summary, indent=2) + "\n")
         return 0 if summary["clean"] else 1
     clean, seconds = True, 60 * options.minutes
+    partitions = partial(on_engines, [options.on] if options.on else list(SERVERS))
     for engine in ENGINES if options.engine == ALL else (options.engine,):
         try:
-            own = {CLUSTER: partial(of_the_cluster, options.protocol), PARTITIONS: on_all_engines}
+            own = {CLUSTER: partial(of_the_cluster, options.protocol), PARTITIONS: partitions}
             run = own.get(engine) or partial(in_chunks, engine)
             summary = run(seconds, options.seed)
         except NotAvailable as reason:

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import sys
+import time
+from functools import partial
+from pathlib import Path
 
 import incumbent
 from incumbent.demo.message_log.broker import TTL_S, TopicPartition
@@ -12,7 +16,15 @@ from incumbent.demo.message_log.requests import TOPICS
 from incumbent.recipes.partition_logs import PartitionLogs
 
 
+def sync_unless_stalled(marker, sync, fd):
+    while marker.exists():
+        time.sleep(0.02)
+    sync(fd)
+
+
 async def main(url, node, listen, directory):
+    marker = Path(directory).with_suffix(".stalled")
+    os.fsync, os.fdatasync = (partial(sync_unless_stalled, marker, one) for one in (os.fsync, os.fdatasync))
     async with incumbent.connect(url, ttl=TTL_S) as cluster:
         await PartitionLogs(
             cluster, "message-log", node=node, listen=listen, directory=directory, partitions=sum(TOPICS.values()),

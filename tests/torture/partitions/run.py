@@ -12,18 +12,22 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from contextlib import suppress
+from itertools import chain, count
 from pathlib import Path
 from random import Random
 
-from incumbent.demo.message_log.__main__ import BROKERS, RECOVERY_S_MAX, until_calm
+from incumbent.check.progress import progress_bound_ns
+from incumbent.demo.message_log.__main__ import BROKERS, PARTITIONS, RECOVERY_S_MAX, until_calm
+from incumbent.demo.message_log.broker import TTL_S
 from incumbent.demo.message_log.judge import judge
-from incumbent.demo.message_log.load import Load
+from incumbent.demo.message_log.load import LAST_READ_S_MAX, Load
 from incumbent.recipes.partition_logs import PartitionClient
 from tests.servers.spaces import apart
-from tests.torture.chunks import parts
 from tests.torture.engines.ensembles import MEMBERS
 from tests.torture.engines.faults import Verb
 from tests.torture.partitions import data_faults
+from tests.torture.partitions.memory import MemoryWatch
 from tests.torture.partitions.servers import SERVERS
 
 PORT = 7001
@@ -32,10 +36,12 @@ PAUSE_S = 0.2
 LASTS_S = (0.2, 5.0)
 """The brokers' TTL is within."""
 BETWEEN_S = (0.3, 3.0)
-ROUND_S = 30.0
+ROUND_S = 20.0
 """Of other faults, before each one that destroys data."""
 AT_ONCE_MAX = 2
-OF_BROKERS = (Verb.KILL, Verb.STOP, Verb.CUT, Verb.MUTE)
+PROGRESS_S = progress_bound_ns(TTL_S, 0.0) / 1e9
+STALL = "stall"  # its disk
+OF_BROKERS = (Verb.KILL, Verb.STOP, Verb.CUT, Verb.MUTE, STALL)
 OF_SERVERS = (Verb.KILL, Verb.STOP, Verb.CUT)
 ALL_BROKERS = "all brokers"
 
@@ -71,6 +77,8 @@ class Brokers:
                 self._spaces.isolate(name, cut=True)
             case Verb.MUTE:
                 self._spaces.one_way(name, *(other for other in BROKERS if other != name), cut=True)
+            case _:
+                (self.directory / f"{name}.stalled").touch()
 
     def end(self, verb, name):
         match verb:
@@ -82,37 +90,107 @@ class Brokers:
                 self._spaces.isolate(name, cut=False)
             case Verb.MUTE:
                 self._spaces.one_way(name, *(other for other in BROKERS if other != name), cut=False)
+            case _:
+                (self.directory / f"{name}.stalled").unlink()
+
+    async def until_listening(self):
+        async with asyncio.timeout(RECOVERY_S_MAX):
+            for name in BROKERS:
+                while not await _is_listening(self._spaces.addresses[name]):
+                    await asyncio.sleep(0.05)
+
+
+async def _is_listening(host):
+    with suppress(OSError):
+        _, writer = await asyncio.open_connection(host, PORT)
+        writer.close()
+        return True
+    return False
 
 
 class Run:
-    def __init__(self, world, brokers, load, seed):
+    """Each round has overlapping faults, then one fault that lasts, then one that destroys data."""
+
+    def __init__(self, world, brokers, load, seed, progress_s):
         self.world, self.brokers, self.load = world, brokers, load
         self.random = Random(seed)
         self.faults = Counter()
         self.broken = []
+        self.stalls = []  # violations of the progress rule
+        self.resumed_s = {}  # fault -> the longest time until all partitions accepted writes again
         self.pause_s = 0.0  # the longest in which a partition took nothing
+        self.memory = MemoryWatch()
+        self._progress_s = progress_s
+        self._spared = ""  # the broker that is no longer killed, so that a leak would show
         self._busy = set()
 
-    async def rounds_until(self, end_s, client):
+    async def rounds_until(self, end_s, client, data, kinds):
+        half_s = (time.monotonic() + end_s) / 2
+        lasting, destructive = self._in_turn(OF_BROKERS), self._in_turn(kinds)
         while time.monotonic() < end_s and not self.broken:
-            backup, fault = client.table, "the last fault"
-            await self.faults_until(min(end_s, time.monotonic() + ROUND_S))
-            await asyncio.to_thread(self.world.wait)
+            if time.monotonic() > half_s and not self._spared:
+                self._spared, destructive = BROKERS[0], self._in_turn(data_faults.OF_A_DISK)
+            fault, victim = next(destructive), self.random.choice(BROKERS.replace(self._spared, ""))
+            step = "a backup"
             try:
-                await self._until_writing(client)
-                fault = self.random.choice(data_faults.DATA_FAULTS)
-                self.faults[fault] += 1
-                await data_faults.strike(fault, self.brokers, client, backup, self.random.choice(BROKERS))
+                await data.back_up(fault, victim)
+                step = "overlapping faults"
+                await self.faults_until(min(end_s, time.monotonic() + ROUND_S))
+                await self._until_healed(client, step)
+                if time.monotonic() < end_s:
+                    step = f"lasting {(verb := next(lasting))}"
+                    await self._outlast(client, verb, step)
+                step = fault
+                self._note(fault, victim)
+                self._busy.update(MEMBERS if fault in data_faults.OF_THE_ENGINE else ())
+                await data.strike(fault, victim)
+                self._busy.clear()
             except TimeoutError:
-                self.broken.append(f"after {fault} not all brokers came in sync: {client.table}")
+                self.broken.append(f"the brokers did not recover from {step}: {client.table}")
 
-    async def _until_writing(self, client):
-        """Without a new write the client's table may be from before the last fault."""
-        began = time.monotonic()
-        async with asyncio.timeout(RECOVERY_S_MAX):
-            while any(at < began for _, at in self.load.accepted.values()):
-                await asyncio.sleep(0.05)
+    def _in_turn(self, kinds):
+        """Every kind comes once before any comes again."""
+        random = Random(self.random.random())
+        return chain.from_iterable(random.sample(kinds, len(kinds)) for _ in count())
+
+    def _note(self, fault, detail):
+        self.faults[fault] += 1
+        sys.stderr.write(f"{time.strftime('%H:%M:%S')} {fault} {detail}\n")
+
+    async def _outlast(self, client, verb, fault):
+        """The other brokers have to take over while the fault lasts."""
+        name = self.random.choice(BROKERS.replace(self._spared, "") if verb == Verb.KILL else BROKERS)
+        epochs = {
+            number: state.epoch for number in PARTITIONS if (state := client.table.at(number)).leader == name
+        }
+        self._note(fault, name)
+        self.brokers.begin(verb, name)
+        try:
+            await self.until_writing(fault, epochs)
+        finally:
+            self.brokers.end(verb, name)
+        await self._until_healed(client, "a lasting fault")
+
+    async def _until_healed(self, client, faults):
+        await asyncio.to_thread(self.world.wait)
+        await self.brokers.until_listening()
+        # Without a new write the client's table may be from before the last fault.
+        await self.until_writing(f"the end of {faults}", {})
         await until_calm(client)
+
+    async def until_writing(self, fault, epochs):
+        """The progress rule: all partitions accept a write in time, those in `epochs` in a later epoch."""
+        began, accepted = time.monotonic(), self.load.accepted
+        async with asyncio.timeout(RECOVERY_S_MAX):
+            while any(accepted.get(number, (0, 0))[0] <= epoch for number, epoch in epochs.items()):
+                await asyncio.sleep(0.02)
+            moved = time.monotonic()  # an earlier acknowledgement may be of a write from before the fault
+            while any(accepted.get(number, (0, 0))[1] < moved for number in PARTITIONS):
+                await asyncio.sleep(0.02)
+        took_s = time.monotonic() - began
+        self.resumed_s[fault] = max(round(took_s, 1), self.resumed_s.get(fault, 0))
+        if took_s > self._progress_s:
+            self.stalls.append(f"a partition accepted no write for {took_s:.1f} s after {fault}")
 
     async def faults_until(self, end_s):
         running = set()
@@ -125,7 +203,8 @@ class Run:
                 victims = self.random.choice(BROKERS)
             else:
                 victims = (await asyncio.to_thread(self.world.leader) or self.random.choice(MEMBERS),)
-            if not self._busy.intersection(victims):
+            is_spared = verb == Verb.KILL and self._spared in tuple(victims)
+            if not is_spared and not self._busy.intersection(victims):
                 running.add(asyncio.create_task(self._strike(verb, whom, victims)))
             while len(running) >= AT_ONCE_MAX:
                 _, running = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
@@ -134,11 +213,8 @@ class Run:
 
     async def _strike(self, verb, whom, victims):
         lasts_s = self.random.uniform(*LASTS_S)
-        sys.stderr.write(
-            f"{time.strftime('%H:%M:%S')} {verb} {whom} {' '.join(victims)} for {lasts_s:.1f} s\n"
-        )
+        self._note(f"{verb} {whom}", f"{' '.join(victims)} for {lasts_s:.1f} s")
         self._busy.update(victims)
-        self.faults[f"{verb} {whom}"] += 1
         if whom == "server":
             await asyncio.to_thread(self.world.begin, verb, victims, 0)
         else:
@@ -161,6 +237,8 @@ class Run:
                     self.broken.append(f"broker {name} ended by itself with status {process.returncode}")
                     self.brokers.start(name)
                     break
+                if process.returncode is None:
+                    self.memory.sample(process.pid, is_steady=name == self._spared)
             for name, process in tuple(self.world.processes.items()):
                 if name not in self._busy and process.poll() is not None:
                     self.faults[f"server {name} ended"] += 1
@@ -170,13 +248,15 @@ class Run:
             self.pause_s = max([self.pause_s, *(now - at for _, at in self.load.accepted.values())])
 
 
-async def run(engine, directory, seconds, seed):
+async def run(engine, directory, seconds, seed, *, kinds=data_faults.ALL, progress_s=PROGRESS_S):
     """Faults for this long; then everything is healed, and read once more."""
     histories, servers, own = directory / "histories", directory / "servers", directory / "brokers"
     for path in (histories, servers, own):
         path.mkdir()
     with apart(*MEMBERS, *BROKERS) as spaces, SERVERS[engine](servers, spaces) as world:
         brokers = Brokers(world.url(0), own, spaces)
+        if set(kinds).intersection(data_faults.OF_THE_ENGINE):
+            data_faults.back_up_engine(world, servers, "empty")
         try:
             for name in BROKERS:
                 brokers.start(name)
@@ -184,37 +264,42 @@ async def run(engine, directory, seconds, seed):
                 await until_calm(client)
                 load = Load(client, histories, seed, pause_s=PAUSE_S)
                 load.start()
-                torment = Run(world, brokers, load, seed)
+                torment = Run(world, brokers, load, seed, progress_s)
+                data = data_faults.DataFaults(world, servers, brokers, client)
                 watching = asyncio.create_task(torment.watch())
                 began = time.monotonic()
                 try:
-                    await torment.rounds_until(began + seconds, client)
+                    await torment.rounds_until(began + seconds, client, data, kinds)
                 finally:
                     watching.cancel()
-                    await load.end()
+                    lasted_s = time.monotonic() - began
+                    await load.end(LAST_READ_S_MAX + seconds / 10)
         finally:
             for name in tuple(brokers.processes):
                 brokers.kill(name)
     verdict = judge(line for path in sorted(histories.iterdir()) for line in path.read_text().splitlines())
+    broken = [*torment.broken, *torment.stalls, *torment.memory.problems()]
     return {
         "engine": engine,
         "seed": seed,
-        "seconds": round(time.monotonic() - began),
+        "seconds": round(lasted_s),
         "faults": dict(torment.faults),
         "acknowledged": verdict.acknowledged,
         "read": verdict.read,
         "longest_pause_s": round(torment.pause_s, 2),
+        "resumed_s": torment.resumed_s,
+        "peak_mib": round(torment.memory.peak_mib),
+        "steady_mib": torment.memory.quarters(),
         "wrong": verdict.wrong,
-        "broken": torment.broken,
-        "clean": not verdict.wrong and not torment.broken and verdict.acknowledged > 0,
+        "broken": broken,
+        "clean": not verdict.wrong and not broken and verdict.acknowledged > 0,
     }
 
 
-def on_all_engines(seconds, seed):
-    """Runs of a few minutes, on one engine after the other. Ends with the first that is not clean, and keeps what it wrote."""
-    runs = []
-    for at, (part, lasts_s) in enumerate(parts(seconds, seed)):
-        engine = list(SERVERS)[at % len(SERVERS)]
+def on_engines(engines, seconds, seed):
+    """Divides the time among the engines. Stops at the first run that is not clean, and keeps its files."""
+    runs, lasts_s = [], seconds / len(engines)
+    for part, engine in enumerate(engines, seed):
         directory = Path(tempfile.mkdtemp(prefix=f"incumbent-{engine}-{part}-"))
         runs.append(asyncio.run(run(engine, directory, lasts_s, part)))
         sys.stderr.write(json.dumps(runs[-1]) + "\n")

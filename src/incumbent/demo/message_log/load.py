@@ -104,11 +104,11 @@ class Load:
             async for partition, offset, value in messages:
                 history.write("read", partition, value.decode(), offset)
 
-    async def end(self) -> None:
+    async def end(self, within_s: float = LAST_READ_S_MAX) -> None:
         """Then one more consumer for each topic reads everything."""
         self._ending = True
         try:
-            async with asyncio.timeout(LAST_READ_S_MAX):
+            async with asyncio.timeout(within_s):
                 await asyncio.gather(*self._producing)
                 await asyncio.gather(*map(self._read_all, TOPICS))
         except TimeoutError:
