@@ -57,6 +57,9 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=int(time.time()), help="of the faults (the time)")
     parser.add_argument("--system", choices=SYSTEMS, help="the nodes of an example, on each engine in turn")
     parser.add_argument("--on", choices=SERVERS, help="run `partitions` on this engine only")
+    parser.add_argument(
+        "--ttl", type=float, default=2.0, help="of the brokers of `partitions`, in seconds (2)"
+    )
     options = parser.parse_args()
     if (why := can_run()) is not None:
         sys.stderr.write(f"torture: {why}\n")
@@ -67,7 +70,7 @@ def main() -> int:
         sys.stdout.write(json.dumps(summary, indent=2) + "\n")
         return 0 if summary["clean"] else 1
     clean, seconds = True, 60 * options.minutes
-    partitions = partial(on_engines, [options.on] if options.on else list(SERVERS))
+    partitions = partial(on_engines, [options.on] if options.on else list(SERVERS), options.ttl)
     for engine in ENGINES if options.engine == ALL else (options.engine,):
         try:
             own = {CLUSTER: partial(of_the_cluster, options.protocol), PARTITIONS: partitions}

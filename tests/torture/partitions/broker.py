@@ -1,4 +1,4 @@
-"""A broker of a failure run: ``python -m tests.torture.partitions.broker URL NODE HOST:PORT DIRECTORY``."""
+"""A broker of a failure run: ``python -m tests.torture.partitions.broker URL NODE HOST:PORT DIRECTORY TTL``."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import incumbent
-from incumbent.demo.message_log.broker import TTL_S, TopicPartition
+from incumbent.demo.message_log.broker import TopicPartition
 from incumbent.demo.message_log.requests import TOPICS
 from incumbent.recipes.partition_logs import PartitionLogs
 
@@ -22,10 +22,10 @@ def sync_unless_stalled(marker, sync, fd):
     sync(fd)
 
 
-async def main(url, node, listen, directory):
+async def main(url, node, listen, directory, ttl_s):
     marker = Path(directory).with_suffix(".stalled")
     os.fsync, os.fdatasync = (partial(sync_unless_stalled, marker, one) for one in (os.fsync, os.fdatasync))
-    async with incumbent.connect(url, ttl=TTL_S) as cluster:
+    async with incumbent.connect(url, ttl=float(ttl_s)) as cluster:
         await PartitionLogs(
             cluster, "message-log", node=node, listen=listen, directory=directory, partitions=sum(TOPICS.values()),
             insecure=True,

@@ -33,13 +33,11 @@ from tests.torture.partitions.servers import SERVERS
 PORT = 7001
 PAUSE_S = 0.2
 """Between two batches of a producer: so that a run is long and not only dense."""
-LASTS_S = (0.2, 5.0)
-"""The brokers' TTL is within."""
+LASTS_TTLS = (0.1, 2.5)
 BETWEEN_S = (0.3, 3.0)
 ROUND_S = 20.0
 """Of other faults, before each one that destroys data."""
 AT_ONCE_MAX = 2
-PROGRESS_S = progress_bound_ns(TTL_S, 0.0) / 1e9
 STALL = "stall"  # its disk
 OF_BROKERS = (Verb.KILL, Verb.STOP, Verb.CUT, Verb.MUTE, STALL)
 OF_SERVERS = (Verb.KILL, Verb.STOP, Verb.CUT)
@@ -49,7 +47,8 @@ ALL_BROKERS = "all brokers"
 class Brokers:
     """Each on a host of its own."""
 
-    def __init__(self, url, directory, spaces):
+    def __init__(self, url, directory, spaces, ttl_s):
+        self.ttl_s = ttl_s
         self.url, self.directory, self._spaces = url, directory, spaces
         self.addresses = {name: f"{spaces.addresses[name]}:{PORT}" for name in BROKERS}
         self.processes = {}
@@ -58,6 +57,7 @@ class Brokers:
         command = [
             *self._spaces.inside(name), sys.executable, "-m", "incumbent.demo.processes", str(os.getpid()),
             "tests.torture.partitions.broker", self.url, name, self.addresses[name], str(self.directory / name),
+            str(self.ttl_s),
         ]  # fmt: skip
         with (self.directory / f"{name}.log").open("ab") as log:
             self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
@@ -145,6 +145,7 @@ class Run:
                 self._busy.update(MEMBERS if fault in data_faults.OF_THE_ENGINE else ())
                 await data.strike(fault, victim)
                 self._busy.clear()
+                await self._until_healed(client, "a data fault")
             except TimeoutError:
                 self.broken.append(f"the brokers did not recover from {step}: {client.table}")
 
@@ -212,7 +213,7 @@ class Run:
         await asyncio.gather(*running)
 
     async def _strike(self, verb, whom, victims):
-        lasts_s = self.random.uniform(*LASTS_S)
+        lasts_s = self.brokers.ttl_s * self.random.uniform(*LASTS_TTLS)
         self._note(f"{verb} {whom}", f"{' '.join(victims)} for {lasts_s:.1f} s")
         self._busy.update(victims)
         if whom == "server":
@@ -248,13 +249,14 @@ class Run:
             self.pause_s = max([self.pause_s, *(now - at for _, at in self.load.accepted.values())])
 
 
-async def run(engine, directory, seconds, seed, *, kinds=data_faults.ALL, progress_s=PROGRESS_S):
+async def run(engine, directory, seconds, seed, *, ttl_s=TTL_S, kinds=data_faults.ALL, progress_s=None):
     """Faults for this long; then everything is healed, and read once more."""
+    progress_s = progress_s or progress_bound_ns(ttl_s, 0.0) / 1e9
     histories, servers, own = directory / "histories", directory / "servers", directory / "brokers"
     for path in (histories, servers, own):
         path.mkdir()
     with apart(*MEMBERS, *BROKERS) as spaces, SERVERS[engine](servers, spaces) as world:
-        brokers = Brokers(world.url(0), own, spaces)
+        brokers = Brokers(world.url(0), own, spaces, ttl_s)
         if set(kinds).intersection(data_faults.OF_THE_ENGINE):
             data_faults.back_up_engine(world, servers, "empty")
         try:
@@ -282,6 +284,7 @@ async def run(engine, directory, seconds, seed, *, kinds=data_faults.ALL, progre
     return {
         "engine": engine,
         "seed": seed,
+        "ttl_s": ttl_s,
         "seconds": round(lasted_s),
         "faults": dict(torment.faults),
         "acknowledged": verdict.acknowledged,
@@ -296,12 +299,12 @@ async def run(engine, directory, seconds, seed, *, kinds=data_faults.ALL, progre
     }
 
 
-def on_engines(engines, seconds, seed):
+def on_engines(engines, ttl_s, seconds, seed):
     """Divides the time among the engines. Stops at the first run that is not clean, and keeps its files."""
     runs, lasts_s = [], seconds / len(engines)
     for part, engine in enumerate(engines, seed):
         directory = Path(tempfile.mkdtemp(prefix=f"incumbent-{engine}-{part}-"))
-        runs.append(asyncio.run(run(engine, directory, lasts_s, part)))
+        runs.append(asyncio.run(run(engine, directory, lasts_s, part, ttl_s=ttl_s)))
         sys.stderr.write(json.dumps(runs[-1]) + "\n")
         if not runs[-1]["clean"]:
             sys.stderr.write(f"what it wrote: {directory}\n")
