@@ -13,19 +13,19 @@ import tempfile
 import time
 from collections.abc import Sequence
 from pathlib import Path
+from statistics import median
 from typing import Any, Final
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
-from bench.nodes import running
+from bench.nodes import cpu_s, running
 from bench.report import case, parser, show
 from bench.rivals import kafka
+from tests.releases.trees import ROOT, env_of, released_tree, releases
 
-import incumbent
-from incumbent.demo.message_log.broker import TopicPartition
 from incumbent.demo.message_log.producer import Producer
 from incumbent.demo.processes import ExampleProcesses
-from incumbent.recipes.partition_logs import PartitionClient, PartitionLogs
+from incumbent.recipes.partition_logs import PartitionClient
 
 BROKERS: Final = "abc"
 TTL_S: Final = 3.0
@@ -37,25 +37,32 @@ BATCH: Final = 10
 COUNTED_S: Final = 5.0
 
 
-async def broker(url: str, node: str, listen: str, directory: str, partitions: str) -> None:
-    async with incumbent.connect(url, ttl=TTL_S) as cluster:
-        await PartitionLogs(
-            cluster, "busy", node=node, listen=listen, directory=directory, partitions=int(partitions)
-        ).serve(TopicPartition)
-
-
 class BusyBrokers(ExampleProcesses):
-    def __init__(self, url: str, directory: Path, partitions: int) -> None:
-        os.environ["PYTHONPATH"] = str(Path(__file__).parent.parent)
-        super().__init__("bench.busy_partitions", BROKERS)
-        self._url, self._directory, self._partitions = url, directory, partitions
+    """They run the source in `tree`."""
+
+    def __init__(
+        self, url: str, directory: Path, partitions: int, tree: Path = ROOT, ttl_s: float = TTL_S
+    ) -> None:
+        super().__init__("bench.partition_broker", BROKERS)
+        self._url, self._directory, self._partitions, self._tree = url, directory, partitions, tree
+        self._ttl_s = ttl_s
 
     async def begin(self, name: str) -> None:
-        arguments = self._url, name, self.addresses[name], self._directory / name, self._partitions
-        await self.start(name, "--broker", *arguments)
+        demos = "incumbent.demo" if (self._tree / "src/incumbent/demo").is_dir() else "incumbent.examples"
+        command = (
+            sys.executable, "-m", f"{demos}.processes", os.getpid(), self._module,
+            demos, self._url, name, self.addresses[name], self._directory / name, self._partitions, self._ttl_s,
+        )  # fmt: skip
+        self._running[name] = await asyncio.create_subprocess_exec(*map(str, command), env=env_of(self._tree))
+
+    def pid(self, name: str) -> int:
+        return self._running[name].pid
+
+    def cpu_s(self) -> float:
+        return sum(cpu_s(self.pid(name)) for name in BROKERS)
 
 
-async def settled(client: PartitionClient, partitions: int) -> None:
+async def settled(client: PartitionClient, partitions: int, timeout_s: float = SETTLED_TIMEOUT_S) -> None:
     """All brokers are in sync everywhere, and each leads its share."""
 
     def is_settled() -> bool:
@@ -63,7 +70,7 @@ async def settled(client: PartitionClient, partitions: int) -> None:
         leaders = {state.leader for state in states}
         return leaders == set(BROKERS) and all(len(state.in_sync) == len(BROKERS) for state in states)
 
-    async with asyncio.timeout(SETTLED_TIMEOUT_S):
+    async with asyncio.timeout(timeout_s):
         while not is_settled():  # noqa: ASYNC110  - the table of a client has no event
             await asyncio.sleep(0.02)
 
@@ -95,24 +102,28 @@ async def failovers(
     return samples
 
 
-async def throughput(producer: Producer, partitions: int) -> dict[str, Any]:
+async def throughput(brokers: BusyBrokers, producer: Producer, partitions: int) -> dict[str, Any]:
     """Each partition has one batch on its way."""
-    times_ms, until = [], time.monotonic() + COUNTED_S
+    await write_to_all(producer, range(partitions))
+    times_ms, start, cpu_before_s = [], time.monotonic(), brokers.cpu_s()
 
     async def produce(partition: int) -> None:
-        while (began := time.monotonic()) < until:
+        while (began := time.monotonic()) < start + COUNTED_S:
             await producer.send_to(partition, [RECORD] * BATCH)
             times_ms.append(1000 * (time.monotonic() - began))
 
     await asyncio.gather(*map(produce, range(partitions)))
-    records_per_s = round(BATCH * len(times_ms) / COUNTED_S)
-    return case(f"a batch of {BATCH}, at {records_per_s:,} records/s", times_ms, records_per_s=records_per_s)
+    records = BATCH * len(times_ms)
+    records_per_s = round(records / (time.monotonic() - start))
+    cpu_us = round(1e6 * (brokers.cpu_s() - cpu_before_s) / records, 2)
+    name = f"a batch of {BATCH}, at {records_per_s:,} records/s, {cpu_us} us of broker CPU a record"
+    return case(name, times_ms, records_per_s=records_per_s, cpu_us=cpu_us)
 
 
-async def measure(partitions: int, trials: int) -> list[dict[str, Any]]:
+async def measure(partitions: int, trials: int, tree: Path = ROOT) -> list[dict[str, Any]]:
     with tempfile.TemporaryDirectory() as directory:
         async with running(Path(directory)) as nodes:
-            brokers = BusyBrokers(nodes.url, Path(directory) / "brokers", partitions)
+            brokers = BusyBrokers(nodes.url, Path(directory) / "brokers", partitions, tree)
             try:
                 for name in BROKERS:
                     await brokers.begin(name)
@@ -120,16 +131,32 @@ async def measure(partitions: int, trials: int) -> list[dict[str, Any]]:
                 async with PartitionClient("busy", brokers.addresses.values()) as client:
                     producer = Producer(client)
                     samples = await failovers(brokers, client, producer, partitions, trials)
-                    batches = await throughput(producer, partitions)
+                    batches = await throughput(brokers, producer, partitions)
             finally:
                 await brokers.end()
     return [
         *(
             case(f"{kind} of {partitions:,} busy partitions is killed", took)
             for kind, took in samples.items()
+            if took
         ),
         batches,
     ]
+
+
+def compare(release: str, rounds: int, partitions: int, trials: int) -> list[dict[str, Any]]:
+    """Brokers of this tree and of `release` take turns. The client and the engine are always this tree's."""
+    trees, cases = {"this tree": ROOT, release: released_tree(release)}, []
+    rates: dict[str, list[float]] = {label: [] for label in trees}
+    for turn in range(rounds):
+        for label in list(trees)[:: -1 if turn % 2 else 1]:
+            found = asyncio.run(measure(partitions, trials, trees[label]))
+            rates[label].append(found[-1]["records_per_s"])
+            cases += [{**one, "name": f"{label}: {one['name']}", "tree": label} for one in found]
+    ratio = round(median(rates["this tree"]) / median(rates[release]), 2)
+    last = next(one for one in reversed(cases) if one["tree"] == "this tree")
+    last.update(name=f"{last['name']}; median of all rounds: {ratio} times {release}", ratio=ratio)
+    return cases
 
 
 def main() -> None:
@@ -139,17 +166,13 @@ def main() -> None:
     arguments.add_argument(
         "--kafka", action="store_true", help="measure a real Kafka too; needs Java and Maven"
     )
-    arguments.add_argument(
-        "--broker",
-        nargs=5,
-        metavar=("URL", "NAME", "ADDRESS", "DIRECTORY", "PARTITIONS"),
-        help="be one of them",
-    )
+    arguments.add_argument("--against", choices=releases("0.2.0"), help="measure this release's brokers too")
+    arguments.add_argument("--rounds", type=int, default=3, help="of each, with --against")
     options = arguments.parse_args()
-    if options.broker:
-        asyncio.run(broker(*options.broker))
-        return
-    cases = asyncio.run(measure(options.partitions, options.trials))
+    if options.against:
+        cases = compare(options.against, options.rounds, options.partitions, options.trials)
+    else:
+        cases = asyncio.run(measure(options.partitions, options.trials))
     if options.kafka:
         ours_ms = cases[0]["p50_ms"]  # a broker that is not the coordinator, as Kafka's
         for session_ms in kafka.SESSIONS_MS:

@@ -16,6 +16,7 @@ from typing import Any, Final
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.busy_partitions import BROKERS, BusyBrokers, settled
+from bench.nodes import memory_mib
 from bench.report import case, parser, show
 
 from incumbent.demo.message_log.broker import HEAD
@@ -23,12 +24,9 @@ from incumbent.demo.message_log.producer import Producer
 from incumbent.recipes.partition_logs import PartitionClient
 
 BATCH: Final = [b"x" * (200 - HEAD.size)] * 250
-
-
-class MeasuredBrokers(BusyBrokers):
-    def peak_mib(self, name: str) -> int:
-        status = Path(f"/proc/{self._running[name].pid}/status").read_text()
-        return int(status.partition("VmHWM:")[2].split()[0]) // 1024
+TTL_S: Final = 30.0
+"""Long, so that this also works on a busy machine."""
+COPYING_TIMEOUT_S: Final = 900.0
 
 
 async def write(producer: Producer, partitions: int, records: int) -> None:
@@ -42,10 +40,10 @@ async def write(producer: Producer, partitions: int, records: int) -> None:
 
 
 async def measure(directory: Path, partitions: int, totals: list[int]) -> list[dict[str, Any]]:
-    brokers, cases = MeasuredBrokers(f"local://{directory}/engine", directory, partitions), []
+    brokers, cases = BusyBrokers(f"local://{directory}/engine", directory, partitions, ttl_s=TTL_S), []
 
     def note(step: str, began: float, names: str) -> None:
-        peak = max(map(brokers.peak_mib, names))
+        peak = round(max(memory_mib(brokers.pid(name), "VmHWM") for name in names))
         cases.append(case(f"{step}: peak {peak} MiB", [1000 * (time.monotonic() - began)], peak_mib=peak))
 
     try:
@@ -65,7 +63,7 @@ async def measure(directory: Path, partitions: int, totals: list[int]) -> list[d
                         shutil.rmtree(directory / "a")
                     began = time.monotonic()
                     await brokers.begin("a")
-                    await settled(client, partitions)
+                    await settled(client, partitions, COPYING_TIMEOUT_S)
                     note(f"{step} {total:,} records", began, measured)
     finally:
         await brokers.end()
