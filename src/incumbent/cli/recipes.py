@@ -14,6 +14,9 @@ from incumbent.leadership.results import Outcome, ResultCode
 from incumbent.recipes.cache_ring.node import SLOTS_CELL
 from incumbent.recipes.cache_ring.slots import decode_slots
 from incumbent.recipes.partitions.admin import read_overview, remove_node
+from incumbent.text import get_logger
+
+logger = get_logger(__name__)
 
 DRAINED_POLL_S = 0.1
 
@@ -42,6 +45,8 @@ async def until_drained(election: Election, outcome: Outcome, node: str, timeout
                 await asyncio.sleep(DRAINED_POLL_S)
     except TimeoutError:
         return Outcome(code=ResultCode.NOT_YET, candidate=node)
+    if found and node not in found.nodes:  # allowed, because it may join later
+        logger.warning("%s has no node %s; its nodes are: %s", election.name, node, ", ".join(found.nodes))
     return outcome
 
 
@@ -49,6 +54,8 @@ async def remove(election: Election, node: str, timeout_s: float) -> Outcome:
     try:
         async with asyncio.timeout(timeout_s):
             existed = await remove_node(_context(election), election.name, node)
+            if existed:  # else a new node of this name would never lead
+                await election.operations.undrain(node)
     except TimeoutError:
         return Outcome(code=ResultCode.NOT_YET, candidate=node)
     return Outcome(code=ResultCode.DONE if existed else ResultCode.ALREADY, candidate=node)

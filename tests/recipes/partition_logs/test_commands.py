@@ -40,7 +40,7 @@ async def test_status_and_why_report_blocked_writes(tmp_path, shell):
     assert "6  leader none" in (await shell("status"))[1]
 
 
-async def test_node_is_drained_and_removed(tmp_path, shell):
+async def test_node_is_drained_and_removed(tmp_path, shell, caplog):
     async with running(tmp_path) as nodes, nodes.client() as client:
         await fill(client, "first")
         assert "start another node first" in (await shell("remove", "a"))[1]
@@ -52,6 +52,9 @@ async def test_node_is_drained_and_removed(tmp_path, shell):
         await nodes.stop("a")
         await nodes.until(lambda: not nodes.table().nodes["a"].id)
         assert await shell("remove", "a") == (0, "done a\n")
+        assert "drained" not in (await shell("status"))[1]
+        await shell("drain", "typo")
+        assert "lines has no node typo" in caplog.text
         assert "nothing to change" in (await shell("remove", "a"))[1]
         await nodes.in_sync("b", "c", "d")
         await assert_lines(client, "first")
