@@ -102,7 +102,7 @@ async def let_fail(brokers: Brokers, client: PartitionClient, load: Load, fault:
     await brokers.strike(fault, name)
     began = monotonic()
     async with asyncio.timeout(RECOVERY_S_MAX):
-        while any(load.accepted[number][0] <= epoch for number, epoch in epochs.items()):
+        while any(load.accepted.get(number, (0, 0))[0] <= epoch for number, epoch in epochs.items()):
             await asyncio.sleep(0.001)
     pause_ms = 1000 * (monotonic() - began)
     print(
