@@ -17,7 +17,6 @@ from incumbent.recipes.partitions.node import PARTITIONS_CELL
 from incumbent.recipes.partitions.table import encode_partitions
 from tests.torture.engines.ensembles import MEMBERS
 from tests.torture.engines.faults import Verb
-from tests.torture.systems import until_up
 
 OF_A_DISK = ("disk replaced", "disk restored", "journal damaged", "archive damaged")
 OF_THE_TABLE = ("table restored", "table deleted")
@@ -63,7 +62,6 @@ class DataFaults:
             await _replace_table(self._brokers.url, value)
         elif fault in OF_THE_ENGINE:
             await asyncio.to_thread(self._restore_engine, "recent" if fault == "engine restored" else "empty")
-            await until_up(self._brokers.url)
         for name in victims:
             self._brokers.start(name)
         async with asyncio.timeout(RECOVERY_S_MAX):
