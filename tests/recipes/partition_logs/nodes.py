@@ -11,7 +11,9 @@ import incumbent
 from incumbent.recipes.partition_logs import PartitionClient, PartitionLogs
 from tests.net.ports import free_port
 
-TTL_S = 2
+TTL_S = 10
+PATIENCE_S = 30
+"""Both are long, so that a busy machine moves no leader and drops no follower."""
 
 
 class Lines:
@@ -39,8 +41,9 @@ class Lines:
 
 
 class Nodes:
-    def __init__(self, path, **options):
-        self.path, self.options = path, {"partitions": 6, **options}
+    def __init__(self, path, ttl=TTL_S, **options):
+        self.path, self.ttl = path, ttl
+        self.options = {"partitions": 6, "patience": PATIENCE_S, **options}
         self.addresses = {name: f"127.0.0.1:{free_port()}" for name in "abcd"}
         self.logs, self.tasks = {}, {}
 
@@ -51,7 +54,7 @@ class Nodes:
         )
 
     async def _serve(self, name, directory, options):
-        async with incumbent.connect(f"local://{self.path}/engine", ttl=TTL_S) as cluster:
+        async with incumbent.connect(f"local://{self.path}/engine", ttl=self.ttl) as cluster:
             self.logs[name] = PartitionLogs(
                 cluster, "lines", node=name, listen=self.addresses[name], directory=directory, **options
             )
@@ -95,10 +98,17 @@ class Nodes:
                 return False
             if any(name not in self.logs or not self._is_named(name) for name in self.tasks):
                 return False  # the table is about former processes
+            if not all(self._is_settled(name, names) for name in self.tasks.keys() & names):
+                return False
             states = [table.at(number) for number in range(table.rules.partitions)]
             return all(set(state.in_sync) == set(names) for state in states)
 
         await self.until(all_are)
+
+    def _is_settled(self, name, names):
+        """A leader soon reports a follower that has not connected yet, although the first table lists it."""
+        led = self.logs[name]._led
+        return not led.asked and set(names) - {name} <= led.followers.keys()
 
     def _is_named(self, name):
         partitions = getattr(self.logs[name], "_partitions", None)

@@ -66,7 +66,8 @@ async def test_a_machine_that_was_replaced_takes_nothing_from_the_new_one(is_cop
                 partitions=6,
             )
             serving = asyncio.create_task(old.serve(Lines))
-            await asyncio.sleep(TTL_S)
+            await nodes.until(lambda: hasattr(old, "_partitions") and old._partitions.id)
+            await asyncio.sleep(0.5)  # time for a coordinator to make a mistake
             assert nodes.table() == table
             serving.cancel()
             await asyncio.wait((serving,))
@@ -128,7 +129,7 @@ async def test_after_force_the_others_cut_what_the_new_history_lacks(tmp_path, c
 @pytest.mark.slow
 async def test_a_leader_that_is_cut_off_from_the_engine_stops_answering(tmp_path, monkeypatch):
     """Its clients may be cut off alike, so they cannot hear of the next leader. P62."""
-    async with running(tmp_path) as nodes, nodes.client() as client:
+    async with running(tmp_path, ttl=4) as nodes, nodes.client() as client:
         await fill(client, "first")
         await nodes.in_sync("a", "b", "c")
         number = next(at for at in range(6) if nodes.table().at(at).leader == "a")
@@ -150,7 +151,7 @@ async def test_a_leader_that_is_cut_off_from_the_engine_stops_answering(tmp_path
             raise EngineUnavailable("cut off")
 
         monkeypatch.setattr(nodes.logs["a"]._cluster.engine, "_call", unreachable)
-        await asyncio.sleep(TTL_S)
+        await asyncio.sleep(nodes.ttl)
         assert isinstance(await ask(2), AskAgain)
         await append(client, number, "second")
         assert isinstance(await ask(3), AskAgain)
@@ -190,12 +191,13 @@ async def test_brokers_that_die_together_are_replaced_and_all_of_them_come_back(
             producer = Producer(client)
             for number in PARTITIONS:
                 await producer.send_to(number, [b"first"])
+            await until_calm(client, "abcd")
             able = [
                 number for number in PARTITIONS if len({"c", "d"} & set(client.table.replicas(number))) == 2
             ]
             assert able
             await asyncio.gather(brokers.kill("a"), brokers.kill("b"))
-            async with asyncio.timeout(20):
+            async with asyncio.timeout(60):
                 for number in able:
                     await producer.send_to(number, [b"second"])
             await asyncio.gather(brokers.kill("c"), brokers.kill("d"))

@@ -124,7 +124,7 @@ def silent_connections(node):
 @pytest.mark.long
 @pytest.mark.parametrize("fault", [stalled_disk, silent_connections])
 async def test_partitions_move_away_and_come_back(tmp_path, caplog, fault):
-    async with running(tmp_path) as nodes, nodes.client() as client:
+    async with running(tmp_path, ttl=3, patience=1) as nodes, nodes.client() as client:
         await fill(client, "first")
         await nodes.in_sync("a", "b", "c")
         followers = nodes.logs["a"]._led.followers

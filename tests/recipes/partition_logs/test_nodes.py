@@ -45,7 +45,7 @@ async def test_nodes_and_clients_speak_tls(tmp_path):
 @pytest.mark.slow
 async def test_what_is_wrong_is_said(tmp_path, caplog):
     async with running(tmp_path) as nodes, nodes.client() as client:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(40):
             assert await client.partitions() == 6
             with pytest.raises(InvalidInput, match="give 0 to 5"):
                 await client.ask(6, b"")

@@ -49,7 +49,7 @@ async def test_readiness_and_metrics(tmp_path, monkeypatch, caplog):
             return response.status, response.read().decode()
 
     (tmp_path / "a" / "lost+found").mkdir(parents=True)  # as on a mount point
-    async with running(tmp_path, "a") as nodes, nodes.client() as client:
+    async with running(tmp_path, "a", ttl=3) as nodes, nodes.client() as client:
         await nodes.until(lambda: "a" in nodes.logs)
         with StatusServer(recipes.pages(nodes.logs["a"]), ("127.0.0.1", 0)) as server:
             assert (await asyncio.to_thread(get, "/livez"))[0] == 200
@@ -57,6 +57,8 @@ async def test_readiness_and_metrics(tmp_path, monkeypatch, caplog):
             nodes.start("b")
             nodes.start("c")
             await fill(client, "first")
+            await nodes.in_sync("a", "b", "c")
+            await nodes.until(lambda: nodes.logs["a"].status().ready)
             assert await asyncio.to_thread(get, "/readyz") == (200, "ok\n")
             await nodes.stop("c")
             await fill(client, "second")
@@ -67,6 +69,7 @@ async def test_readiness_and_metrics(tmp_path, monkeypatch, caplog):
                     "blocked in 6 partitions: fewer than 2 replicas are in sync: start b, c" in caplog.text
                 )
             )
+            await nodes.until(lambda: nodes.logs["a"].status().led == 6)
             _, metrics = await asyncio.to_thread(get, "/metrics")
             for gauge in ("led 6", "blocked 6", "under_replicated 6", "out_of_sync 0"):
                 assert f"\nincumbent_partitions_{gauge}\n" in metrics
@@ -96,7 +99,7 @@ async def test_blocking_client_across_a_failover(tmp_path):
 
 
 async def test_member_value_that_a_late_update_overwrote_is_repaired(tmp_path):
-    async with running(tmp_path) as nodes:
+    async with running(tmp_path, ttl=2) as nodes:
         await nodes.in_sync("a", "b", "c")
         node = nodes.logs["a"]._partitions
         late = member_value("a", msgspec.msgpack.encode(msgspec.structs.replace(node._said, heard=-1)))

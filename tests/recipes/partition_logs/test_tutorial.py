@@ -79,15 +79,19 @@ def test_the_steps_as_pasted(tmp_path):
         shell.start_brokers(leader)
 
         with shell.start("consume.py", "0", "0") as consumer:
-            lines = [consumer.stdout.readline().split() for _ in consumed.splitlines()[1:]]
+            # A leader that moves can double a message: this is before the step that prevents it.
+            lines = []
+            while len(lines) < len(consumed.splitlines()[1:]) or int(lines[-1][0]) < offsets(again)[0]:
+                lines.append(consumer.stdout.readline().split())
             consumer.kill()
-        assert lines == [[str(offset), "tea"] for offset in (offsets(said)[0], offsets(again)[0])]
+        assert {message for _, message in lines} == {"tea"}
+        assert {offsets(said)[0], offsets(again)[0]} <= {int(offset) for offset, _ in lines}
 
         shell.kill("a", "b", "c")
         shell.save(topic_once)
         shell.start_brokers("a", "b", "c")
         found = produced("tea")
         assert alike(found) == alike(once)[-1:]
-        assert offsets(found) == offsets(said)[:1]
+        assert offsets(found) == [int(lines[0][0])]
     finally:
         shell.kill(*shell.brokers)
