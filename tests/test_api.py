@@ -23,6 +23,7 @@ import pytest
 import incumbent
 from incumbent import blocking, recipes
 from incumbent.recipes import blocking as blocking_recipes
+from incumbent.recipes import cache_ring, partition_logs, partitions, standby
 from incumbent.recipes.partition_logs import blocking as blocking_logs
 
 ROOT = Path(__file__).parent.parent
@@ -116,7 +117,7 @@ def test_lazy_exports_match_what_type_checkers_see(module: ModuleType) -> None:
         _ = module.nonesuch
 
 
-@pytest.mark.parametrize("module", [incumbent, blocking])
+@pytest.mark.parametrize("module", [incumbent, blocking, cache_ring, partition_logs, partitions, standby])
 def test_exports_show_a_public_path(module: ModuleType) -> None:
     for value in exports(module):
         if isinstance(value, type) or inspect.isfunction(value):

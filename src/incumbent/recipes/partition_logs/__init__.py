@@ -8,6 +8,7 @@
 - when the engine and the disks disagree: `recovery` (the plan), `comparison` (one log), `comparing` (a node's part)
 """
 
+from incumbent._public import set_public_module
 from incumbent.recipes.partition_logs.client import PartitionClient
 from incumbent.recipes.partition_logs.led import CommittedRecords, LedPartition, PartitionService
 from incumbent.recipes.partition_logs.node import PartitionLogs
@@ -21,3 +22,5 @@ __all__ = [
     "PartitionNodeStatus",
     "PartitionService",
 ]
+
+set_public_module(__name__, (globals()[name] for name in __all__))

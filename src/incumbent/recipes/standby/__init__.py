@@ -6,16 +6,23 @@ deterministic. Inside: `active` and `passive` are the two roles, `replica` what 
 `rejections` what happens to a command that raises.
 """
 
+from incumbent._public import set_public_module
 from incumbent.recipes.standby.blocking import BlockingStandbyClient
 from incumbent.recipes.standby.client import StandbyClient, StandbyResponse
+from incumbent.recipes.standby.host import StandbyHost
 from incumbent.recipes.standby.sequencer import StandbyOutput, StateMachine
 from incumbent.recipes.standby.standby import Standby
+from incumbent.recipes.standby.status import ReplicaStatus
 
 __all__ = [
     "BlockingStandbyClient",
+    "ReplicaStatus",
     "Standby",
     "StandbyClient",
+    "StandbyHost",
     "StandbyOutput",
     "StandbyResponse",
     "StateMachine",
 ]
+
+set_public_module(__name__, (globals()[name] for name in __all__))
