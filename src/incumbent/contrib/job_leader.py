@@ -28,6 +28,7 @@ from incumbent.leadership.connect import context_of
 from incumbent.leadership.election import RELEASE_DELAY_S, Election
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S, in_words
 from incumbent.leadership.term import Term
+from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -117,9 +118,10 @@ class JobLeader:
         self._thread = threading.Thread(target=self._run, name=f"incumbent-jobs-{self._name}", daemon=True)
         self._thread.start()
         atexit.register(self._close_at_exit)
-        deadline_s, pause_s = time.monotonic() + START_S_MAX, 0.002
-        while not (self._attempted.wait(pause_s) or self._is_accepted()) and time.monotonic() < deadline_s:
-            pause_s = min(2 * pause_s, LOOK_S)
+        deadline_s, backoff = time.monotonic() + START_S_MAX, Backoff(min_s=0.002, max_s=LOOK_S)
+        while not self._attempted.wait(backoff.next_s()):
+            if self._is_accepted() or time.monotonic() >= deadline_s:
+                break
         if isinstance(error := self._error, (InvalidInput, Unsupported, NotAllowed)):
             self.close()
             raise error

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from incumbent.system.backoff import Backoff
+
 PAUSE_S_MIN: Final = 1.0
 PAUSE_S_MAX: Final = 30.0
 STEADY_S: Final = 30.0
@@ -17,10 +19,14 @@ class Restarts:
 
     def __init__(self) -> None:
         self._quick = 0
+        self._backoff = Backoff(min_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX)
 
     def pause_s(self, lived_s: float) -> float | None:
         """None: give up leadership, and stand last."""
-        self._quick = 1 if lived_s >= STEADY_S else self._quick + 1
+        if lived_s >= STEADY_S:
+            self._quick = 0
+            self._backoff.reset()
+        self._quick += 1
         if self._quick > QUICK_MAX:
             return None
-        return float(min(PAUSE_S_MAX, PAUSE_S_MIN * 2 ** (self._quick - 1)))
+        return self._backoff.next_s()

@@ -18,6 +18,7 @@ from typing import Final, TypeVar
 
 from incumbent.errors import InvalidInput, NotOwner
 from incumbent.recipes.cache_ring.slots import SlotView, decode_slots
+from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
 T = TypeVar("T")
@@ -42,7 +43,7 @@ class KeyRouter:
     async def ask(self, key: bytes, request: Callable[[str, int], Awaitable[T]]) -> T:
         """The answer of the node that has `key`. Waits for as long as there is none: put `asyncio.timeout` around it to give up earlier."""
         clock = asyncio.get_running_loop().time
-        pause_s, forgotten = PAUSE_S, clock() + FORGOTTEN_S
+        backoff, forgotten = Backoff(min_s=PAUSE_S, max_s=PAUSE_S_MAX), clock() + FORGOTTEN_S
         ask_owner = True
         while True:
             node = self.view.asked(key)
@@ -59,8 +60,7 @@ class KeyRouter:
             # The owner may be dead, and the others know already who follows. If they do not, look again a little later.
             ask_owner = not ask_owner
             if ask_owner:
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, PAUSE_S_MAX)
+                await backoff.pause()
             if clock() > forgotten:
                 self.view, forgotten = SlotView(), clock() + FORGOTTEN_S
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncGenerator, Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import Final, NamedTuple, Self
@@ -41,6 +42,7 @@ from incumbent.recipes.standby.sequencer import (
     StandbyOutput,
 )
 from incumbent.recipes.standby.streams import FrameStream
+from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")
@@ -89,7 +91,7 @@ class ActiveFinder:
 
     async def _keep(self, address: Address) -> None:
         """A connection to this address, again and again."""
-        pause_s = RETRY_S
+        backoff = Backoff(min_s=RETRY_S, max_s=RETRY_S_MAX)
         while True:
             stream = FrameStream(partial(self._take, address), on_drained=self._on_drained)
             try:
@@ -98,7 +100,7 @@ class ActiveFinder:
                 await stream.closed.wait()
                 await self._host.check_closed(stream, address)
                 if stream.has_received and not self._failures.is_rejected(address):
-                    pause_s = RETRY_S
+                    backoff.reset()
             except TlsMismatch as error:
                 self._failures.rejected(address, "tls", str(error))
             except OSError as error:
@@ -110,12 +112,10 @@ class ActiveFinder:
                     self._change(None)
             if (permanent := self._failures.error()) is not None:
                 self._on_error(permanent)
-            try:
-                async with asyncio.timeout(pause_s):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(backoff.next_s()):
                     await self._lost.wait()
-                pause_s = RETRY_S  # a replica that came back meanwhile may be the next active one
-            except TimeoutError:
-                pause_s = min(2 * pause_s, RETRY_S_MAX)
+                backoff.reset()  # a replica that came back meanwhile may be the next active one
 
     def _change(self, stream: FrameStream | None) -> None:
         if self.stream is not None and self.stream is not stream:
