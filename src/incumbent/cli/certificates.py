@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import string
 import subprocess
 from collections.abc import Sequence
@@ -14,6 +13,7 @@ from typing import Final
 
 from incumbent.errors import InvalidInput, Unsupported
 from incumbent.net.tls import DOMAIN, voter_name
+from incumbent.system.atomic_file import write_atomically
 
 AUTHORITY: Final = "ca"
 AUTHORITY_DAYS: Final = 3650
@@ -140,8 +140,4 @@ def _openssl(*arguments: str, given: str = "") -> str:
 
 def _write(path: str, text: str) -> None:
     """Replace the file in one step; only its owner can read it."""
-    unfinished = f"{path}.new"
-    Path(unfinished).unlink(missing_ok=True)
-    with os.fdopen(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-        file.write(text)
-    Path(unfinished).rename(path)
+    write_atomically(Path(path), text.encode(), mode=0o600, durable=False)

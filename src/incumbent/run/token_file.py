@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.errors import InvalidInput
+from incumbent.system.atomic_file import write_atomically
 
 TOKEN_FILE: Final = "INCUMBENT_TOKEN_FILE"  # noqa: S105  - a variable's name
 
@@ -45,11 +46,8 @@ class TokenFile:
         beside = self.path.with_name(f".{self.path.name}.{os.getpid()}")
         try:
             self._keep_directory()
-            beside.write_text(f"{token}\n")
-            beside.replace(self.path)
+            write_atomically(self.path, b"%d\n" % token, durable=False, unfinished=beside)
         except OSError as error:
-            with suppress(OSError):
-                beside.unlink()
             raise self._unwritable(error.strerror) from error
 
     def close(self) -> None:

@@ -20,6 +20,7 @@ from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.sim.run import kind_of_world
 from incumbent.sim.run_config import EVENTS_DEFAULT, Gear, RunConfig
 from incumbent.sim.survey import Summary, from_json, survey, to_json
+from incumbent.system.atomic_file import write_atomically
 
 SEEDS_DEFAULT: Final = 100_000
 CHUNK: Final = 200
@@ -63,9 +64,7 @@ def soak(directory: Path, seeds: int, *, jobs: int, events: int, gear: Gear, pro
             whole.merge(from_json(json.loads(path.read_text())))
             continue
         done = chunk(first, jobs=jobs, events=events, gear=gear, protocol=protocol)
-        unfinished = path.with_suffix(".new")
-        unfinished.write_text(json.dumps(to_json(done)))
-        unfinished.rename(path)
+        write_atomically(path, json.dumps(to_json(done)).encode(), durable=False)
         whole.merge(done)
         sys.stderr.write(f"{gear} {protocol}: {first + CHUNK} of {seeds} seeds, {whole.broken} violations\n")
         sys.stderr.writelines(
