@@ -12,8 +12,6 @@ from incumbent.net.sockets import configure_socket
 from incumbent.net.tls import names_of
 from incumbent.text import get_logger
 
-__all__ = ["FrameCodec", "MessageStream"]
-
 F = TypeVar("F")
 logger = get_logger("incumbent.recipes")
 

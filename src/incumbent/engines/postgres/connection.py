@@ -49,7 +49,6 @@ class PostgresConnection:
         self.pooled = False  # behind a connection pool: state of the server session may be lost
         self.follows = False  # the server is a standby
         self.read_only = False  # transactions are read-only by default
-        self.idle_since_s = 0.0  # on the event loop's clock; set by the pool
         self._set_role = b""
         connection.add_notice_handler(self._on_notice)
 

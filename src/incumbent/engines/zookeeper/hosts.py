@@ -25,6 +25,3 @@ class ZooKeeperHosts:
         """Move a server that did not answer to the end, unless it is no longer the first."""
         if self._order[0] == address:
             self._order.rotate(-1)
-
-    def are(self, addresses: Iterable[Address]) -> bool:
-        return set(self._order) == set(addresses)

@@ -56,4 +56,3 @@ class LogRecords(msgspec.Struct, frozen=True, array_like=True, tag="records", gc
 
 
 FollowerMessage = LogPosition | LogAcknowledged
-LeaderMessage = LogCut | LogRecords

@@ -6,7 +6,8 @@ from typing import Final
 
 import msgspec
 
-from incumbent.net.streams import MESSAGE_FRAME_BYTES_MAX, FrameCodec
+from incumbent.net.framing import FrameCodec
+from incumbent.net.streams import MESSAGE_FRAME_BYTES_MAX
 from incumbent.recipes.log.messages import LogAcknowledged, LogCut, LogPosition, LogRecords
 from incumbent.recipes.partition_logs.local import CopyOutline
 

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from incumbent.net.streams import FrameCodec
+from incumbent.net.framing import FrameCodec
 from incumbent.recipes.log.messages import LogAcknowledged, LogCut, LogPosition, LogRecords
 from incumbent.recipes.standby.sequencer import OrderAnswer
 
