@@ -55,7 +55,7 @@ def main() -> int:
     )
     parser.add_argument("--minutes", type=float, default=30.0, help="how long, each (30)")
     parser.add_argument("--seed", type=int, default=int(time.time()), help="of the faults (the time)")
-    parser.add_argument("--system", choices=SYSTEMS, help="the nodes of an example, on each engine in turn")
+    parser.add_argument("--system", choices=SYSTEMS, help="the nodes of an example, on --engine")
     parser.add_argument("--on", choices=SERVERS, help="run `partitions` on this engine only")
     parser.add_argument(
         "--ttl", type=float, default=2.0, help="of the brokers of `partitions`, in seconds (2)"
@@ -66,7 +66,9 @@ def main() -> int:
         return 2
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that servers and namespaces go, too
     if options.system:
-        summary = torture_systems(options.system, 60 * options.minutes, options.seed)
+        if options.engine not in (*SERVERS, ALL):
+            parser.error(f"--system runs on {', '.join(SERVERS)} or {ALL}")
+        summary = torture_systems(options.system, 60 * options.minutes, options.seed, options.engine)
         sys.stdout.write(json.dumps(summary, indent=2) + "\n")
         return 0 if summary["clean"] else 1
     clean, seconds = True, 60 * options.minutes
