@@ -15,6 +15,7 @@ import pytest
 
 from tests.servers.packages import ROOT, NotAvailable, has_debian_packages
 
+IPV6_ADDRESSES = Path("/proc/net/if_inet6")
 NOT_APPLICABLE = (
     "does not apply",
     "only Raft has witnesses",
@@ -37,6 +38,7 @@ def accepted_reasons():
         "`ip`|iproute2": shutil.which("ip"),
         "systemd": shutil.which("systemd-analyze"),
         "the system's Python": Path("/usr/bin/python3").exists(),
+        "no IPv6": IPV6_ADDRESSES.exists() and " lo" in IPV6_ADDRESSES.read_text(),
         "packages of Debian": has_debian_packages(),
         "clone": shutil.which("git") and not subprocess.run(git, capture_output=True, check=False).returncode,
     }

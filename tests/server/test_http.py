@@ -9,7 +9,7 @@ import socket
 import struct
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -215,3 +215,27 @@ async def until_page(server: StatusServer, shows: Callable[[int, Any], object]) 
 def test_every_metric_is_documented() -> None:
     page = (Path(__file__).parent.parent.parent / "docs" / "reference" / "metrics.md").read_text()
     assert [name for name in [*METRICS, *voter.METRICS] if f"`{name}`" not in page] == []
+
+
+@pytest.mark.parametrize("method", ["HEAD", "OPTIONS"])
+def test_other_methods_of_load_balancers_get_the_same_status(server, board, method):
+    with closing(http.client.HTTPConnection(*server.address, timeout=30)) as connection:
+
+        def status():  # on one connection, where a body after HEAD would corrupt the next response
+            connection.request(method, "/leader")
+            with connection.getresponse() as response:
+                response.read()
+                return response.status
+
+        assert status() == 503
+        board(event(EventKind.ELECTED, deadline_s=5))
+        assert status() == 200
+
+
+def test_it_listens_on_ipv6(board):
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        pytest.skip("this machine has no IPv6 loopback address")
+    with StatusServer(pages(board), ("::1", 0)) as server:
+        assert get(server, "/livez") == (200, "ok\n")

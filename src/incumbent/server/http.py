@@ -6,6 +6,7 @@ computed at the moment of the request: `terms` has the pages of a process's elec
 
 from __future__ import annotations
 
+import socket
 import sys
 import threading
 import time
@@ -76,6 +77,7 @@ class _Server(ThreadingHTTPServer):
 
     def __init__(self, listen: tuple[str, int], handler: type[BaseHTTPRequestHandler]) -> None:
         self.connections = ConnectionSlots(CONNECTIONS_MAX)
+        self.address_family = socket.AF_INET6 if ":" in listen[0] else socket.AF_INET
         super().__init__(listen, handler)
 
     def process_request(self, request: Any, client_address: Any) -> None:
@@ -120,6 +122,9 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             self._answer(HTTPStatus.NOT_FOUND, TEXT, f"no such page; there are {', '.join(self.pages)}\n")
 
+    # Load balancers check with these too: OPTIONS is HAProxy's default.
+    do_HEAD = do_OPTIONS = do_GET  # noqa: N815 - the base class's names
+
     def _answer(self, status: HTTPStatus, content_type: str, body: str) -> None:
         data = body.encode()
         self.send_response(status)
@@ -127,7 +132,8 @@ class _Handler(BaseHTTPRequestHandler):
         self.send_header("Content-Length", str(len(data)))
         self.send_header("Cache-Control", "no-store")
         self.end_headers()
-        self.wfile.write(data)
+        if self.command != "HEAD":
+            self.wfile.write(data)
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the base class's name
         """Requests are not logged: probes and scrapers send many."""
