@@ -180,7 +180,7 @@ def test_try_campaign_gives_none(cluster: blocking.Cluster, other: blocking.Clus
     with other.election("e").try_campaign(PATIENCE_S) as term:
         assert term is not None
         assert term.is_valid
-    with pytest.raises(InvalidInput), other.election("e").try_campaign(0):
+    with pytest.raises(InvalidInput), other.election("e").try_campaign(-1):
         pytest.fail("entered")
 
 

@@ -106,7 +106,7 @@ def test_a_term_of_try_campaign_is_lost_like_any_other() -> None:
     simulate(story)
 
 
-@pytest.mark.parametrize("timeout", [0, -1, float("nan"), float("inf")])
+@pytest.mark.parametrize("timeout", [-1, float("nan"), float("inf")])
 def test_a_limit_that_is_none_is_refused(timeout: float) -> None:
     async def story(sim: Simulation) -> None:
         async with Lab(sim).connect() as cluster:

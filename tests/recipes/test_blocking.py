@@ -102,7 +102,10 @@ def test_who_tries_waits_no_longer_than_it_said(cluster: blocking.Cluster, other
     with Lock(other, "x").try_hold(PATIENCE_S) as term:
         assert term is not None
         assert term.is_valid
-    with pytest.raises(InvalidInput, match="^timeout: "), Lock(other, "x").try_hold(0):
+    with Lock(cluster, "y").try_hold(0) as free, Lock(other, "y").try_hold(0) as taken:
+        assert free is not None
+        assert taken is None
+    with pytest.raises(InvalidInput, match="^timeout: "), Lock(other, "x").try_hold(-1):
         pytest.fail("entered")
 
 

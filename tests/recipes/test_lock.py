@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import incumbent
-from incumbent.errors import InvalidInput, LeadershipLost
+from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost
 from incumbent.leadership.rules.leader import Leader
 from incumbent.recipes.lock import Lock
 from incumbent.sim.loop import Simulation, simulate
@@ -74,7 +74,7 @@ def test_who_tries_waits_no_longer_than_it_said() -> None:
                 assert term is not None
                 assert term.is_valid
             with pytest.raises(InvalidInput, match="^timeout: "):
-                async with other.try_hold(0):
+                async with other.try_hold(-1):
                     pass
 
     simulate(story, seed=3)
@@ -114,3 +114,39 @@ async def test_the_lock_on_a_real_engine(tmp_path: Path) -> None:
         async with Lock(one, "x").try_hold(5) as second:
             assert second is not None
             assert second.token > first.token
+
+
+@pytest.mark.parametrize("same_process", [False, True])
+def test_a_timeout_of_zero_waits_for_the_engine_but_not_for_a_holder(same_process):
+    async def story(sim):
+        lab = Lab(sim)
+        slow = lab.engine()
+        slow.on_request = lambda _: asyncio.sleep(TTL_S / 100)
+        async with lab.connect() as one, lab.connect(slow) as two:
+            lock = Lock(two, "x")
+            async with Lock(two if same_process else one, "x").hold():
+                before = lab.now_s
+                async with lock.try_hold(0) as term:
+                    assert term is None
+                assert lab.now_s - before < TTL_S / 10
+            async with lock.try_hold(0) as term:  # its last attempt may still be leaving the queue
+                assert term.is_valid
+            assert lab.members("lock/x") == []
+
+    simulate(story, seed=1)
+
+
+def test_a_timeout_of_zero_tells_an_outage_from_a_pause():
+    async def story(sim):
+        lab = Lab(sim)
+        engine = lab.engine()
+        async with lab.connect(engine) as cluster:
+            await cluster.election("lock/paused").operations.pause()
+            async with Lock(cluster, "paused").try_hold(0) as term:
+                assert term is None
+            cut(engine)
+            with pytest.raises(EngineUnavailable, match="lock/x: cannot tell whether it is free: cut off"):
+                async with Lock(cluster, "x").try_hold(0):
+                    pytest.fail("entered")
+
+    simulate(story, seed=1)

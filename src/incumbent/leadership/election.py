@@ -11,7 +11,7 @@ from incumbent.durations import Duration, seconds
 from incumbent.engines.inputs import check_name, check_value
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.campaign.campaign import Campaign
-from incumbent.leadership.campaign.enter_within import enter_within
+from incumbent.leadership.campaign.enter_within import try_campaign
 from incumbent.leadership.campaign.run import run
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.events import Listener
@@ -94,9 +94,12 @@ class Election:
         timeout until one renews or all have expired. Use `asyncio.timeout` for a strict limit.
         If the engine was failing when the wait ended, its error is logged and is in `Cluster.last_error`.
 
-        Raises InvalidInput for a timeout that is not above 0.
+        A timeout of 0 waits for the engine, but not for another candidate. If the engine fails for a whole TTL, it raises
+        EngineUnavailable. A paused election gives None after a TTL.
+
+        Raises InvalidInput for a negative timeout.
         """
-        return enter_within(self.campaign(value), timeout)
+        return try_campaign(self._context, self.campaign(value), timeout)
 
     async def run(
         self,

@@ -71,8 +71,8 @@ class Lock(BlockingRecipe[lock.Lock]):
     def try_hold(self, timeout: Duration) -> AbstractContextManager[Term | None]:
         """Like `hold`, but the term is None if the lock is not free within `timeout`. The block runs in both cases.
 
-        Raises InvalidInput unless the timeout is positive. A dead holder can extend the wait: see
-        `incumbent.Election.try_campaign`.
+        A timeout of 0 acquires the lock unless it is taken, and raises EngineUnavailable during an outage. A dead holder can
+        extend the wait: see `incumbent.Election.try_campaign`. Raises InvalidInput for a negative timeout.
         """
         return BlockingContext(self.portal, lambda: self.inner.try_hold(timeout))
 

@@ -6,7 +6,6 @@ from contextlib import AbstractAsyncContextManager
 
 from incumbent.durations import Duration
 from incumbent.leadership.campaign.campaign import Campaign
-from incumbent.leadership.campaign.enter_within import enter_within
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.rules.leader import Sighting
 from incumbent.leadership.term import Term
@@ -40,9 +39,12 @@ class Lock:
         return self._election.campaign()
 
     def try_hold(self, timeout: Duration) -> AbstractAsyncContextManager[Term | None]:
-        """As `hold`, but gives None if the lock is not free within `timeout`. The block runs in both cases. Raises InvalidInput
-        for a timeout that is not above 0. A dead holder can extend the wait: see `Election.try_campaign`."""
-        return enter_within(self.hold(), timeout)
+        """Like `hold`, but the term is None if the lock is not free within `timeout`. The block runs in both cases.
+
+        A timeout of 0 acquires the lock unless it is taken, and raises EngineUnavailable during an outage. A dead holder can
+        extend the wait: see `Election.try_campaign`. Raises InvalidInput for a negative timeout.
+        """
+        return self._election.try_campaign(timeout)
 
     async def holder(self) -> Sighting:
         """Return who holds the lock now: a Leader, None (free) or UNKNOWN. For people: the answer may be outdated at once."""

@@ -24,7 +24,7 @@ from types import TracebackType
 from typing import Final
 
 from incumbent.errors import EngineUnavailable, LeadershipLost, invariant
-from incumbent.leadership.campaign.candidate import QueuedCandidate
+from incumbent.leadership.campaign.candidate import BehindAnother, QueuedCandidate
 from incumbent.leadership.campaign.forced_end import ForcedEnd
 from incumbent.leadership.campaign.leader_policy import LeaderPolicy
 from incumbent.leadership.campaign.monitor import TermMonitor
@@ -113,11 +113,20 @@ class Campaign:
         """Do not wait behind another candidate: then entering the block raises BehindAnother. Call it before entering."""
         self._queued_candidate.only_as_first = True
 
+    def _is_behind_own(self) -> bool:
+        """Whether this cluster object already leads or waits here. A campaign that is only leaving does not count."""
+        return self._queue_lock.locked() and any(
+            other.election == self.election and (other._phase is Phase.ENTERING or other.body_runs)  # noqa: SLF001
+            for other in self._open_campaigns
+        )
+
     # --- the block ------------------------------------------------------------------------------------------------
 
     async def __aenter__(self) -> Term:
         invariant(self._phase is Phase.NEW, "a campaign is used once", election=self.election)
         self._context.check_open()
+        if self._queued_candidate.only_as_first and self._is_behind_own():
+            raise BehindAnother
         self._task = asyncio.current_task()
         assert self._task is not None
         self._cancelling_before = self._task.cancelling()

@@ -8,7 +8,12 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from typing import TypeVar
 
 from incumbent.durations import Duration, seconds
+from incumbent.errors import EngineUnavailable
+from incumbent.leadership.campaign.campaign import Campaign
+from incumbent.leadership.campaign.candidate import BehindAnother
 from incumbent.leadership.campaign.wait_limit import WaitLimit
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.term import Term
 
 T = TypeVar("T")
 
@@ -33,3 +38,26 @@ async def enter_within(
             if not limit.expired():
                 raise
         yield begun
+
+
+@asynccontextmanager
+async def try_campaign(
+    context: ClientContext, campaign: Campaign, timeout: Duration
+) -> AsyncGenerator[Term | None, None]:
+    """See `Election.try_campaign`."""
+    timeout_s = seconds("timeout", timeout, least=0)
+    if not timeout_s:
+        campaign.only_as_first()
+    async with AsyncExitStack() as stack:
+        try:
+            # Without a timeout the engine still needs time to respond. After a TTL its response would be useless.
+            term = await stack.enter_async_context(enter_within(campaign, timeout_s or context.ttl))
+        except BehindAnother:
+            term = None
+        else:
+            error = None if term is not None or timeout_s else context.engine_status.last_error
+            if error is not None:
+                raise EngineUnavailable(
+                    f"{campaign.election}: cannot tell whether it is free: {error}"
+                ) from error
+        yield term
