@@ -44,7 +44,7 @@ def processes_of(directory: Path) -> dict[int, str]:
         if fields[0] == "Z":
             continue
         parents[int(entry.name)] = int(fields[1])
-        if str(directory) in line and "incumbent.cli.demo" in line:
+        if str(directory) in line and "incumbent.demo.election" in line:
             found[int(entry.name)] = line
     for pid, parent in parents.items():
         if parent in found:
@@ -91,7 +91,7 @@ def test_a_demo_that_is_ended_leaves_no_process(
         while "leads with token" not in demo.stdout.readline():
             assert demo.poll() is None, demo.communicate()
         seen = processes_of(kept)
-        nodes = {pid for pid, line in seen.items() if "incumbent.cli.demo" in line}
+        nodes = {pid for pid, line in seen.items() if "incumbent.demo.election" in line}
         guardians = set(seen) - nodes
         assert len(nodes) >= 3
         assert guardians

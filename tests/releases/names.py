@@ -222,5 +222,5 @@ def _documented(tree: Path) -> Iterator[str]:
         for module, imported in IMPORT.findall(path.read_text()):
             for name in re.findall(r"\w+", imported):
                 is_module = tree.joinpath("src", *module.split("."), f"{name}.py").exists()
-                if not is_module and not module.startswith("incumbent.demo"):
+                if not is_module and not module.startswith(("incumbent.demo", "incumbent.examples")):
                     yield f"{module}:{name}"

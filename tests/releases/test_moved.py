@@ -34,6 +34,8 @@ async def values():
         election = cluster.election("e", candidate="a")
         async with election.campaign() as term:
             operations = election.operations
+            while not await operations.history():  # a paused election shows only a recorded leader
+                await asyncio.sleep(0.01)
             return [
                 await election.leader(), term.state, await operations.pause(by="me"), await operations.present(),
                 await operations.why(), await operations.history(), incumbent.UNKNOWN,

@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from incumbent.kv import api
+from incumbent.net.framing import LENGTH_BYTES
 from incumbent.voter.transport import frames
 
 assert (api.LEVEL, frames.WIRE_VERSION_MAX) == (2, 2)
@@ -22,9 +23,9 @@ def _encode_frame(frame: frames.Frame) -> bytes:
     encoded = _encode(frame)
     if not isinstance(frame, frames.Hello):
         return encoded
-    said = msgspec.msgpack.decode(encoded[frames.LENGTH_BYTES :])
+    said = msgspec.msgpack.decode(encoded[LENGTH_BYTES:])
     body = msgspec.msgpack.encode([*said, "what only the next release knows"])
-    return len(body).to_bytes(frames.LENGTH_BYTES, "big") + body
+    return len(body).to_bytes(LENGTH_BYTES, "big") + body
 
 
 frames.encode_frame = _encode_frame
