@@ -32,6 +32,8 @@ SLICE = (
     "check_cell_sizes",
 )
 AT_ONCE = 6
+CHECK_TIMEOUT_S = 45
+"""Unlike the timeout of the whole test, this one shows which check hung, and where."""
 
 
 class Harness:
@@ -60,6 +62,7 @@ async def test_the_etcd_engine_conforms(one: EtcdService, check: Check) -> None:
     [(3, VERSION, {check.__name__ for check in CHECKS}), *((1, older, SLICE) for older in VERSIONS[1:])],
     ids=["three", "older"][: len(VERSIONS)],
 )
+@pytest.mark.timeout(180)
 async def test_it_conforms_with_many_at_once(
     members: int, version: str, names: Container[str], tmp_path: Path
 ) -> None:
@@ -68,7 +71,7 @@ async def test_it_conforms_with_many_at_once(
     with serving(tmp_path, members, version=version) as service:
 
         async def run(check: Check) -> None:
-            async with limit:
+            async with limit, asyncio.timeout(CHECK_TIMEOUT_S):
                 assert await run_check(check, Harness(service)) is None, check
 
         wanted = [check for check in CHECKS if check.__name__ in names]

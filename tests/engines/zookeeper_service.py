@@ -15,12 +15,19 @@ from incumbent.engines.zookeeper.settings import parse
 from tests.servers.zookeeper import ZooKeeper, zookeeper
 
 TICK_S: Final = 0.1
-PATIENT: Final = ("tickTime=100", "maxSessionTimeout=700000", "initLimit=200", "syncLimit=100")
-"""Ticks short enough for short TTLs, and servers that bear with each other on a busy machine."""
+PATIENT: Final = (
+    "tickTime=100",
+    "maxSessionTimeout=700000",
+    "initLimit=200",
+    "syncLimit=100",
+    "forceSync=no",
+)
+"""Ticks short enough for short TTLs, and servers that bear with each other on a busy machine.
+Killing a server loses no unsynced write, and a busy disk would stall responses."""
 
 
 class ZooKeeperService:
-    ttl_s = 0.6
+    ttl_s = 1.2  # the engine waits a quarter of it for a response
     ttl_long_s = 600.0
     expiry_late_max_s = 0.5
     patience_s = 10.0

@@ -18,6 +18,8 @@ from tests.net.ports import free_addresses
 
 MS = 1_000_000
 TIMING = Timing(heartbeat_ns=20 * MS, election_timeout_min_ns=100 * MS, election_timeout_max_ns=200 * MS)
+PATIENT = Timing(heartbeat_ns=50 * MS, election_timeout_min_ns=800 * MS, election_timeout_max_ns=1200 * MS)
+"""For tests that need one leader to stay, also when the machine stalls."""
 CLUSTER = "app"
 
 
