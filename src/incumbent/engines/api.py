@@ -10,7 +10,7 @@ arguments; request ids let the engine recognise a retry.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeAlias, runtime_checkable
 
@@ -21,6 +21,8 @@ NAME_BYTES_MAX = 1024
 MEMBER_VALUE_BYTES_MAX = 16 * 1024
 """A member's value, on every engine."""
 REF_BYTES_MAX = 4096
+GROUPS_PER_PAGE_MAX = 1000
+"""The most groups in one page of `ListingEngine.list_groups`."""
 TTL_MIN_S = 0.05
 TTL_MAX_S = 3600.0
 
@@ -117,6 +119,14 @@ class CellWrite:
     name: str
     value: bytes | None  # None deletes the value; the version rises all the same
     expected_version: int | None  # None = whatever is there
+
+
+@dataclass(frozen=True, slots=True)
+class StoredGroup:
+    """A group for which the engine stores something: members, cells, or only its own bookkeeping."""
+
+    name: str
+    cells: tuple[str, ...]  # the names of its cells, including deleted ones whose version is still stored
 
 
 class Engine(Protocol):
@@ -223,6 +233,39 @@ class SucceedingEngine(Protocol):
     async def succeed(self, member: Member, cell: str | None = None) -> Claimed | None:
         """What a claim answered at one moment since the member in front left, after the session's last acknowledged renewal was sent. So
         the cell has everything that was written before that member left. None: only `claim` can tell. Raises no EngineError."""
+        ...
+
+
+@runtime_checkable
+class ListingEngine(Protocol):
+    """Optional: enumerate and remove groups. `incumbent list`, `incumbent prune` and the dashboard need this."""
+
+    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+        """Yield the groups whose names start with `prefix`, in pages and in no particular order. Writes nothing.
+
+        A group that exists during the whole iteration is yielded once. Groups that the credentials may not read are omitted.
+        """
+        ...
+
+    async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        """Remove the given cells, their versions and the group's bookkeeping. `cells` maps names to expected versions.
+
+        Returns False and removes nothing if the group has a live member or a version differs. Other cells are never touched.
+        A pruned cell reads as version 0 again. Tokens in this group still rise, and a delayed join stays void.
+        """
+        ...
+
+
+@runtime_checkable
+class AnnouncingEngine(Protocol):
+    """Optional: report changes of all groups through one watch. Without this, overviews poll."""
+
+    def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+        """Yield the name of each group whose members or cells may have changed. Writes nothing.
+
+        None means that any group may have changed, and is always the first item: nothing after it is missed. Only the expiry
+        of a session may go unreported. Raises WatchLost and EngineUnavailable.
+        """
         ...
 
 
