@@ -414,3 +414,17 @@ async def test_no_connection_takes_the_last_descriptors() -> None:
             writer.close()
             with suppress(OSError):
                 await writer.wait_closed()
+
+
+@pytest.mark.parametrize("turns", range(6))
+async def test_a_connection_that_arrives_during_close_is_closed(turns) -> None:
+    peer = Peer("a", free_addresses("a"))
+    await peer.open()
+    with socket.create_connection(peer.address, timeout=30) as client:
+        peer.network._on_strangers()
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        accepted = [slot.sock for slot in peer.network._strangers._slots.values()]
+        await peer.network.close()
+        client.shutdown(socket.SHUT_WR)
+        await until(lambda: accepted[0].fileno() == -1)

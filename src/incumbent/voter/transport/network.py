@@ -382,7 +382,7 @@ class Network:
                 self._introduce(connection, sock, address[0]), name="incumbent shakes hands"
             )
             self._introducing.add(task)
-            task.add_done_callback(self._introducing.discard)
+            task.add_done_callback(partial(self._introduced, sock))
             if self._is_short_of_descriptors(sock):
                 self.counts["refused_descriptors"] += self._guests.close_one() or self._strangers.close_one()
                 return  # accept no other one before it is closed
@@ -405,6 +405,11 @@ class Network:
             self._strangers.remove(connection)
             self.counts["refused_tls"] += 1
             self._note_stranger(host, str(error) or type(error).__name__)
+
+    def _introduced(self, sock: socket.socket, task: asyncio.Task[None]) -> None:
+        self._introducing.discard(task)
+        if task.cancelled():  # possibly before it began, so that no transport owns the socket
+            sock.close()
 
     def _note_stranger(self, host: str, why: str) -> None:
         """Write one note per host and interval: a client without TLS settings dials again and again."""
