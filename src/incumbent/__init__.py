@@ -51,6 +51,8 @@ if TYPE_CHECKING:
     )
     from incumbent.leadership.rules.lease import Reason, State
     from incumbent.leadership.rules.preference import Preference
+    from incumbent.leadership.rules.scheduled import ScheduledJob
+    from incumbent.leadership.rules.summary import ElectionKind, ElectionSummary
     from incumbent.leadership.supervision.options import Healthy, WorkEnder
     from incumbent.leadership.support.environment import Environment
     from incumbent.leadership.term import Guard, Term
@@ -68,7 +70,9 @@ __all__ = [
     "Control",
     "Duration",
     "Election",
+    "ElectionKind",
     "ElectionStatus",
+    "ElectionSummary",
     "EngineError",
     "EngineUnavailable",
     "Environment",
@@ -94,6 +98,7 @@ __all__ = [
     "Reason",
     "Record",
     "ResultCode",
+    "ScheduledJob",
     "SessionGone",
     "Sighting",
     "StaleToken",
@@ -120,7 +125,9 @@ _HOMES = {
     "Control": "leadership.rules.control",
     "Duration": "durations",
     "Election": "leadership.election",
+    "ElectionKind": "leadership.rules.summary",
     "ElectionStatus": "leadership.rules.leader",
+    "ElectionSummary": "leadership.rules.summary",
     "Environment": "leadership.support.environment",
     "EventKind": "leadership.events",
     "Guard": "leadership.term",
@@ -137,6 +144,7 @@ _HOMES = {
     "Reason": "leadership.rules.lease",
     "Record": "leadership.rules.history",
     "ResultCode": "leadership.results",
+    "ScheduledJob": "leadership.rules.scheduled",
     "Sighting": "leadership.rules.leader",
     "State": "leadership.rules.lease",
     "Statement": "leadership.rules.explanation",

@@ -23,8 +23,10 @@ from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Election
 from incumbent.leadership.events import Listener
+from incumbent.leadership.listing import list_elections
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.rules.preference import Preference
+from incumbent.leadership.rules.summary import ElectionSummary
 from incumbent.leadership.session.pool import DeathWatch, SessionPool
 from incumbent.leadership.session.seen_tokens import SeenTokens, seen_at
 from incumbent.leadership.supervision.options import Healthy, SupervisionOptions, WorkEnder
@@ -141,6 +143,14 @@ class Cluster:
         Read it after a wait gave None or UNKNOWN, to tell an outage from a lock that is held.
         """
         return self._context.engine_status.last_error
+
+    async def elections(self, prefix: str = "") -> tuple[ElectionSummary, ...]:
+        """Return a summary of each election, lock and schedule whose name starts with `prefix`, sorted by name.
+
+        Writes nothing. Raises Unsupported if the engine cannot list, and EngineUnavailable.
+        """
+        self._context.check_open()
+        return await list_elections(self._context.engine, prefix, self._context.environment.wall_ms)
 
     def election(
         self,

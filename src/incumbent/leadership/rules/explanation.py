@@ -28,6 +28,8 @@ class StatementCode(StrEnum):
     NEXT = "next"  # the candidate that would lead next
     ENGINE = "engine"  # what the engine reports of itself
     BLOCKED = "blocked"  # the replicas that this election coordinates accept no writes
+    SILENT = "silent"  # the leader has stopped renewing, and its session has not been ended yet
+    OVERDUE = "overdue"  # scheduled work has not run although it was due
     LAST = "last"  # how the last leadership ended
 
 

@@ -1,0 +1,124 @@
+"""PURE. Summarizes one election from its members and cells: its kind, its leader, and any problem."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from incumbent.engines.api import Cell, Roster
+from incumbent.errors import EngineError
+from incumbent.leadership.rules import control as controls
+from incumbent.leadership.rules import history as histories
+from incumbent.leadership.rules.control import CONTROL_CELL, NOTHING_SAID, Control, Paused
+from incumbent.leadership.rules.explanation import Statement, StatementCode, explain
+from incumbent.leadership.rules.history import HISTORY_CELL, Record
+from incumbent.leadership.rules.leader import leader_of
+from incumbent.leadership.rules.preference import queue_of
+from incumbent.leadership.rules.scheduled import ONCE_PER_CELL, RUN_CELLS, ScheduledJob, read_jobs
+
+
+class ElectionKind(StrEnum):
+    """What an election is used for. The values are stable."""
+
+    ELECTION = "election"
+    LOCK = "lock"
+    SEMAPHORE = "semaphore"
+    SCHEDULE = "schedule"
+    MEMBERSHIP = "membership"
+    RING = "ring"
+    CACHE = "cache"
+    PARTITIONS = "partitions"
+    STANDBY = "standby"
+
+
+KIND_BY_PREFIX: Final[Mapping[str, ElectionKind]] = {
+    "lock/": ElectionKind.LOCK,
+    "semaphore/": ElectionKind.SEMAPHORE,
+    "schedule/": ElectionKind.SCHEDULE,
+    "membership/": ElectionKind.MEMBERSHIP,
+    "standby/": ElectionKind.STANDBY,
+}
+KIND_BY_CELL: Final[Mapping[str, ElectionKind]] = {
+    "partitions": ElectionKind.PARTITIONS,
+    "slots": ElectionKind.CACHE,
+    "ring": ElectionKind.RING,
+    **dict.fromkeys(RUN_CELLS, ElectionKind.SCHEDULE),
+}
+SUMMARY_CELLS: Final = (CONTROL_CELL, HISTORY_CELL, *RUN_CELLS)
+"""The cells whose values a summary needs. Of the others it only needs the names."""
+_OFTEN_EMPTY: Final = (ElectionKind.LOCK, ElectionKind.SEMAPHORE, ElectionKind.MEMBERSHIP)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ElectionSummary:
+    """One election at one moment. Times are wall-clock milliseconds since 1970."""
+
+    name: str  # as given to `Cluster.election`, so the lock "a" is "lock/a"
+    kind: ElectionKind
+    leader: str | None  # a membership has none
+    token: int | None  # 0 if the leader is another library's candidate
+    since_ms: int | None  # when this term began, or without a leader when the last one ended; None if unknown
+    candidates: tuple[str, ...]  # in queue order, including the leader
+    paused: Paused | None
+    problem: Statement | None
+    jobs: tuple[ScheduledJob, ...] = ()
+
+
+def kind_of(name: str, cells: Collection[str]) -> ElectionKind:
+    prefix = name[: name.find("/") + 1]
+    by_cell = (kind for cell, kind in KIND_BY_CELL.items() if cell in cells)
+    return KIND_BY_PREFIX.get(prefix) or next(by_cell, ElectionKind.ELECTION)
+
+
+def summary_of(
+    name: str, roster: Roster, cells: Collection[str], values: Mapping[str, bytes], now_ms: int
+) -> ElectionSummary:
+    """`cells` names all cells of the election, and `values` has the contents of its SUMMARY_CELLS."""
+    kind, queue = kind_of(name, cells), queue_of(roster)
+    control, unreadable = NOTHING_SAID, None
+    records: tuple[Record, ...] = ()
+    try:
+        control = controls.read(Cell(values.get(CONTROL_CELL), 0))
+        records = histories.read(Cell(values.get(HISTORY_CELL), 0))
+    except EngineError as error:
+        unreadable = Statement(StatementCode.ENGINE, str(error))
+    leader = None if kind is ElectionKind.MEMBERSHIP else leader_of(roster, control, records)
+    if leader is not None:
+        since_ms = next((record.began_ms for record in records if record.token == leader.token), None)
+    else:
+        since_ms = records[-1].ended_ms if records else None
+    jobs = read_jobs(values, records, now_ms)
+    needs_leader = kind is not ElectionKind.MEMBERSHIP and bool(
+        queue or (records and kind not in _OFTEN_EMPTY and ONCE_PER_CELL not in values)
+    )
+    if leader is None and needs_leader:
+        problem = _no_leader(roster, control, records)
+    elif leader is not None and roster.members[0].expires_in is not None:
+        problem = Statement(StatementCode.SILENT, f"{leader.candidate} has stopped renewing and may be dead")
+    else:
+        problem = _overdue(jobs)
+    return ElectionSummary(
+        name=name,
+        kind=kind,
+        leader=None if leader is None else leader.candidate,
+        token=None if leader is None else leader.token,
+        since_ms=since_ms,
+        candidates=tuple(one.candidate for one in queue),
+        paused=control.paused,
+        problem=unreadable or problem,
+        jobs=jobs,
+    )
+
+
+def _no_leader(roster: Roster, control: Control, records: tuple[Record, ...]) -> Statement | None:
+    return next(iter(explain(queue_of(roster), roster.token, control, records)), None)
+
+
+def _overdue(jobs: tuple[ScheduledJob, ...]) -> Statement | None:
+    late = [job.name for job in jobs if job.overdue]
+    if not late:
+        return None
+    what = f"{len(late)} jobs are" if len(late) > 1 else f"{late[0] or 'the next run'} is"
+    return Statement(StatementCode.OVERDUE, f"{what} overdue")
