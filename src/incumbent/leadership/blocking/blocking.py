@@ -33,6 +33,7 @@ from incumbent.leadership.events import Listener
 from incumbent.leadership.results import Handover
 from incumbent.leadership.rules.leader import Candidate, Sighting
 from incumbent.leadership.rules.preference import Preference
+from incumbent.leadership.rules.summary import ElectionSummary
 from incumbent.leadership.supervision.options import Healthy
 from incumbent.leadership.support.environment import Environment
 from incumbent.leadership.support.sigterm import end_on_sigterm
@@ -126,6 +127,11 @@ class Cluster:
     def last_error(self) -> BaseException | None:
         """See `incumbent.Cluster.last_error`. Does not connect."""
         return None if self._connection is None else self._connection.cluster.last_error
+
+    def elections(self, prefix: str = "") -> tuple[ElectionSummary, ...]:
+        """Return a summary of each election whose name starts with `prefix`; see `incumbent.Cluster.elections`."""
+        portal, _, cluster = self._connect()
+        return portal.call(cluster.elections(prefix))
 
     def election(
         self,
