@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import fnmatch
 import math
 import secrets
-from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -22,9 +23,11 @@ from incumbent.engines.api import (
     Ref,
     Roster,
     Session,
+    StoredGroup,
     Waiting,
 )
 from incumbent.errors import InvalidInput, MemberGone, NotFirst, SessionGone, VersionConflict
+from tests.engines.listing_stranger import ListingStranger
 from tests.engines.stranger import GUARANTEES, NS, StrangerEngine, StrangerStore, _Group, _Member, _Session
 
 Store = type[StrangerStore]
@@ -586,3 +589,56 @@ class EachClientRestartsTheTtl(StrangerEngine):
         super().__init__(store)
         for session in store.sessions.values():
             session.renewed_ns = store.now_ns()
+
+
+# --- listing, pruning and announcing ----------------------------------------------------------------------------------
+
+
+@breaks("check_groups_are_listed_with_their_cells")
+class ListsOnlyGroupsWithCells(ListingStranger):
+    def names(self, prefix: str) -> list[str]:
+        return [name for name in super().names(prefix) if self.store.groups[name].cells]
+
+
+@breaks("check_odd_names_are_listed_and_pruned")
+class PrefixIsAPattern(ListingStranger):
+    def names(self, prefix: str) -> list[str]:
+        return fnmatch.filter(super().names(""), prefix + "*")
+
+
+@breaks("check_pruning_between_pages_skips_no_group")
+class PagesByOffset(ListingStranger):
+    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+        offset = 0
+        while page := self.page(self.names(prefix)[offset:]):
+            offset += len(page)
+            yield page
+
+
+@breaks("check_a_group_in_use_is_not_pruned")
+class PrunesAnyVersion(ListingStranger):
+    async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        return await super().prune_group(group, {n: self.store.read_cell(group, n).version for n in cells})
+
+
+@breaks("check_pruning_removes_only_the_given_cells")
+class PrunesAllCells(ListingStranger):
+    async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        return await super().prune_group(group, cells) and bool(self.store.groups.pop(group))
+
+
+@breaks("check_tokens_rise_after_pruning", "check_late_requests_stay_void_after_pruning")
+class PruningResetsTheRevision(ListingStranger):
+    async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        pruned = await super().prune_group(group, cells)
+        self.store.revision = 0
+        return pruned
+
+
+@breaks("check_changes_of_groups_are_announced")
+class AnnouncesOnlyLiveGroups(ListingStranger):
+    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+        async with aclosing(super().watch_groups(prefix)) as names:
+            async for name in names:
+                if name is None or name in self.names(prefix):
+                    yield name

@@ -8,7 +8,9 @@ from contextlib import asynccontextmanager
 import pytest
 
 from incumbent.engines.api import Engine
+from incumbent.engines.conformance import listing
 from incumbent.testing import CHECKS, Check, check_engine, run_check
+from tests.engines.listing_stranger import ListingStranger
 from tests.engines.stranger import StrangerEngine, StrangerStore
 
 
@@ -80,6 +82,11 @@ async def test_the_stranger_conforms(check: Check) -> None:
 async def test_an_engine_that_is_asked_again_conforms(check: Check) -> None:
     """Expiry is announced by nobody: claim says when to ask again."""
     assert await run_check(check, StrangerHarness(announces_expiry=False)) is None
+
+
+@pytest.mark.parametrize("check", listing.CHECKS, ids=lambda check: check.__name__)
+async def test_an_engine_with_the_optional_methods_conforms(check: Check) -> None:
+    assert await run_check(check, StrangerHarness(engine_type=ListingStranger)) is None
 
 
 async def test_all_checks_run_without_a_test_runner() -> None:

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 
-from incumbent.engines.conformance import cells, claims, members, progress, sessions, watches
+from incumbent.engines.conformance import cells, claims, listing, members, progress, sessions, watches
 from incumbent.engines.conformance.harness import (
     EngineHarness,
     Inconclusive,
@@ -46,6 +46,7 @@ CHECKS: Final[tuple[Check, ...]] = (
     *watches.CHECKS,
     *cells.CHECKS,
     *progress.CHECKS,
+    *listing.CHECKS,
 )
 ATTEMPTS_MAX: Final = 5
 """Attempts of a timed check, if the machine was too slow for it."""

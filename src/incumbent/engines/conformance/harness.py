@@ -17,7 +17,10 @@ from incumbent.errors import IncumbentError, MemberGone, WatchLost
 
 
 class Service(Protocol):
-    """One running service of the engine under test."""
+    """One running service of the engine under test.
+
+    It may also have `groups_per_page`, the size of the engine's pages. The suite then lists more than two pages.
+    """
 
     @property
     def ttl_s(self) -> float:
