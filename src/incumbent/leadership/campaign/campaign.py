@@ -38,6 +38,7 @@ from incumbent.leadership.supervision.body import Body, BodyDied
 from incumbent.leadership.supervision.health_probe import HealthProbe
 from incumbent.leadership.supervision.options import OnStuck, SupervisionOptions, WorkEnder
 from incumbent.leadership.support.environment import log
+from incumbent.leadership.support.instruments import CampaignReport, report_campaign
 from incumbent.leadership.term import Notice, Term, TermState
 from incumbent.system.backoff import Backoff
 
@@ -78,6 +79,7 @@ class Campaign:
         self._context = context
         self._open_campaigns = open_campaigns
         self._listener = listener
+        self._report: CampaignReport | None = None
         self._supervision = supervision
         self._probe = probe
         self._loop = asyncio.get_running_loop()
@@ -131,6 +133,7 @@ class Campaign:
         assert self._task is not None
         self._cancelling_before = self._task.cancelling()
         self._phase = Phase.ENTERING
+        self._report = report_campaign(self.election, self.candidate)
         self._open_campaigns.add(self)
         try:
             watchdog = self._supervision.ender
@@ -460,6 +463,8 @@ class Campaign:
     def _when_gone(self) -> None:
         self._open_campaigns.discard(self)
         self._gone.set()
+        if self._report is not None:
+            self._report.close()
 
     # --- telling --------------------------------------------------------------------------------------------------
 
@@ -475,7 +480,7 @@ class Campaign:
 
     def _tell(self, kind: EventKind, time_ns: int, reason: Reason | None = None) -> None:
         listener = self._listener
-        if listener is None:
+        if listener is None and self._report is None:
             return
         assert self._term_state is not None
         event = TermEvent(
@@ -488,7 +493,10 @@ class Campaign:
             deadline_ns=self._term_state.deadline_ns,
             reason=reason,
         )
-        self._context.environment.tell(listener, event)
+        if listener is not None:
+            self._context.environment.tell(listener, event)
+        if self._report is not None:
+            self._report.tell(event)
 
     def _left_s(self) -> float:
         return 0.0 if self._term_state is None else self._term_state.remaining_ns() / 1e9

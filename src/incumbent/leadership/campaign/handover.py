@@ -23,6 +23,7 @@ from incumbent.leadership.rules.control import Control, Successor
 from incumbent.leadership.rules.lease import NS_PER_S, Reason
 from incumbent.leadership.rules.preference import QueueEntry, obstacle, successor_of
 from incumbent.leadership.support.environment import log
+from incumbent.leadership.support.tracing import trace_handover
 from incumbent.leadership.view.election_state import ElectionState, change_control
 from incumbent.leadership.watch import wait_until
 
@@ -72,7 +73,7 @@ class HandoverProcedure:
     async def run(self, to: str | None, *, warm_s: float, drain_s: float) -> Handover:
         """Never raises for what can go wrong in a hand-over: the `Handover` says it."""
         try:
-            return await self._run(to, warm_s, drain_s)
+            return await trace_handover(self._election, self._claimed.token, self._run(to, warm_s, drain_s))
         except EngineError as error:
             log.warning("%s: the hand-over failed: %r", self._election, error)
             return Handover(code=ResultCode.NOT_READY)
