@@ -11,7 +11,7 @@ PARALLEL := -n 4 --dist loadfile
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help setup servers demo test test-long test-versions check fix interop bench mutants schedules soak torture explore lock clean
+.PHONY: help setup servers demo test test-long test-versions check docs fix interop bench mutants schedules soak torture explore lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -50,6 +50,9 @@ test-versions: servers  ## test on the oldest and newest Python and libraries: A
 
 interop: servers  ## test engines on old and new servers, and next to other libraries: ARGS="--only etcd"
 	$(BIN)/python -m tests.interop $(ARGS)
+
+docs: setup  ## build the manual in build/docs; fails on a broken link or an undocumented public name
+	$(BIN)/sphinx-build --quiet --fail-on-warning --fresh-env --conf-dir docs/site . build/docs
 
 fix: setup  ## format the code, and fix what the linter can
 	$(BIN)/ruff check --fix .

@@ -1,0 +1,30 @@
+"""Sphinx settings. The source directory is the repository's root, so links work here and on a code host."""
+
+import sys
+from pathlib import Path
+
+import incumbent
+
+sys.path.insert(0, str(Path(__file__).parent))
+
+project = html_title = "incumbent"
+version = release = incumbent.__version__
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "manual"]
+
+root_doc = "README"
+include_patterns = ["*.md", "docs/**", "examples/**"]
+exclude_patterns = [".*", "build", "src", "tests", "docs/site"]
+myst_heading_anchors = 4
+
+default_role = "code"
+autodoc_default_options = {"members": True, "undoc-members": True}
+autodoc_member_order = "bysource"
+autodoc_preserve_defaults = True
+autodoc_mock_imports = ["django"]  # it can't be imported without a project's settings
+python_use_unqualified_type_names = True
+maximum_signature_line_length = 90
+add_module_names = False
+toc_object_entries_show_parents = "hide"
+
+html_theme = "furo"
+html_show_copyright = False

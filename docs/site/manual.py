@@ -1,0 +1,53 @@
+"""A Sphinx extension: adds the navigation, and warns about public names that have no docstring."""
+
+import shutil
+import sys
+from pathlib import Path
+
+from docutils import nodes
+from sphinx.application import Sphinx
+from sphinx.pycode import ModuleAnalyzer
+from sphinx.util.logging import getLogger
+
+import incumbent
+from incumbent import _public
+
+# Sphinx finds the docstrings of attributes through `__module__`, so classes must keep their real one.
+incumbent.set_public_module = _public.set_public_module = lambda *_: None
+
+NEED_DOCSTRING = {"class", "exception", "function", "method", "property", "data"}
+
+
+def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
+    if page == app.config.root_doc:
+        source[0] += "\n" + Path(app.confdir, "navigation.md").read_text()
+
+
+def find_docstring(
+    _app: Sphinx, _kind: str, name: str, _value: object, _options: object, lines: list[str]
+) -> None:
+    """A constant or a type alias is documented where it is defined, not where it is exported."""
+    module, _, short = name.rpartition(".")
+    if home := getattr(sys.modules.get(module), "_HOMES", {}).get(short):
+        attributes = ModuleAnalyzer.for_module(f"{module}.{home}").find_attr_docs()
+        lines[:] = attributes.get(("", short), lines)
+
+
+def check_docstring(_app: Sphinx, _domain: str, kind: str, content: nodes.Element) -> None:
+    if kind in NEED_DOCSTRING and not any(isinstance(child, nodes.paragraph) for child in content):
+        signature = content.parent[0]
+        name = f"{signature['module']}.{signature['fullname']}"
+        getLogger(__name__).warning("the public %s %s has no docstring", kind, name)
+
+
+def copy_front_page(app: Sphinx, error: Exception | None) -> None:
+    if error is None and app.builder.format == "html":
+        shutil.copy(app.outdir / f"{app.config.root_doc}.html", app.outdir / "index.html")
+
+
+def setup(app: Sphinx) -> dict[str, bool]:
+    app.connect("source-read", add_navigation)
+    app.connect("autodoc-process-docstring", find_docstring, priority=100)
+    app.connect("object-description-transform", check_docstring)
+    app.connect("build-finished", copy_front_page)
+    return {"parallel_read_safe": True}
