@@ -225,8 +225,11 @@ async def test_two_who_share_a_session_are_one_member(zookeeper: ZooKeeperServic
         await engine.end_session(session.ref)
 
 
-async def test_a_late_leave_spares_a_member_of_the_same_name(zookeeper: ZooKeeperService, path: str) -> None:
+async def test_a_late_leave_spares_a_member_of_the_same_name(
+    zookeeper: ZooKeeperService, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """P3: numbers begin anew where somebody deleted the group's node by hand."""
+    monkeypatch.setattr("incumbent.engines.zookeeper.session_members._salt", str)
     with kazoo_of(zookeeper) as client:
         async with engine_at(zookeeper.url(path)) as engine:
             session = await engine.open_session(TTL_S, secrets.token_hex(16))

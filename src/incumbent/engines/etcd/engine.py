@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from typing import Final
 
 from incumbent.engines.api import (
@@ -20,9 +20,11 @@ from incumbent.engines.api import (
     Ref,
     Roster,
     Session,
+    StoredGroup,
     Waiting,
 )
 from incumbent.engines.checked import checked
+from incumbent.engines.etcd import listing
 from incumbent.engines.etcd.gateway import Gateway
 from incumbent.engines.etcd.guarantees import GUARANTEES
 from incumbent.engines.etcd.history import EtcdHistory, HistoryMark
@@ -32,6 +34,7 @@ from incumbent.engines.etcd.reference import EtcdReference
 from incumbent.engines.etcd.settings import EtcdSettings
 from incumbent.engines.etcd.store import EtcdStore
 from incumbent.engines.etcd.watches import EtcdWatches
+from incumbent.engines.inputs import check_name
 from incumbent.engines.transactions.cells import WRITER_BYTES, CellStep, as_cell
 from incumbent.engines.transactions.lost_answers import settle, until_known
 from incumbent.engines.transactions.members import WaitCursor, member_gone, updated
@@ -330,6 +333,19 @@ class EtcdEngine:
         # The versions may have been right, and the comparison over the group's range false because of older keys of groups below it.
         # The answer has shown that the member is first, so the second attempt leaves that comparison out.
         return await settle(step, self._store, self._call_timeout_s)
+
+    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+        self._check_open()
+        if prefix:
+            check_name("prefix", prefix)
+        return listing.list_groups(self._store, self._layout, prefix, self._call_timeout_s)
+
+    async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        check_name("group", group)
+        for name in cells:
+            check_name("cells", name)
+        self._check_open()
+        return await listing.prune_group(self._store, self._groups, group, cells, self._call_timeout_s)
 
     async def close(self) -> None:
         if self._gateway.closed or not self._owner.is_current:

@@ -14,9 +14,11 @@ Then a group's keys may lie below those of another group. Only keys one level be
 from __future__ import annotations
 
 import hashlib
+import re
 from dataclasses import dataclass
 from typing import Final
 
+from incumbent.engines.api import NAME_BYTES_MAX
 from incumbent.engines.transactions.members import KeyRange
 from incumbent.errors import InvalidInput
 from incumbent.ids import LeaseId
@@ -26,6 +28,10 @@ OWN: Final = "%incumbent/"
 _MARK: Final = 0x494E  # "IN"
 _HASH_BITS: Final = 48
 _DIGITS: Final = 16
+KEY_LAST: Final = b"\xff"
+"""Above every key of this engine, because UTF-8 never contains this byte."""
+_MEMBER_ID: Final = re.compile(r"[0-9a-f]{12,16}")
+"""A lease id, as this engine and etcd's own recipe write it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,12 +65,54 @@ class EtcdLayout:
     def cell_key(self, group: str, name: str) -> bytes:
         return self.cells(group).key + escaped(name).encode()
 
+    def members_from(self, prefix: str) -> list[KeyRange]:
+        """The ranges with the members of all groups whose names start with `prefix`."""
+        start = f"{self.root}{prefix if self.plain else escaped(prefix)}".encode()
+        own, end = KeyRange.below(self._own("")), start + KEY_LAST
+        parts = KeyRange(start or b"\0", min(end, own.key)), KeyRange(max(start, own.end), end)
+        return [part for part in parts if part.key < part.end]
+
+    def cells_from(self, prefix: str) -> KeyRange:
+        """The range with the cells of all groups whose names start with `prefix`."""
+        start = self._own(f"cells/{escaped(prefix)}")
+        return KeyRange(start, start + KEY_LAST)
+
+    def group_of_member(self, key: bytes) -> str | None:
+        """None for other keys, such as an application's own data below the same root."""
+        group, _, member = _after(self.root.encode(), key).rpartition("/")
+        if not _MEMBER_ID.fullmatch(member) or OWN in f"{group}/":
+            return None
+        return _name(group) if self.plain else _unescaped(group)
+
+    def cell_of(self, key: bytes) -> tuple[str, str] | None:
+        """The group and the name of a cell's key. None for other keys."""
+        group, _, cell = _after(self._own("cells/"), key).partition("/")
+        names = _unescaped(group), _unescaped(cell)
+        return (names[0], names[1]) if names[0] and names[1] else None
+
     def _own(self, name: str) -> bytes:
         return f"{self.root}{OWN}{name}".encode()
 
 
 def escaped(name: str) -> str:
     return name.replace("%", "%25").replace("/", "%2F")
+
+
+def _unescaped(text: str) -> str | None:
+    name = text.replace("%2F", "/").replace("%25", "%")
+    return _name(name) if escaped(name) == text else None
+
+
+def _name(text: str) -> str | None:
+    return text if 0 < len(text.encode()) <= NAME_BYTES_MAX and "\0" not in text else None
+
+
+def _after(start: bytes, key: bytes) -> str:
+    """The rest of a key. Empty if it has another start, or is not text."""
+    try:
+        return key[len(start) :].decode() if key.startswith(start) else ""
+    except UnicodeDecodeError:
+        return ""
 
 
 def lease_for(request_id: str, number: int) -> LeaseId:

@@ -131,7 +131,7 @@ class Groups:
 
     def was_first(self, member: Member, found: OperationResult, incarnation: OperationResult) -> bool:
         """`is_first`, computed from the answers to `look`, which are of one revision."""
-        queue = self._queue(member.group, found)
+        queue = self.queue(member.group, found)
         first = (
             bool(queue)
             and queue[0].key == self.layout.member_key(member.group, member.id)
@@ -159,7 +159,7 @@ class Groups:
             *cell, incarnation = result.results
             return _first(member, incarnation, cell)
         found, *cell, incarnation = result.results
-        queue = self._queue(member.group, found)
+        queue = self.queue(member.group, found)
         mine = self.layout.member_key(member.group, member.id)
         if not any(kv.key == mine and kv.create_revision == member.revision for kv in queue):
             raise member_gone(member)
@@ -182,7 +182,7 @@ class Groups:
 
     def as_roster(self, group: str, result: Result) -> Roster:
         found, incarnation = result.results
-        queue = self._queue(group, found)
+        queue = self.queue(group, found)
         token = None
         if queue and not raised_since(incarnation, queue[0].create_revision):
             token = make_token(incarnation_of(incarnation), queue[0].create_revision)
@@ -194,7 +194,7 @@ class Groups:
         incarnation = Range(self.layout.incarnation_key)
         return (incarnation,) if cell is None else (Range(self.cell_key(group, cell)), incarnation)
 
-    def _queue(self, group: str, found: OperationResult) -> list[KeyValue]:
+    def queue(self, group: str, found: OperationResult) -> list[KeyValue]:
         """The members in order: the keys one level below the group. Deeper keys belong to other groups (P5)."""
         start = len(self.layout.members(group).key)
         return sorted(

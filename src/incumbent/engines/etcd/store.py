@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Final
 
 from incumbent.engines.etcd.gateway import PAUSE_S, Gateway
@@ -12,10 +13,14 @@ from incumbent.engines.etcd.versions import may_read_stale
 from incumbent.engines.etcd.wire import (
     granted_of,
     header_of,
+    keys_of,
+    keys_request,
+    readable_of,
     result_of,
     seconds_of,
     transaction,
 )
+from incumbent.engines.transactions.members import KeyRange
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import DeleteRange, KvResultCode, Result, Txn
@@ -57,6 +62,18 @@ class EtcdStore:
     async def read(self, query: Txn, *, timeout: float) -> Result:
         """Linearizable. Raises EngineUnavailable."""
         return result_of(await self._gateway.read(TXN, transaction(query), timeout_s=timeout))
+
+    async def keys(self, wanted: KeyRange, limit: int, *, timeout: float) -> tuple[list[bytes], bool]:
+        """The first keys of a range, and whether it has more. Raises EngineUnavailable, NotAllowed."""
+        told = await self._gateway.read("/v3/kv/range", keys_request(wanted, limit), timeout_s=timeout)
+        return keys_of(told)
+
+    async def readable(self, *, timeout: float) -> list[KeyRange]:
+        """The ranges that the user may read. Every user may look up its own roles."""
+        read = partial(self._gateway.read, timeout_s=timeout, linearizable=False)
+        user = await read("/v3/auth/user/get", {"name": self._gateway.settings.user})
+        roles = [await read("/v3/auth/role/get", {"role": role}) for role in user.get("roles", ())]
+        return [granted for role in roles for granted in readable_of(role)]
 
     async def grant(self, lease: LeaseId, ttl_s: int, *, timeout: float) -> int | None:
         """Returns the TTL that this etcd granted, in seconds; None when a lease of that id exists already. Raises as `submit`."""

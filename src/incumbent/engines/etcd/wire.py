@@ -13,7 +13,9 @@ from typing import Final
 import msgspec
 
 from incumbent.engines.etcd.history import AnswerHeader
+from incumbent.engines.etcd.layout import KEY_LAST
 from incumbent.engines.etcd.refusals import Json
+from incumbent.engines.transactions.members import KeyRange
 from incumbent.errors import ProtocolViolation
 from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import (
@@ -86,6 +88,27 @@ def result_of(told: Json) -> Result:
             bool(told.get("succeeded", False)),
             tuple(OperationResult(_kvs(response)) for response in told.get("responses", ())),
         )
+
+
+def keys_request(wanted: KeyRange, limit: int) -> Json:
+    return {**_range(Range(*wanted, limit=limit)), "keys_only": True}
+
+
+def keys_of(told: Json) -> tuple[list[bytes], bool]:
+    """The keys of a range, and whether it has more. Raises ProtocolViolation."""
+    with _as_etcd_says_it():
+        return [b64decode(kv["key"]) for kv in told.get("kvs", ())], bool(told.get("more"))
+
+
+def readable_of(role: Json) -> list[KeyRange]:
+    """The ranges that a role may read. Raises ProtocolViolation."""
+    ranges = list[KeyRange]()
+    with _as_etcd_says_it():
+        for grant in role.get("perm", ()):
+            if grant.get("permType") != "WRITE":
+                key, end = b64decode(grant.get("key", "")), b64decode(grant.get("range_end", ""))
+                ranges.append(KeyRange(key, KEY_LAST * 2 if end == b"\0" else end or key + b"\0"))
+    return ranges
 
 
 def watch(ranges: list[Range], after: Revision, *, only_deletions: bool) -> bytes:

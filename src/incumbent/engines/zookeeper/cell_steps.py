@@ -37,7 +37,7 @@ async def read_cell(store: ZooKeeperStore, group: str, name: str) -> Cell:
         cell = inline(found)
         if cell is not None:
             return cell
-        stored = _stored(found)
+        stored = stored_cell(found)
         (value,) = await store.read(get(f"{path}/{stored.apart_name}"), deadline_s=deadline_s)
         if not isinstance(value, Exception):
             return Cell(value[0], stored.version)
@@ -49,7 +49,7 @@ async def read_cell(store: ZooKeeperStore, group: str, name: str) -> Cell:
 
 def inline(found: Any) -> Cell | None:
     """The cell that was read; None when its value has a node of its own."""
-    stored = _stored(found)
+    stored = stored_cell(found)
     return None if stored.apart else Cell(stored.value, stored.version)
 
 
@@ -150,7 +150,7 @@ class ZooKeeperCellStep:
     async def _look(self, *, fresh: bool, deadline_s: float) -> list[StoredCell]:
         ops = [get(self._path(write)) for write in self.writes]
         ask = self.store.fresh if fresh else self.store.read
-        return [_stored(found) for found in await ask(*ops, deadline_s=deadline_s)]
+        return [stored_cell(found) for found in await ask(*ops, deadline_s=deadline_s)]
 
     async def _make_nodes(self, deadline_s: float) -> None:
         await self.store.make(
@@ -209,7 +209,7 @@ def _creation(path: str, value: bytes) -> Op:
     return lambda client: client.create_async(path, value)
 
 
-def _stored(found: Any) -> StoredCell:
+def stored_cell(found: Any) -> StoredCell:
     if isinstance(found, NoNode):
         return StoredCell()
     if isinstance(found, Exception):

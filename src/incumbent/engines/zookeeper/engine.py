@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from dataclasses import replace
 from random import Random
 
@@ -23,11 +23,13 @@ from incumbent.engines.api import (
     Ref,
     Roster,
     Session,
+    StoredGroup,
     Waiting,
 )
 from incumbent.engines.checked import checked
+from incumbent.engines.inputs import check_name
 from incumbent.engines.trips import claim_joined
-from incumbent.engines.zookeeper import cell_steps, layout, members
+from incumbent.engines.zookeeper import cell_steps, layout, listing, members
 from incumbent.engines.zookeeper.cell_steps import ZooKeeperCellStep
 from incumbent.engines.zookeeper.cells import WRITER_BYTES
 from incumbent.engines.zookeeper.guarantees import GUARANTEES
@@ -158,6 +160,17 @@ class ZooKeeperEngine:
         return await ZooKeeperCellStep(
             self.store, group, writes, claimed, secrets.token_bytes(WRITER_BYTES)
         ).do()
+
+    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+        if prefix:
+            check_name("prefix", prefix)
+        return listing.list_groups(self.store, prefix)
+
+    async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        check_name("group", group)
+        for name in cells:
+            check_name("cells", name)
+        return await listing.prune_group(self.store, group, cells)
 
     async def close(self) -> None:
         if self.store.closed or not self.store.owner.is_current:

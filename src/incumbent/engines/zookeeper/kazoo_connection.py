@@ -18,6 +18,7 @@ from kazoo.handlers.threading import SequentialThreadingHandler
 from kazoo.retry import KazooRetry
 from kazoo.security import CREATOR_ALL_ACL, OPEN_ACL_UNSAFE
 
+from incumbent.engines.zookeeper import wire
 from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings
 from incumbent.errors import (
@@ -94,11 +95,13 @@ class KazooConnection:
         self._client.add_listener(self._on_state)
         self._client.start_async()
 
-    async def ask(self, *starts: Start, writes: bool, timeout: float) -> tuple[list[Any], int]:
+    async def ask(
+        self, *starts: Start, writes: bool, timeout: float, denials: bool = False
+    ) -> tuple[list[Any], int]:
         """Send requests, which ZooKeeper does in this order, and wait for all answers.
 
         Returns the results, and the server's latest zxid (0: not known). When ZooKeeper refuses one request, its exception, such as
-        NoNodeError, stands in the place of the result.
+        NoNodeError, stands in the place of the result. With `denials`, so does NoAuthError.
 
         Raises EngineUnavailable when it was not sent, or not answered with `writes` False; OutcomeUnknown when it was sent and not
         answered; NotAllowed, Overloaded.
@@ -129,7 +132,7 @@ class KazooConnection:
                 lost = result
             elif isinstance(result, kazoo_errors.ZookeeperError):
                 refused = refusal(result.code)
-                if isinstance(refused, _REFUSED):
+                if isinstance(refused, _REFUSED) and not (denials and result.code == wire.NO_AUTH):
                     raise refused from result
         if lost is None:
             return results, zxid

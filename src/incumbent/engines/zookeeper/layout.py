@@ -10,8 +10,8 @@
     <root>/.incumbent/groups/<group>/<cell>             a cell
     <root>/.incumbent/groups/<group>/<cell>/<writer>    the value of a large cell
 
-`who` has 32 hexadecimal digits, where other libraries write a random uuid: the session's id and a digest of the request. A retry finds
-its node by them. A node is ours only if ZooKeeper names that session as its owner (P3, P47).
+`who` has 32 hexadecimal digits, where other libraries write a random uuid: the session's id and a random part. A retry finds
+its node by the session. A node is ours only if ZooKeeper names that session as its owner (P3, P47).
 """
 
 from __future__ import annotations
@@ -22,7 +22,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
+from urllib.parse import unquote
 
+from incumbent.engines.api import NAME_BYTES_MAX
 from incumbent.errors import Unsupported
 
 
@@ -102,6 +104,13 @@ def escape(name: str) -> str:
     """The node's name for a group or a cell. Two names never share one (P5). Usual names stay as they are, so that other libraries find them."""
     escaped = "".join(chr(byte) if byte in PLAIN else f"%{byte:02X}" for byte in name.encode())
     return f"%2E{escaped[1:]}" if escaped.startswith(".") else escaped
+
+
+def unescape(node: str) -> str | None:
+    """The name of a group or a cell. None for a node that `escape` cannot have named."""
+    name = unquote(node)
+    valid = escape(name) == node and len(name.encode()) <= NAME_BYTES_MAX and "\0" not in name
+    return name if valid else None
 
 
 def member_prefix(layout: QueueLayout, session: int, request_id: str) -> str:

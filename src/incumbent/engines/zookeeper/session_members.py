@@ -7,6 +7,7 @@ also shows whether the member is first, and a claim takes one round trip.
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TypeAlias
@@ -191,7 +192,8 @@ class _Joining:
         """Create the member's node. Returns None when nothing was done and the caller has to try again."""
         store, group = self.store, self.group
         settings = store.settings
-        prefix = layout.member_prefix(settings.layout, self.reference.session, self.request_id)
+        # Sequences restart when the group's node is removed. The salt keeps a late request from hitting a later member.
+        prefix = layout.member_prefix(settings.layout, self.reference.session, self.request_id + _salt())
         create = wire.create(
             store.paths.member(group, prefix), self.value, sequential=True, owned=settings.login is not None
         )
@@ -278,6 +280,10 @@ class _Joining:
             await requests.do(wire.delete(self.store.paths.member(self.group, member.id)))
         except (EngineUnavailable, Overloaded) as error:
             raise OutcomeUnknown("joined, and then ZooKeeper was lost") from error
+
+
+def _salt() -> str:
+    return secrets.token_hex(8)
 
 
 def _look(store: ZooKeeperStore, group: str, cell: str | None) -> list[wire.Request]:

@@ -25,6 +25,8 @@ Op = Callable[[KazooClient], Any]
 NoNode: Final = kazoo_errors.NoNodeError
 NodeExists: Final = kazoo_errors.NodeExistsError
 BadVersion: Final = kazoo_errors.BadVersionError
+NotEmpty: Final = kazoo_errors.NotEmptyError
+NoAuth: Final = kazoo_errors.NoAuthError
 
 
 class _NoParent(EngineUnavailable):
@@ -66,10 +68,12 @@ class ZooKeeperStore:
         """For timeouts of calls only. Leases are measured by other clocks."""
         return asyncio.get_running_loop().time()
 
-    async def read(self, *ops: Op, deadline_s: float | None = None) -> list[Any]:
-        """Raises EngineUnavailable, NotAllowed, Overloaded."""
+    async def read(self, *ops: Op, deadline_s: float | None = None, denials: bool = False) -> list[Any]:
+        """Raises EngineUnavailable, NotAllowed, Overloaded. With `denials`, NoAuth is a result like NoNode."""
         self.check_open()
-        results, zxid = await self.kazoo.ask(*ops, writes=False, timeout=self._left_s(deadline_s))
+        results, zxid = await self.kazoo.ask(
+            *ops, writes=False, timeout=self._left_s(deadline_s), denials=denials
+        )
         self.history.newest = max(self.history.newest, zxid)
         return results
 
@@ -176,7 +180,7 @@ def as_read(answer: wire.WireAnswer) -> Any:
 
 
 def commit(*steps: tuple[Any, ...]) -> Op:
-    """A transaction: ("check", path, version), ("set_data", path, data, version), ("delete", path)."""
+    """A transaction: ("check", path, version), ("set_data", path, data, version), ("create", path), ("delete", path)."""
 
     def start(client: KazooClient) -> Any:
         transaction = client.transaction()
