@@ -56,6 +56,8 @@ class Election:
         self._campaigns = campaigns
         self._listener = listener
         self._supervision = supervision
+        self._is_lock = False
+        self._history = True
         healthy = supervision.healthy
         self._probe = (
             None if healthy is None else HealthProbe(healthy, supervision.probe_timeout, context.tasks)
@@ -82,6 +84,8 @@ class Election:
             listener=self._listener,
             supervision=self._supervision,
             probe=self._probe,
+            is_lock=self._is_lock,
+            history=self._history,
         )
 
     def try_campaign(
@@ -198,3 +202,9 @@ class Election:
 
     def __repr__(self) -> str:
         return f"<Election {self.name!r}, candidate {self.candidate!r}>"
+
+
+def as_lock(election: Election, *, history: bool) -> Election:
+    """For recipes: mark an election as one of the many short-lived ones that an application generates."""
+    election._is_lock, election._history = True, history  # noqa: SLF001  - not part of the public API
+    return election

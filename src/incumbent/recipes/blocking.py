@@ -54,9 +54,17 @@ class Lock(BlockingRecipe[lock.Lock]):
     """
 
     def __init__(
-        self, cluster: Cluster, name: str, *, holder: str | None = None, fenced: bool = False
+        self,
+        cluster: Cluster,
+        name: str,
+        *,
+        holder: str | None = None,
+        fenced: bool = False,
+        history: bool = False,
     ) -> None:
-        super().__init__(cluster, lambda inner: lock.Lock(inner, name, holder=holder, fenced=fenced))
+        super().__init__(
+            cluster, lambda inner: lock.Lock(inner, name, holder=holder, fenced=fenced, history=history)
+        )
         self.name = name
 
     def hold(self) -> AbstractContextManager[Term]:
@@ -85,10 +93,20 @@ class Semaphore(BlockingRecipe[semaphore.Semaphore]):
     """At most `slots` holders at a time, across processes and threads. Takes the arguments of `incumbent.recipes.Semaphore`."""
 
     def __init__(
-        self, cluster: Cluster, name: str, slots: int, *, holder: str | None = None, fenced: bool = False
+        self,
+        cluster: Cluster,
+        name: str,
+        slots: int,
+        *,
+        holder: str | None = None,
+        fenced: bool = False,
+        history: bool = False,
     ) -> None:
         super().__init__(
-            cluster, lambda inner: semaphore.Semaphore(inner, name, slots, holder=holder, fenced=fenced)
+            cluster,
+            lambda inner: semaphore.Semaphore(
+                inner, name, slots, holder=holder, fenced=fenced, history=history
+            ),
         )
         self.name = name
 

@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from incumbent.durations import Duration
 from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.connect import Cluster
+from incumbent.leadership.election import as_lock
 from incumbent.leadership.rules.leader import Sighting
 from incumbent.leadership.term import Term
 
@@ -22,12 +23,20 @@ class Lock:
 
     - `holder`: the name that others see. By default unique for each start of a process.
     - `fenced`: True if every resource checks tokens. Then a dead holder's successor does not wait one second longer.
+    - `history`: True records each holder, for `incumbent history`. The record stays in the engine after the release.
     """
 
     def __init__(
-        self, cluster: Cluster, name: str, *, holder: str | None = None, fenced: bool = False
+        self,
+        cluster: Cluster,
+        name: str,
+        *,
+        holder: str | None = None,
+        fenced: bool = False,
+        history: bool = False,
     ) -> None:
-        self._election = cluster.election(f"lock/{name}", candidate=holder, fenced=fenced)
+        election = cluster.election(f"lock/{name}", candidate=holder, fenced=fenced)
+        self._election = as_lock(election, history=history)
         self.name = name
 
     def hold(self) -> Campaign:

@@ -21,6 +21,7 @@ from incumbent.errors import InvalidInput, LeadershipLost, VersionConflict
 from incumbent.leadership.campaign.enter_within import enter_within
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.election import as_lock
 from incumbent.leadership.rules.leader import Sighting
 from incumbent.leadership.term import Term
 from incumbent.leadership.view.dead_members import all_expire_in, poll_interval
@@ -53,12 +54,20 @@ class Semaphore:
 
     - `holder`: the name that others see. By default unique for each start of a process.
     - `fenced`: True if every resource checks tokens. Then a dead holder's successor does not wait one second longer.
+    - `history`: True records each holder, for `incumbent history`. The record stays in the engine after the release.
 
     Raises InvalidInput unless there are 1 to SLOTS_MAX slots.
     """
 
     def __init__(
-        self, cluster: Cluster, name: str, slots: int, *, holder: str | None = None, fenced: bool = False
+        self,
+        cluster: Cluster,
+        name: str,
+        slots: int,
+        *,
+        holder: str | None = None,
+        fenced: bool = False,
+        history: bool = False,
     ) -> None:
         if not 1 <= slots <= SLOTS_MAX:
             raise InvalidInput("slots", f"is {slots}", f"1 to {SLOTS_MAX}")
@@ -66,9 +75,13 @@ class Semaphore:
         self._context = context_of(cluster)
         # One release delay for all, so that all of them live on one session. A process whose session ended loses its place in the
         # queue and its candidacy for a slot together.
-        self._queue = cluster.election(f"semaphore/{name}/queue", candidate=holder, fenced=fenced)
+        queue = cluster.election(f"semaphore/{name}/queue", candidate=holder, fenced=fenced)
+        self._queue = as_lock(queue, history=history)
         self._slots = tuple(
-            cluster.election(f"semaphore/{name}/{number}", candidate=holder, fenced=fenced)
+            as_lock(
+                cluster.election(f"semaphore/{name}/{number}", candidate=holder, fenced=fenced),
+                history=history,
+            )
             for number in range(slots)
         )
         self._agreed = False

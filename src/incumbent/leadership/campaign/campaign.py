@@ -73,6 +73,8 @@ class Campaign:
         listener: Listener | None,
         supervision: SupervisionOptions,
         probe: HealthProbe | None,
+        is_lock: bool,
+        history: bool,
     ) -> None:
         self.election = election
         self.candidate = candidate
@@ -82,6 +84,8 @@ class Campaign:
         self._report: CampaignReport | None = None
         self._supervision = supervision
         self._probe = probe
+        self._history = history
+        self._recorded = False
         self._loop = asyncio.get_running_loop()
         self._pid = os.getpid()
         self._queue_lock = context.queue_lock(election)
@@ -98,6 +102,7 @@ class Campaign:
             preference=preference,
             release_delay=release_delay,
             grace_ns=round(supervision.grace * NS_PER_S) if supervision.uses_force else None,
+            is_lock=is_lock,
         )
         self._term_state: TermState | None = None
         self._notice = Notice()
@@ -326,7 +331,9 @@ class Campaign:
                 watchdog=watchdog,
             )
         self._tell(EventKind.ELECTED, now_ns)
-        self._context.history_writer.began(self.election, self._token, self.candidate)
+        control = won.claimed.cell
+        if self._history or (control is not None and control.value is not None):
+            self.record()
         self._leader_policy = LeaderPolicy(
             self._context,
             self.election,
@@ -352,6 +359,15 @@ class Campaign:
             claimed=won.claimed,
             notice=self._notice,
         )
+
+    def record(self) -> None:
+        """Add this term to the history. Locks do so only on request, or once an operator has touched them.
+
+        While an election is paused, only the history tells observers whether its first member leads.
+        """
+        if not self._recorded:
+            self._recorded = True
+            self._context.history_writer.began(self.election, self._token, self.candidate)
 
     async def _until_healthy(self) -> None:
         """An unhealthy process does not join the queue: it would win, lose and win again in a loop."""
@@ -457,7 +473,7 @@ class Campaign:
         finally:
             self._queue_lock.release()
             self._when_gone()
-        if self._term_state is not None:
+        if self._term_state is not None and self._recorded:
             self._context.history_writer.ended(self.election, self._token, self._term_state.ended_for)
 
     def _when_gone(self) -> None:

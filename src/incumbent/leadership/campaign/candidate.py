@@ -116,6 +116,7 @@ class QueuedCandidate:
         preference: Preference,
         release_delay: float,
         grace_ns: int | None,
+        is_lock: bool,
     ) -> None:
         self.election = election
         self.only_as_first = False  # set before `win`: do not wait behind another candidate
@@ -126,6 +127,7 @@ class QueuedCandidate:
         self.policy = CandidatePolicy(context, election, candidate, value, preference, self.wake)
         self._release_delay = release_delay
         self._grace_ns = grace_ns
+        self._is_lock = is_lock
         self._refusals = RetryReport(context.engine_status)  # to join
         self._refused = Backoff(context.environment.rng, min_s=REFUSED_PAUSE_S_MIN, max_s=REFUSED_PAUSE_S_MAX)
         self._resets = RetryReport(context.engine_status)  # to join at an engine that was restored
@@ -219,7 +221,7 @@ class QueuedCandidate:
         first_ns: int | None = None  # since when this candidate is first and does not lead
         while True:
             claimed, asked_ns = await self._wait_until_first(keepalive, member, from_join)
-            self._context.engine_status.accepted(self.election)
+            self._context.engine_status.accepted(self.election, is_lock=self._is_lock)
             now_ns = clock.now_ns()
             # Example with a TTL of 6 s: the claim's answer took 3 s. Its session may have expired meanwhile, and another
             # candidate may lead. So this candidate renews, claims again, and begins only if both answers are younger than 2 s.
@@ -382,7 +384,8 @@ class QueuedCandidate:
     async def _wait(self, answer: Claimed | Waiting) -> bool:
         """Wait for a change, or until it is time to claim or look again. Returns False if only another claim is due."""
         assert self._watch is not None
-        self._context.engine_status.accepted(self.election)  # it could join and read all that it needs
+        # It could join and read all that it needs.
+        self._context.engine_status.accepted(self.election, is_lock=self._is_lock)
         self._refused.reset()
         limits = [self.policy.look_again_s]
         if isinstance(answer, Waiting):

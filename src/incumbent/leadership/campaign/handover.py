@@ -49,6 +49,10 @@ class LeadingCampaign(Protocol):
         """End the term. Returns False if it was over before."""
         ...
 
+    def record(self) -> None:
+        """Add this term to the history, unless it is there."""
+        ...
+
     async def drain(self, drain_s: float) -> None:
         """Tell the body to stop, and wait up to `drain_s` until it has. Does not wait for a body that never asks."""
         ...

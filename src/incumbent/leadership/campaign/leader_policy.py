@@ -16,7 +16,7 @@ from incumbent.errors import Overloaded
 from incumbent.leadership.campaign.handover import HandoverProcedure, LeadingCampaign
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.results import Handover, ResultCode
-from incumbent.leadership.rules.control import Control, LeaderReply, LeaderRequest
+from incumbent.leadership.rules.control import NOTHING_SAID, Control, LeaderReply, LeaderRequest
 from incumbent.leadership.rules.lease import EVICTIONS, NS_PER_S, Reason
 from incumbent.leadership.rules.preference import (
     REASONS,
@@ -66,6 +66,8 @@ class LeaderPolicy:
         if me is None:
             return None  # the next claim's answer says why
         control = state.control
+        if control != NOTHING_SAID:
+            self._campaign.record()
         # Example: an operator asks this leader to resign, and it dies first. The request names this very member, so the
         # successor does not resign.
         if control.ask is not None and (control.ask.id, control.ask.order) == (me.id, me.order):

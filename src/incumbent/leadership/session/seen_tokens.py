@@ -11,9 +11,10 @@ see it; without one, the fence at the resource protects.
 
 from __future__ import annotations
 
+import struct
 import threading
-from collections import OrderedDict
 from dataclasses import replace
+from hashlib import blake2b
 from typing import Final, NamedTuple
 
 from incumbent.engines.api import Claimed, Roster
@@ -23,8 +24,11 @@ from incumbent.system.fork import call_in_child
 
 ENGINES_MAX: Final = 1_024
 """Engines that one process remembers. The one connected to first is forgotten first."""
-ELECTIONS_MAX: Final = 16_384
-"""Elections that are remembered of one engine. The one seen longest ago is forgotten first."""
+BUCKETS: Final = 256
+BUCKET_ELECTIONS_MAX: Final = 128
+"""Each bucket forgets the election that it saw longest ago. Together they hold 32,768 elections in 1.25 MiB."""
+KEY_BYTES: Final = 16
+RECORD: Final = struct.Struct(f"{KEY_BYTES}sqqq")
 
 
 class TokenFell(IncarnationChanged):
@@ -33,15 +37,36 @@ class TokenFell(IncarnationChanged):
 
 class SeenToken(NamedTuple):
     token: int
-    member: tuple[str, int]  # the member's id and join revision
+    member: int  # a hash of the member's id and join revision
     number: int  # how many tokens had been seen before it
+
+
+class TokenTable:
+    """The tokens of recently seen elections. It reaches its full size after about 2,000 names, however long they are."""
+
+    def __init__(self) -> None:
+        self._buckets: dict[int, bytearray] = {}
+
+    def raise_to(self, election: str, seen: SeenToken) -> SeenToken:
+        """Store `seen` if its token is higher than the stored one. Returns what is stored afterwards."""
+        key = blake2b(election.encode(), digest_size=KEY_BYTES).digest()
+        bucket = self._buckets.get(key[0] % BUCKETS)
+        if bucket is None:
+            bucket = self._buckets[key[0] % BUCKETS] = bytearray(BUCKET_ELECTIONS_MAX * RECORD.size)
+        at = bucket.find(key)
+        if at < 0:
+            at = len(bucket) - RECORD.size
+        elif (stored := SeenToken(*RECORD.unpack_from(bucket, at)[1:])).token >= seen.token:
+            seen = stored
+        bucket[: at + RECORD.size] = RECORD.pack(key, *seen) + bucket[:at]  # the most recent comes first
+        return seen
 
 
 class SeenTokens:
     """The tokens of one engine. Thread-safe."""
 
     def __init__(self) -> None:
-        self._highest: OrderedDict[str, SeenToken] = OrderedDict()
+        self._highest = TokenTable()
         self._count = 0
         self._lock = threading.Lock()
         call_in_child(self)
@@ -58,7 +83,7 @@ class SeenTokens:
     def saw(self, election: str, roster: Roster) -> None:
         if roster.token is not None and roster.members:
             first = roster.members[0]
-            self._note(election, roster.token, (first.id, first.order))
+            self._note(election, roster.token, hash((first.id, first.order)))
 
     def is_highest(self, claimed: Claimed, *, at_join: int, at_claim: int) -> bool:
         """Return whether this claim's token is above those of all other terms.
@@ -66,7 +91,7 @@ class SeenTokens:
         `at_join` is the `count` from before the member joined, `at_claim` the one from before the claim was sent. False: a higher
         token was seen while the answer was on its way, so the answer may be outdated; claim again. Raises TokenFell.
         """
-        election, member = claimed.member.group, (claimed.member.id, claimed.member.revision)
+        election, member = claimed.member.group, hash((claimed.member.id, claimed.member.revision))
         highest = self._note(election, claimed.token, member)
         if highest.token == claimed.token and highest.member == member and highest.number >= at_join:
             return True
@@ -77,16 +102,13 @@ class SeenTokens:
             f"backup, or replaced"
         )
 
-    def _note(self, election: str, token: int, member: tuple[str, int]) -> SeenToken:
+    def _note(self, election: str, token: int, member: int) -> SeenToken:
         """Return the highest token, this one included."""
         with self._lock:
-            highest = self._highest.get(election)
-            if highest is None or token > highest.token:
-                highest = self._highest[election] = SeenToken(token, member, self._count)
+            seen = SeenToken(token, member, self._count)
+            highest = self._highest.raise_to(election, seen)
+            if highest is seen:
                 self._count += 1
-            self._highest.move_to_end(election)
-            if len(self._highest) > ELECTIONS_MAX:
-                self._highest.popitem(last=False)
             return highest
 
 

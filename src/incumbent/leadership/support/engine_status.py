@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -32,6 +33,8 @@ MANY_ACTIONS: Final = 64
 """With more in progress, waits that end together share one search for an error, to avoid quadratic time."""
 ELECTIONS_MAX: Final = 16_384
 """Elections that are remembered as accepted. In a forgotten one a refusal ends the campaign."""
+LOCKS_MAX: Final = 4_096
+"""The same for locks. They are counted separately, so that generated names do not push elections out."""
 ERRORS_MAX: Final = 64
 """Different errors that are remembered. The oldest is forgotten first, and may then be logged once too often."""
 
@@ -50,7 +53,8 @@ class EngineStatus:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._accepted_in: dict[str, None] = {}
+        self._accepted_in = OrderedDict[str, None]()
+        self._accepted_locks = OrderedDict[str, None]()
         self._known: dict[str, _LastingError] = {}
         self._retrying: dict[RetryReport, None] = {}
         self._abandoned: BaseException | None = None  # of an action that never succeeded
@@ -108,14 +112,16 @@ class EngineStatus:
             return None
         return EngineUnavailable(f"no response for {self.now_s() - sent_s:.1f} s")
 
-    def accepted(self, election: str) -> None:
+    def accepted(self, election: str, *, is_lock: bool = False) -> None:
         """The engine accepted this cluster object as a candidate there: address, login and rights were correct once."""
-        self._accepted_in[election] = None
-        if len(self._accepted_in) > ELECTIONS_MAX:
-            del self._accepted_in[next(iter(self._accepted_in))]
+        names, most = (self._accepted_locks, LOCKS_MAX) if is_lock else (self._accepted_in, ELECTIONS_MAX)
+        names[election] = None
+        names.move_to_end(election)
+        if len(names) > most:
+            names.popitem(last=False)
 
     def was_accepted(self, election: str) -> bool:
-        return election in self._accepted_in
+        return election in self._accepted_in or election in self._accepted_locks
 
     def failed(self, words: str, lasting_s: float, about: str, trace: BaseException | None) -> None:
         """A call failed with these words. The error is logged once it has lasted `lasting_s`, with the traceback of `trace`.

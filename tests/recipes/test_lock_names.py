@@ -1,0 +1,101 @@
+"""Locks with generated names leave no history, and the client's memory does not grow with them."""
+
+import asyncio
+import gc
+import tracemalloc
+
+import pytest
+
+from incumbent.engines.api import Claimed, Member
+from incumbent.leadership.connect import context_of
+from incumbent.leadership.session.seen_tokens import SeenTokens, TokenFell
+from incumbent.leadership.support import engine_status
+from incumbent.recipes import Lock, Semaphore
+from incumbent.sim.loop import simulate
+from tests.leadership.lab import Lab
+
+
+@pytest.mark.parametrize("history", [False, True])
+def test_holders_are_recorded_only_on_request(history):
+    async def story(sim):
+        async with Lab(sim).connect() as cluster:
+            options = {"holder": "a", "history": True} if history else {"holder": "a"}
+            async with Lock(cluster, "x", **options).hold(), Semaphore(cluster, "x", 1, **options).hold():
+                await asyncio.sleep(1)
+            await asyncio.sleep(1)
+            for name in ("lock/x", "semaphore/x/0", "semaphore/x/queue"):
+                records = await cluster.election(name).operations.history()
+                assert [(each.candidate, each.reason) for each in records] == [("a", "body_ended")] * history
+
+    simulate(story, seed=1)
+
+
+def test_the_holder_of_a_paused_lock_is_still_shown():
+    async def story(sim):
+        lab = Lab(sim)
+        async with lab.connect() as one, lab.connect() as two, Lock(one, "x", holder="a").hold() as term:
+            await two.election("lock/x").operations.pause()
+            holder = await Lock(two, "x").holder()
+            assert (holder.candidate, holder.token) == ("a", term.token)
+
+    simulate(story, seed=1)
+
+
+def test_a_lock_that_an_operator_has_touched_records_short_terms_too():
+    async def story(sim):
+        async with Lab(sim).connect() as cluster:
+            operations = cluster.election("lock/x").operations
+            await operations.drain("somebody else")
+            async with Lock(cluster, "x").hold() as term:
+                pass
+            await asyncio.sleep(1)
+            assert [record.token for record in await operations.history()] == [term.token]
+
+    simulate(story, seed=1)
+
+
+def test_released_locks_leave_nothing_in_the_cluster_object(monkeypatch):
+    monkeypatch.setattr(engine_status, "LOCKS_MAX", 5)
+
+    async def story(sim):
+        async with Lab(sim).connect() as cluster:
+            context = context_of(cluster)
+            async with cluster.election("e").campaign():
+                pass
+            await asyncio.sleep(1)
+            tasks = len(asyncio.all_tasks())
+            for number in range(20):
+                async with Lock(cluster, str(number)).hold():
+                    await asyncio.sleep(number % 2)
+            await asyncio.sleep(1)
+            assert len(asyncio.all_tasks()) == tasks
+            assert sum(context.engine_status.was_accepted(f"lock/{number}") for number in range(20)) == 5
+            assert context.engine_status.was_accepted("e")
+            gc.collect()
+            assert not context.queue_locks
+
+    simulate(story, seed=1)
+
+
+def claim(tokens, name, token):
+    claimed = Claimed(Member(name, "m", token), token)
+    return tokens.is_highest(claimed, at_join=tokens.count, at_claim=tokens.count)
+
+
+@pytest.mark.slow
+def test_seen_tokens_stop_growing_and_still_detect_a_restore():
+    tokens = SeenTokens()
+    for number in range(16_384):
+        assert claim(tokens, f"lock/{number}", 7)
+    for number in range(0, 16_384, 16):
+        with pytest.raises(TokenFell):
+            claim(tokens, f"lock/{number}", 6)
+    tracemalloc.start()
+    try:
+        for number in range(16_384, 40_000):
+            assert claim(tokens, f"lock/{number}", 7)
+        assert tracemalloc.get_traced_memory()[0] < 50_000
+    finally:
+        tracemalloc.stop()
+    with pytest.raises(TokenFell):
+        claim(tokens, "lock/24000", 7)
