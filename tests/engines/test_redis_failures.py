@@ -310,7 +310,7 @@ async def test_all_keys_share_a_slot(server: Redis, engine: RedisEngine) -> None
     await lead(engine)
     await engine.write_cells("g", [CellWrite("c", b"v", None)], None)
     made = set(keys(server, "*")) - before
-    assert len(made) == 7
+    assert len(made) == 8
     assert all(key.startswith(f"{{{engine._settings.namespace}}}") for key in made)
 
 

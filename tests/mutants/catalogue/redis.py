@@ -44,7 +44,7 @@ REDIS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a join that got stuck on its way to a Redis brings back a member that has left",
         SCRIPTS,
-        "if not fields[2] and pad(fields[3] or '0') > pad(since) then return 'left' end",
+        "if not fields[2] and pad(fields[3] or fields[4] or '0') > pad(since) then return 'left' end",
         "",
         (on_redis("failures.py::test_a_join_that_arrives_after_a_later_leave_is_void"),),
         promises=("P2",),

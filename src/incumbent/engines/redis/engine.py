@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncGenerator, Sequence
+import re
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import Any, Final, NoReturn
 
 from incumbent.engines.api import (
+    GROUPS_PER_PAGE_MAX,
     Cell,
     CellWrite,
     Claimed,
@@ -16,17 +18,20 @@ from incumbent.engines.api import (
     Ref,
     Roster,
     Session,
+    StoredGroup,
     Waiting,
 )
 from incumbent.engines.checked import checked
 from incumbent.engines.history import History, Position
+from incumbent.engines.inputs import check_name
 from incumbent.engines.redis import scripts
+from incumbent.engines.redis.connection import RedisConnection
 from incumbent.engines.redis.guarantees import guarantees
 from incumbent.engines.redis.pool import CONNECTIONS_MAX, RedisHeader, RedisPool
 from incumbent.engines.redis.rights import IN_SCRIPTS, needed
 from incumbent.engines.redis.scripts import Script
 from incumbent.engines.redis.settings import RedisSettings
-from incumbent.engines.redis.wakeups import wakeups
+from incumbent.engines.redis.wakeups import next_change, subscribe, wakeups
 from incumbent.engines.redis.wire import Word
 from incumbent.engines.reference import Reference, check_url, session_id
 from incumbent.errors import (
@@ -48,6 +53,8 @@ from incumbent.ids import make_token
 SCHEME: Final = "redis"
 JOINS_MAX: Final = 4
 """Attempts of one join, if the session leaves the group at the same time."""
+SCAN_COUNT: Final = 1000
+"""Keys that the server examines in one step of a listing."""
 EXPIRED_S: Final = 0.002
 """Wait this much longer than a session's remaining time: the server counts whole milliseconds."""
 
@@ -63,6 +70,7 @@ class RedisEngine:
             settings, 1
         )  # renewals have a connection of their own, so no other call delays them
         self._wakeups = wakeups(settings)
+        self._subscriptions: set[RedisConnection] = set()
         self._history = History()
 
     @classmethod
@@ -221,18 +229,66 @@ class RedisEngine:
                 _, (text, left_ms) = await self._run(scripts.PEEK, group, reads=True)
             except IncumbentError as error:
                 raise WatchLost(f"the watch cannot go on: {error}") from error
-            changes = int(text)
-            if changes < seen:
-                raise WatchLost("the server lost changes that this client has seen")
-            if changes > seen:
-                seen = changes
+            # A group that was deleted and created again counts from elsewhere, so any other count is a change.
+            if int(text) != seen:
+                seen = int(text)
                 yield
-            elif left_ms >= 0:
-                await self._wakeups.wait(news, losses, left_ms / 1000 + EXPIRED_S)
-            else:
-                await self._wakeups.wait(news, losses)
+            if not news.is_set():
+                await self._wakeups.wait(
+                    news, losses, left_ms / 1000 + EXPIRED_S if left_ms >= 0 else math.inf
+                )
+            elif losses != self._wakeups.losses:
+                raise WatchLost("the connection for notifications was lost")
+
+    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+        """Has a connection of its own, so that a slow reader delays no election."""
+        link = await subscribe(self._settings)
+        self._subscriptions.add(link)
+        try:
+            if self._calls.closed:
+                raise WatchLost("this engine is closed")
+            yield None
+            while True:
+                if (group := await next_change(link)).startswith(prefix):
+                    yield group
+        except EngineUnavailable as error:
+            raise WatchLost(f"the connection for notifications was lost: {error}") from error
+        finally:
+            self._subscriptions.discard(link)
+            link.close()
+
+    # --- listing --------------------------------------------------------------------------------------------------
+
+    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+        pattern = re.sub(r"[\\*?\[\]]", r"\\\g<0>", prefix) + "*"
+        cursor, seen = b"0", set[bytes]()  # SCAN may return a key twice
+        while True:
+            try:
+                _, (cursor, found) = await self._run(scripts.LIST, cursor, pattern, SCAN_COUNT, reads=True)
+            except NotAllowed as error:
+                raise NotAllowed(f"{error}, and +scan to list elections") from error
+            groups = []
+            for name, *cells in found:
+                if name not in seen:
+                    seen.add(name)
+                    groups.append(StoredGroup(name.decode(), tuple(sorted(map(bytes.decode, cells)))))
+            for start in range(0, len(groups), GROUPS_PER_PAGE_MAX):
+                yield groups[start : start + GROUPS_PER_PAGE_MAX]
+            if cursor == b"0":
+                return
+
+    async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        check_name("group", group)
+        words: list[Word] = []
+        for name, version in cells.items():
+            check_name("name", name)
+            words += [name, version]
+        _, (pruned, *_) = await self._run(scripts.PRUNE, group, *words)
+        return bool(pruned)
 
     async def close(self) -> None:
+        for link in self._subscriptions:
+            link.close()
         await self._wakeups.close()
         await self._calls.close()
         await self._renewals.close()

@@ -1,13 +1,16 @@
 """The operations as Lua scripts on keys of one slot. The server runs each script atomically.
 
-    {ns}meta        hash: uuid, format, incarnation, revision (of all changes)
-    {ns}s:<id>      hash of a session: ttl, lasts (ms), incarnation. For each group that it is in: g:<group> = its join revision. For each
-                    group that it left: l:<group> = the revision at that time; a join that was sent before it is void. The server
+    {ns}meta        hash: uuid, format, incarnation, revision (of all changes). For deleted groups: floor (their highest join
+                    revision) and forgotten (the revision of the last deletion)
+    {ns}s:<id>      hash of a session: ttl, lasts (ms), incarnation. For each group that it is in: g:<group> = its join revision. For the
+                    last groups that it left: l:<group> = the revision at that time; a join that was sent before it is void. These
+                    marks form a ring (marks, r:<place> = group), and `left` stands in for those that were evicted from it. The server
                     expires the key, and so ends all memberships of the session at once
-    {ns}g:<group>   hash, never deleted: last (the highest join revision), changes
+    {ns}g:<group>   hash: last (the highest join revision), changes. Deleted when the group has no members and no cells
+    {ns}due         sorted set of the groups with members, scored by when to check for expired sessions (ms). Each join checks a few
     {ns}m:<group>   sorted set of "<revision, 19 digits>:<session>", all of score 0, so ordered as text
     {ns}v:<group>   hash: the members' values, by session
-    {ns}c:<group>   hash: the cells' values;  {ns}n:<group>: their versions, never deleted
+    {ns}c:<group>   hash: the cells' values;  {ns}n:<group>: their versions, kept until they are pruned
 
 The next script that writes to a group removes the entries of expired sessions. Numbers in Lua and scores of sorted sets are doubles,
 with 53 bits, and tokens have 63: so revisions are text, compared at equal length, and only HINCRBY adds to them.
@@ -32,6 +35,10 @@ from hashlib import sha1
 from typing import Final
 
 FORMAT: Final = "1"
+MARKS_MAX: Final = 256
+"""Marks that a session keeps. A join that more leaves overtake is refused, and the client sends it again."""
+SWEPT_MAX: Final = 4
+"""Groups that one join checks for expired sessions. More than one, so that they are deleted faster than they are created."""
 # Redis 6 has no acl_check_cmd, so there a missing permission shows only when the command is used. Redis 8.8
 # also checks the number of arguments: `arguments` lists it for the commands that do not take two.
 _RIGHTS: Final = """
@@ -46,14 +53,17 @@ local function lacks(commands)
     end
 end
 """
-_PRELUDE: Final = """
+_PRELUDE: Final = (
+    f"local MARKS_MAX, SWEPT_MAX = {MARKS_MAX}, {SWEPT_MAX}"
+    """
 local P = string.sub(KEYS[1], 1, -5)
 local call = redis.call
-local meta = call('HMGET', KEYS[1], 'uuid', 'format', 'incarnation', 'revision')
+local meta = call('HMGET', KEYS[1], 'uuid', 'format', 'incarnation', 'revision', 'floor', 'forgotten')
+local floor, forgotten = meta[5] or '0', meta[6] or '0'
 local fresh = not meta[1]
 if fresh then meta = {ARGV[1], '1', '0', '0'} end
 local incarnation = meta[3]
-local function answer(...) return {table.concat(meta, ' '), ...} end
+local function answer(...) return {table.concat(meta, ' ', 1, 4), ...} end
 local function pad(text) return string.rep('0', 19 - #text) .. text end
 local function count(key, field) return string.format('%.0f', call('HINCRBY', key, field, 1)) end
 local function moved()
@@ -62,33 +72,64 @@ local function moved()
     fresh = false
     meta[4] = count(KEYS[1], 'revision')
 end
+local function now()
+    local time = call('TIME')
+    return time[1] .. string.rep('0', 6 - #time[2]) .. time[2]
+end
 local function wake(group) call('PUBLISH', P .. 'wake', group) end
 local function counted(group)
     moved()
-    return count(P .. 'g:' .. group, 'changes')
+    local changes = count(P .. 'g:' .. group, 'changes')
+    if changes ~= '1' then return changes end
+    -- The group may have existed before. The revision is above all of its earlier counts
+    call('HSET', P .. 'g:' .. group, 'changes', meta[4])
+    return meta[4]
 end
 local function changed(group)
     wake(group)
     return counted(group)
 end
-local function changes(group) return call('HGET', P .. 'g:' .. group, 'changes') or '0' end
+local function changes(group) return call('HGET', P .. 'g:' .. group, 'changes') or '-' .. forgotten end
+local function forget(group)
+    if call('PTTL', P .. 'n:' .. group) == -2 then
+        local last = call('HGET', P .. 'g:' .. group, 'last') or '0'
+        -- Releases up to 0.2.0 ignore the floor and take the clock, so `last` stays until the clock has passed it
+        if pad(last) >= pad(now()) then return call('ZADD', P .. 'due', math.ceil(last / 1000), group) end
+        if pad(last) > pad(floor) then floor = last end
+        forgotten = meta[4]
+        call('HSET', KEYS[1], 'floor', floor, 'forgotten', forgotten)
+        call('DEL', P .. 'g:' .. group, P .. 'v:' .. group)
+    end
+    call('ZREM', P .. 'due', group)
+end
+local function mark(key, group)
+    if call('HSET', key, 'l:' .. group, meta[4]) == 0 then return end
+    local place = 'r:' .. call('HINCRBY', key, 'marks', 1) % MARKS_MAX
+    local oldest = call('HGET', key, place)
+    if oldest then
+        local marks = call('HMGET', key, 'l:' .. oldest, 'left')
+        if pad(marks[1] or '0') > pad(marks[2] or '0') then call('HSET', key, 'left', marks[1]) end
+        call('HDEL', key, 'l:' .. oldest)
+    end
+    call('HSET', key, place, group)
+end
 local function lives(group, entry)
     local revision = call('HGET', P .. 's:' .. string.sub(entry, 21), 'g:' .. group)
     return revision and pad(revision) == string.sub(entry, 1, 19)
 end
-local function drop(group, entry)
+local function drop(group, entry, living)
     local session = string.sub(entry, 21)
-    local living = lives(group, entry)
     local ended = not living and not call('HGET', P .. 's:' .. session, 'ttl')
     wake(group)
     if living then
         call('HDEL', P .. 's:' .. session, 'g:' .. group)
         moved()  -- before the mark is set, so that every later answer has a revision that is not below the mark
-        call('HSET', P .. 's:' .. session, 'l:' .. group, meta[4])
+        mark(P .. 's:' .. session, group)
     end
     if living or ended then call('HDEL', P .. 'v:' .. group, session) end
     call('ZREM', P .. 'm:' .. group, entry)
     counted(group)
+    if call('PTTL', P .. 'm:' .. group) == -2 then forget(group) end
 end
 local function living(group, place)
     while true do
@@ -112,21 +153,37 @@ local function beside(group, name)
     if name then return call('HGET', P .. 'n:' .. group, name) or '0', call('HGET', P .. 'c:' .. group, name) end
 end
 """
+)
 _JOIN: Final = """
+local lasts
 local function found(session, group, since)
-    local fields = call('HMGET', P .. 's:' .. session, 'incarnation', 'g:' .. group, 'l:' .. group)
+    local fields = call('HMGET', P .. 's:' .. session, 'incarnation', 'g:' .. group, 'l:' .. group, 'left', 'lasts')
     if not fields[1] then return 'session' end
     if fields[1] ~= incarnation then return 'incarnation' end
     -- The client may have given up this join and left since. A member now would block the group: no process would claim for it
-    if not fields[2] and pad(fields[3] or '0') > pad(since) then return 'left' end
+    if not fields[2] and pad(fields[3] or fields[4] or '0') > pad(since) then return 'left' end
+    lasts = fields[5]
     return 'ok', fields[2]
 end
+local function sweep(time)
+    for _ = 1, SWEPT_MAX do
+        local due = call('ZRANGE', P .. 'due', 0, 0, 'WITHSCORES')
+        if not due[1] or tonumber(due[2]) > time then return end
+        local front = first(due[1])
+        if front then call('ZADD', P .. 'due', time + left(front) + 1, due[1]) else forget(due[1]) end
+    end
+end
 local function join(session, group, value)
-    local row, time, changes = P .. 'g:' .. group, call('TIME'), changed(group)
-    local revision, last = time[1] .. string.rep('0', 6 - #time[2]) .. time[2], call('HGET', row, 'last') or '0'
+    local row, revision = P .. 'g:' .. group, now()
+    local time = math.floor(revision / 1000)
+    sweep(time)
+    local changes, last = changed(group), call('HGET', row, 'last') or '0'
+    call('ZADD', P .. 'due', time + lasts, group)
+    if pad(floor) > pad(last) then last = floor end
     if pad(revision) > pad(last) then
         call('HSET', row, 'last', revision)
     else
+        call('HSET', row, 'last', last)
         call('HINCRBY', row, 'last', 1)
         revision = call('HGET', row, 'last')
     end
@@ -234,7 +291,7 @@ local key = KEYS[2]
 local fields = call('HGETALL', key)
 for at = 1, #fields, 2 do
     local group = string.match(fields[at], '^g:(.*)$')
-    if group then drop(group, pad(fields[at + 1]) .. ':' .. ARGV[2]) end
+    if group then drop(group, pad(fields[at + 1]) .. ':' .. ARGV[2], true) end
 end
 return answer(call('DEL', key))
 """,
@@ -304,7 +361,7 @@ REMOVE: Final = _script(
     """
 local mine = find(ARGV[2], ARGV[3])
 if not mine then return answer(0) end
-drop(ARGV[2], mine)
+drop(ARGV[2], mine, true)
 return answer(1)
 """,
     "gmv",
@@ -366,6 +423,49 @@ end
 return answer('ok', version)
 """,
     "gmcn",
+)
+
+# cursor, pattern, count. Writes nothing, and omits the groups that this user may not read
+LIST: Final = _script(
+    """
+local page, groups = call('SCAN', ARGV[2], 'MATCH', P .. 'g:' .. ARGV[3], 'COUNT', ARGV[4]), {}
+for _, key in ipairs(page[2]) do
+    local group = string.sub(key, #P + 3)
+    local versions = redis.pcall('HGETALL', P .. 'n:' .. group)
+    if not versions.err then
+        local names = {group}
+        for at = 1, #versions, 2 do table.insert(names, versions[at]) end
+        table.insert(groups, names)
+    elseif not (string.find(versions.err, 'ACL failure') or string.find(versions.err, "can't access")) then
+        return versions
+    end
+end
+return answer(page[1], groups)
+"""
+)
+
+# group, then per cell: name and expected version
+PRUNE: Final = _script(
+    """
+local group = ARGV[2]
+for _, entry in ipairs(call('ZRANGE', P .. 'm:' .. group, 0, -1)) do
+    if lives(group, entry) then return answer(0) end
+end
+for at = 3, #ARGV, 2 do
+    if (call('HGET', P .. 'n:' .. group, ARGV[at]) or '0') ~= ARGV[at + 1] then return answer(0) end
+end
+if call('PTTL', P .. 'g:' .. group) == -2 and call('PTTL', P .. 'n:' .. group) == -2 then return answer(1) end
+wake(group)
+call('DEL', P .. 'm:' .. group, P .. 'v:' .. group)
+for at = 3, #ARGV, 2 do
+    call('HDEL', P .. 'c:' .. group, ARGV[at])
+    call('HDEL', P .. 'n:' .. group, ARGV[at])
+end
+counted(group)
+forget(group)
+return answer(1)
+""",
+    "gmvcn",
 )
 
 BUMP: Final = _script(

@@ -16,25 +16,43 @@ PROBE_EVERY_S: Final = 1.0
 
 def wakeups(settings: RedisSettings) -> Wakeups:
     async def listen(ready: Ready, wake: Wake) -> None:
-        link = RedisConnection(settings, settings.host, settings.port)
-        await link.open()
+        link = await subscribe(settings)
         try:
-            await link.ask("SUBSCRIBE", "{" + settings.namespace + "}wake")
             ready()
             while True:
-                said = await link.hear(PROBE_EVERY_S)
-                if said is None:
-                    try:
-                        said = await link.ask("PING")  # the answer, or a message that came just before it
-                    except ErrorReply:  # such as a full disk: the connection works, and only that was tested
-                        continue
-                if said[0] == b"message":
-                    wake(said[2].decode())
-        except OutcomeUnknown as error:
-            raise EngineUnavailable(str(error)) from error
-        except ErrorReply as error:
-            raise translated(error, settings) from error
+                wake(await next_change(link))
         finally:
             link.close()
 
     return Wakeups(listen, poll_s=LOOK_EVERY_S)
+
+
+async def subscribe(settings: RedisSettings) -> RedisConnection:
+    """Open a connection that receives every later change. The caller closes it. Raises EngineUnavailable, NotAllowed."""
+    link = RedisConnection(settings, settings.host, settings.port)
+    await link.open()
+    try:
+        await link.ask("SUBSCRIBE", "{" + settings.namespace + "}wake")
+    except OutcomeUnknown as error:
+        raise EngineUnavailable(str(error)) from error
+    except BaseException as error:
+        link.close()
+        if isinstance(error, ErrorReply):
+            raise translated(error, settings) from error
+        raise
+    return link
+
+
+async def next_change(link: RedisConnection) -> str:
+    """Wait for the name of a group that changed. Raises EngineUnavailable."""
+    while True:
+        said = await link.hear(PROBE_EVERY_S)
+        if said is None:
+            try:
+                said = await link.ask("PING")  # the answer, or a message that came just before it
+            except ErrorReply:  # such as a full disk: the connection works, and only that was tested
+                continue
+            except OutcomeUnknown as error:
+                raise EngineUnavailable(str(error)) from error
+        if said[0] == b"message":
+            return str(said[2].decode())
