@@ -12,6 +12,7 @@ records nothing, and no tick is recorded twice. What that guarantees depends on 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from datetime import tzinfo
@@ -21,6 +22,7 @@ from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import IncarnationChanged, InvalidInput, MemberGone, NotFirst, VersionConflict
 from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.rules.scheduled import SCHEDULE_CELL
 from incumbent.leadership.term import Term
 from incumbent.recipes.cron import cron_ticks
 from incumbent.recipes.ticks import Mark, Missed, Policy, Tick, Ticks, decode, due, encode, every, next_after
@@ -29,7 +31,7 @@ from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
-CELL: Final = "last-tick"
+CELL: Final = SCHEDULE_CELL
 LOOK_S_MAX: Final = 1.0
 """A waiting leader reads the wall clock at least this often, because the clock may be set and the host suspended."""
 LOOK_S_MIN: Final = 0.001
@@ -124,7 +126,7 @@ class Schedule:
         """Do the ticks of one term, until another process writes the record."""
         cell = await self._read()
         if cell.value is None:
-            if await self._write(term, cell.version, self._wall()) is None:
+            if await self._write(term, cell.version, self._wall(), ran=False) is None:
                 await asyncio.sleep(RETRY_S)
             return
         last, version = decode(cell.value).at, cell.version
@@ -159,9 +161,12 @@ class Schedule:
     async def _read(self) -> Cell:
         return await self._context.ask(lambda: self._context.engine.read_cell(self._election.name, CELL))
 
-    async def _write(self, term: Term, version: int, at: float) -> int | None:
+    async def _write(self, term: Term, version: int, at: float, *, ran: bool = True) -> int | None:
         """Record the tick over that version. Returns the new version, or None if the record was not written: then read it again."""
-        value = encode(Mark(at, term.token))
+        following = self._ticks(at)
+        value = encode(
+            Mark(at, term.token), by=term.candidate, ran=ran, next=following if following < math.inf else None
+        )
         write = CellWrite(CELL, value, version)
         try:
             (cell,) = await self._context.ask(

@@ -105,9 +105,9 @@ def due(ticks: Ticks, last: float, now: float, policy: Policy) -> Tick | None:
     return found[0] if found else None
 
 
-def encode(mark: Mark) -> bytes:
-    """Encode the record. The token is text, because JSON numbers lose bits above 2**53."""
-    return json.dumps({"at": mark.at, "token": str(mark.token)}, separators=(",", ":")).encode()
+def encode(mark: Mark, **details: object) -> bytes:
+    """Encode the record, with `details` that only listings read. The token is text, because JSON numbers lose bits above 2**53."""
+    return json.dumps({"at": mark.at, "token": str(mark.token), **details}, separators=(",", ":")).encode()
 
 
 def decode(value: bytes) -> Mark:

@@ -4,6 +4,7 @@ A run is due one period after the last one, less a tolerance. Fixed slots such a
 work: hosts that start around a slot's boundary would run the job twice, and then miss the next slot.
 
 The record is the election's cell `last-runs`: ``{"runs":[SECONDS,…],"token":"N","polled":false}``.
+The optional keys `period` and `by` are for listings.
 """
 
 from __future__ import annotations
@@ -18,12 +19,13 @@ from typing import Final
 from incumbent.engines.api import CellWrite, Claimed
 from incumbent.errors import IncarnationChanged, InvalidInput, MemberGone, NotFirst, VersionConflict
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.rules.scheduled import ONCE_PER_CELL
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")
 
-CELL: Final = "last-runs"
+CELL: Final = ONCE_PER_CELL
 TOLERANCE_PARTS: Final = 4
 TOLERANCE_S_MAX: Final = 2 * 3600.0
 """Covers the 23-hour day on which daylight saving time begins, with an hour to spare."""
@@ -38,16 +40,21 @@ class RunRecord:
     runs: tuple[float, ...] = ()  # Unix times, the most recently recorded first
     token: int = 0  # of the leader that recorded the first of them
     polled: bool = False  # whether a start was skipped in the middle of the period since then
+    period: float | None = None
+    by: str | None = None  # the candidate that started the last run
 
     def encode(self) -> bytes:
         content = {"runs": self.runs, "token": str(self.token), "polled": self.polled}
+        if self.period is not None:
+            content |= {"period": self.period, "by": self.by}
         return json.dumps(content, separators=(",", ":")).encode()
 
     @classmethod
     def decode(cls, value: bytes) -> RunRecord:
         try:
             content = json.loads(value)
-            return cls(tuple(map(float, content["runs"])), int(content["token"]), bool(content["polled"]))
+            runs, token = tuple(map(float, content["runs"])), int(content["token"])
+            return cls(runs, token, bool(content["polled"]), content.get("period"), content.get("by"))
         except (ValueError, KeyError, TypeError) as error:
             raise InvalidInput(
                 "--once-per", f"the cell {CELL} contains other data", "use another election name"
@@ -105,7 +112,8 @@ class OncePer:
                 return False
             runs = (self._time_to_record(record), *record.runs)[:RUNS_MAX]
             try:
-                await self._write(RunRecord(runs, term.token), version, term.claimed)
+                recorded = RunRecord(runs, term.token, period=self._period, by=term.candidate)
+                await self._write(recorded, version, term.claimed)
             except VersionConflict:
                 continue
             except (NotFirst, MemberGone, IncarnationChanged) as error:
