@@ -71,10 +71,14 @@ class Nodes:
 
     def metric(self, name: str, metric: str) -> float:
         """One figure of a node's, as a scraper gets it."""
+        return self.metrics(name)[metric]
+
+    def metrics(self, name: str) -> dict[str, float]:
         host, port = self.http[name]
         with urllib.request.urlopen(f"http://{host}:{port}/metrics", timeout=ASK_TIMEOUT_S) as answer:
             lines = answer.read().decode().splitlines()
-        return next(float(line.split()[1]) for line in lines if line.startswith(f"{metric} "))
+        samples = (line.rpartition(" ") for line in lines if not line.startswith("#"))
+        return {sample: float(value) for sample, _, value in samples}
 
     def signal(self, name: str, number: signal.Signals) -> None:
         self.processes[name].send_signal(number)

@@ -26,12 +26,14 @@ from incumbent.errors import IncumbentError, OutcomeUnknown
 from incumbent.kv.api import PutKey, Range
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.client.operator import Operator
+from incumbent.voter.loop.metrics import BUCKETS_MS
 
 MIB: Final = 1024 * 1024
 VALUE_BYTES: Final = 256 * 1024
 TIMEOUT_S: Final = 600.0
 SETTLE_S: Final = 3.0
 SILENCE: Final = "incumbent_voter_leader_silence_seconds_max"
+SILENCES: Final = "incumbent_voter_leader_silence_duration_seconds"
 NO_OTHERS: Final = ("--snapshot-entries", "1000000", "--snapshot-bytes", str(1 << 40))
 """The snapshots that are asked for are the only ones."""
 
@@ -90,6 +92,18 @@ async def put(client: ClusterClient, key: bytes, value: bytes) -> None:
             return
 
 
+def longest_silence_s(nodes: Nodes, name: str, seen: dict[tuple[int, int], float]) -> float:
+    """An upper bound for the time since the last call: the gauge covers a minute, so the histogram narrows it."""
+    figures, pid = nodes.metrics(name), nodes.processes[name].pid
+    longest_s = figures[SILENCE]
+    for ms in BUCKETS_MS:
+        longer = figures[f"{SILENCES}_count"] - figures[f'{SILENCES}_bucket{{le="{ms / 1000}"}}']
+        if longer == seen.get((pid, ms), 0):
+            longest_s = min(longest_s, ms / 1000)
+        seen[pid, ms] = longer
+    return longest_s
+
+
 async def measure(directory: Path, mib: int) -> dict[str, Any]:
     async with running(directory, options=NO_OTHERS) as nodes:
         client, pulse = nodes.client(), nodes.client()
@@ -99,12 +113,13 @@ async def measure(directory: Path, mib: int) -> dict[str, Any]:
         pulsing = [asyncio.create_task(gaps.run()) for gaps in (reads, writes)]
         await asyncio.sleep(2.0)
         found: dict[str, Any] = {"state_mib": mib}
+        seen: dict[tuple[int, int], float] = {}
 
         async def note(what: str) -> None:
             found[f"{what}_longest_read_gap_ms"] = reads.since()
             found[f"{what}_longest_write_gap_ms"] = writes.since()
             for name in nodes.processes.keys() - {leader}:
-                silence_s = await asyncio.to_thread(nodes.metric, name, SILENCE)
+                silence_s = await asyncio.to_thread(longest_silence_s, nodes, name, seen)
                 which = "receiver" if name == replaced else "follower"
                 found[f"{what}_longest_silence_at_a_{which}_ms"] = round(1000 * silence_s, 1)
 

@@ -13,11 +13,13 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import TimeoutError as Late
 from http import HTTPStatus
+from itertools import accumulate
 from typing import Any, Final
 
 from incumbent.consensus.api import CAMPAIGN_NOTES, SERVING_NOTE
 from incumbent.server.http import JSON, TEXT, Page, PageAnswer, Pages
 from incumbent.system.clock import BoottimeClock
+from incumbent.voter.loop.metrics import BUCKETS_MS, Timings
 from incumbent.voter.serving.operator_server import described
 from incumbent.voter.voter import Voter
 
@@ -43,9 +45,14 @@ METRICS: Final = {
     "incumbent_voter_leaderless_seconds_total": ("counter", "time without a leader that this voter knew"),
     "incumbent_voter_leader_silence_seconds_max": (
         "gauge",
-        "the longest time in which this follower heard nothing of its leader, since the last scrape",
+        "the longest time in which this follower heard nothing of its leader, in the last minute",
     ),
-    "incumbent_voter_fsync_seconds_max": ("gauge", "the longest write since the last scrape"),
+    "incumbent_voter_leader_silence_duration_seconds": (
+        "histogram",
+        "time between two messages of the leader",
+    ),
+    "incumbent_voter_fsync_duration_seconds": ("histogram", "the duration of writes"),
+    "incumbent_voter_fsync_seconds_max": ("gauge", "the longest write in the last minute"),
     "incumbent_voter_fsync_seconds_total": ("counter", "time spent in writes"),
     "incumbent_voter_fsyncs_total": ("counter", "writes"),
     "incumbent_voter_commands_total": ("counter", "commands asked of this voter"),
@@ -110,8 +117,8 @@ def exposition(voter: Voter) -> Iterator[str]:
     replica, metrics, counts = status.driver.node.replica, status.driver.metrics, status.driver.counts
     now_ns = BoottimeClock().now_ns()
     values: dict[str, Any] = {
-        "incumbent_voter_leads": float(replica.serving),
-        "incumbent_voter_has_leader": float(replica.leader is not None),
+        "incumbent_voter_leads": int(replica.serving),
+        "incumbent_voter_has_leader": int(replica.leader is not None),
         "incumbent_voter_term": replica.term,
         "incumbent_voter_commit_index": replica.commit,
         "incumbent_voter_applied_index": replica.applied,
@@ -126,10 +133,12 @@ def exposition(voter: Voter) -> Iterator[str]:
         "incumbent_voter_elections_total": sum(counts.get(code, 0) for code in CAMPAIGN_NOTES),
         "incumbent_voter_terms_led_total": counts.get(SERVING_NOTE, 0),
         "incumbent_voter_leaderless_seconds_total": metrics.leaderless_ns_at(now_ns) / 1e9,
-        "incumbent_voter_leader_silence_seconds_max": metrics.take_longest_silence_ns() / 1e9,
-        "incumbent_voter_fsync_seconds_max": metrics.take_longest_write_ns() / 1e9,
-        "incumbent_voter_fsync_seconds_total": metrics.writes_ns / 1e9,
-        "incumbent_voter_fsyncs_total": metrics.writes,
+        "incumbent_voter_leader_silence_seconds_max": metrics.silences.peak_ns(now_ns) / 1e9,
+        "incumbent_voter_leader_silence_duration_seconds": metrics.silences,
+        "incumbent_voter_fsync_duration_seconds": metrics.writes,
+        "incumbent_voter_fsync_seconds_max": metrics.writes.peak_ns(now_ns) / 1e9,
+        "incumbent_voter_fsync_seconds_total": metrics.writes.total_ns / 1e9,
+        "incumbent_voter_fsyncs_total": sum(metrics.writes.counts),
         "incumbent_voter_commands_total": metrics.commands,
         "incumbent_voter_reads_total": metrics.reads,
         "incumbent_voter_renewals_total": metrics.renewals,
@@ -146,8 +155,18 @@ def exposition(voter: Voter) -> Iterator[str]:
         if isinstance(value, dict):
             label = "event" if name.endswith("events_total") else "reason"
             yield from (f'{name}{{{label}="{which}"}} {count}' for which, count in sorted(value.items()))
+        elif isinstance(value, Timings):
+            yield from _histogram(name, value)
         else:
-            yield f"{name} {value:g}" if isinstance(value, float) else f"{name} {value}"
+            yield f"{name} {value}"
+
+
+def _histogram(name: str, timings: Timings) -> Iterator[str]:
+    bounds = [*(str(ms / 1000) for ms in BUCKETS_MS), "+Inf"]
+    for bound, count in zip(bounds, accumulate(timings.counts), strict=True):
+        yield f'{name}_bucket{{le="{bound}"}} {count}'
+    yield f"{name}_sum {timings.total_ns / 1e9}"
+    yield f"{name}_count {sum(timings.counts)}"
 
 
 def _those(counts: Mapping[str, int], kind: str) -> dict[str, int]:

@@ -343,7 +343,7 @@ class Driver:
         else:
             write = asyncio.get_running_loop().run_in_executor(self._disk, self._write, record)
             took_ns = await self._meanwhile(write)
-        self._metrics.written(took_ns)
+        self._metrics.writes.add(took_ns, self._clock.now_ns())
         if self._may_write_in_loop:
             self._write_policy.took(took_ns)
 

@@ -2,8 +2,39 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from bisect import bisect_left
+from collections import Counter, deque
 from dataclasses import dataclass, field
+from typing import Final
+
+BUCKETS_MS: Final = (1, 2, 5, 10, 25, 50, 75, 100, 150, 200, 300, 500, 1000, 2500, 10_000)
+PEAK_S: Final = 60
+"""How long a peak is reported. Scraping at least this often misses none."""
+_BUCKETS_NS: Final = tuple(ms * 1_000_000 for ms in BUCKETS_MS)
+_NS_PER_S: Final = 1_000_000_000
+
+
+class Timings:
+    """A histogram of durations, and their recent peak. Reading changes neither."""
+
+    def __init__(self) -> None:
+        self.counts = [0] * (len(BUCKETS_MS) + 1)  # the last is for durations above all buckets
+        self.total_ns = 0
+        self._peaks = deque[tuple[int, int]](maxlen=PEAK_S + 1)  # a second, and its longest duration
+
+    def add(self, duration_ns: int, now_ns: int) -> None:
+        self.counts[bisect_left(_BUCKETS_NS, duration_ns)] += 1
+        self.total_ns += duration_ns
+        second = now_ns // _NS_PER_S
+        if not self._peaks or self._peaks[-1][0] != second:
+            self._peaks.append((second, duration_ns))
+        elif duration_ns > self._peaks[-1][1]:
+            self._peaks[-1] = (second, duration_ns)
+
+    def peak_ns(self, now_ns: int) -> int:
+        """The longest duration that ended in the last PEAK_S seconds."""
+        oldest = now_ns // _NS_PER_S - PEAK_S
+        return max((longest for second, longest in self._peaks if second >= oldest), default=0)
 
 
 @dataclass(slots=True)
@@ -13,36 +44,19 @@ class DriverMetrics:
     renewals: int = 0  # sent to this voter
     commands: int = 0  # sent to this voter
     reads: int = 0  # sent to this voter
-    writes: int = 0  # records made durable
-    writes_ns: int = 0  # the time that they took
-    longest_write_ns: int = 0  # since `take_longest_write_ns`
-    longest_silence_ns: int = 0  # of the leader, while it was one, since `take_longest_silence_ns`
+    writes: Timings = field(default_factory=Timings)  # of the records that were made durable
+    silences: Timings = field(default_factory=Timings)  # between two messages of the same leader
     heard_ns: int | None = (
         None  # when the leader's last message arrived; None without a leader, or before its first message
     )
     leaderless_ns: int = 0  # the time without a known leader, up to the last change
     leaderless_since_ns: int | None = None  # None while a leader is known
 
-    def written(self, duration_ns: int) -> None:
-        self.writes += 1
-        self.writes_ns += duration_ns
-        self.longest_write_ns = max(self.longest_write_ns, duration_ns)
-
-    def take_longest_write_ns(self) -> int:
-        """The longest write since the last call."""
-        longest, self.longest_write_ns = self.longest_write_ns, 0
-        return longest
-
     def heard(self, now_ns: int) -> None:
         """A message of the leader arrived."""
         if self.heard_ns is not None:
-            self.longest_silence_ns = max(self.longest_silence_ns, now_ns - self.heard_ns)
+            self.silences.add(now_ns - self.heard_ns, now_ns)
         self.heard_ns = now_ns
-
-    def take_longest_silence_ns(self) -> int:
-        """The longest silence of a leader since the last call."""
-        longest, self.longest_silence_ns = self.longest_silence_ns, 0
-        return longest
 
     def led(self, *, known: bool, now_ns: int) -> None:
         """Another leader is known, or none."""
