@@ -1,0 +1,154 @@
+"""The dashboard's HTTP routes: the page, its event stream, and the operations."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from http import HTTPStatus
+from pathlib import Path
+from typing import Annotated, Final, Literal, TypeAlias, TypeVar
+
+import msgspec
+from starlette.applications import Starlette
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import JSONResponse, Response, StreamingResponse
+from starlette.routing import Route
+
+from incumbent.dashboard.feed import EventFeed, ViewQuery
+from incumbent.errors import IncumbentError, InvalidInput, OutcomeUnknown
+from incumbent.leadership.election import Election
+from incumbent.leadership.rules.control import REASON_CHARS_MAX
+from incumbent.leadership.support.engine_status import in_words
+from incumbent.leadership.support.environment import TRANSIENT
+from incumbent.system.clock import wall_ms
+from incumbent.text import get_logger
+
+logger = get_logger("incumbent.dashboard")
+
+T = TypeVar("T")
+
+STATIC: Final = Path(__file__).parent / "static"
+MEDIA_TYPES: Final = {
+    ".html": "text/html",
+    ".css": "text/css",
+    ".js": "text/javascript",
+    ".svg": "image/svg+xml",
+}
+VIEWERS_MAX: Final = 500
+BODY_BYTES_MAX: Final = 16 * 1024
+SEARCH_CHARS_MAX: Final = 200
+OPERATION_S_MAX: Final = 45.0
+
+
+class OperationRequest(msgspec.Struct, frozen=True):
+    election: str
+    verb: Literal["pause", "resume", "drain", "undrain", "handover"]
+    reason: Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)]
+    candidate: str | None = None
+
+
+class _FaultRequest(msgspec.Struct):
+    node: str
+    fault: str
+
+
+Operate: TypeAlias = Callable[[Election, OperationRequest, str], Awaitable[tuple[bool, str]]]
+"""Carries out a user's request. Returns whether it succeeded, and the result in words."""
+
+
+def build_app(feed: EventFeed, operate: Operate | None) -> Starlette:
+    async def events(request: Request) -> Response:
+        if feed.viewers >= VIEWERS_MAX:
+            return _result(f"The limit of {VIEWERS_MAX} viewers is reached.", HTTPStatus.SERVICE_UNAVAILABLE)
+        headers = {"X-Accel-Buffering": "no"}  # or nginx would hold events back
+        return StreamingResponse(
+            feed.events(_query(request)), headers=headers, media_type="text/event-stream"
+        )
+
+    async def operations(request: Request) -> Response:
+        if operate is None or request.user is None:
+            return _result(
+                "This dashboard is read-only. Start it with --allow-changes.", HTTPStatus.FORBIDDEN
+            )
+        return await _carry_out(feed, operate, await _body(request, OperationRequest), request.user)
+
+    async def demo(request: Request) -> Response:
+        if feed.sources.demo is None:
+            return _result("This is not the demo.", HTTPStatus.NOT_FOUND)
+        asked = await _body(request, _FaultRequest)
+        await feed.sources.demo.apply(asked.node, asked.fault)
+        feed.reader.index.notify()
+        return _result("done")
+
+    async def invalid(_: Request, error: Exception) -> Response:
+        return _result(str(error), HTTPStatus.BAD_REQUEST)
+
+    routes = [
+        _file("/", STATIC / "index.html"),
+        *(_file(f"/static/{path.name}", path) for path in STATIC.iterdir() if path.suffix in MEDIA_TYPES),
+        Route("/api/events", events),
+        Route("/api/operations", operations, methods=["POST"]),
+        Route("/api/demo", demo, methods=["POST"]),
+    ]
+    return Starlette(routes=routes, exception_handlers={IncumbentError: invalid, ClientDisconnect: invalid})
+
+
+async def _carry_out(feed: EventFeed, operate: Operate, asked: OperationRequest, user: str) -> Response:
+    reader = feed.reader
+    if not asked.reason.strip():
+        raise InvalidInput("reason", "is empty", "say why you are making this change")
+    if asked.candidate is None and asked.verb in ("drain", "undrain"):
+        raise InvalidInput("candidate", "is missing", "name one")
+    if asked.election not in reader.index.names:
+        return _result("The dashboard does not know this election.", HTTPStatus.NOT_FOUND)
+    if reader.cluster is None:
+        return _result("The engine is unreachable. Nothing was changed.", HTTPStatus.SERVICE_UNAVAILABLE)
+    what = f"{asked.verb} {asked.candidate or ''}".rstrip()
+    logger.info("%s requests %s on %s: %s", user, what, asked.election, asked.reason)
+    try:
+        async with asyncio.timeout(OPERATION_S_MAX):
+            ok, text = await operate(reader.cluster.election(asked.election), asked, user)
+    except (OutcomeUnknown, *TRANSIENT) as error:  # an earlier step of the operation may have taken effect
+        ok, text = False, f"not confirmed, but it may have happened ({in_words(error)})"
+    except IncumbentError as error:
+        ok, text = False, in_words(error)
+    logger.info("%s on %s: %s", what, asked.election, text)
+    reader.refresh(asked.election)
+    feed.record(
+        asked.election, {"at": wall_ms(), "user": user, "what": what, "reason": asked.reason, "result": text}
+    )
+    return JSONResponse({"ok": ok, "text": text})
+
+
+def _file(url: str, path: Path) -> Route:
+    content = path.read_bytes()
+
+    async def respond(_: Request) -> Response:
+        return Response(content, media_type=MEDIA_TYPES[path.suffix])
+
+    return Route(url, respond)
+
+
+def _query(request: Request) -> ViewQuery:
+    given = request.query_params
+    view, offset = given.get("view", "overview"), given.get("offset", "")[:9]
+    if view != "overview":
+        return ViewQuery(view, given.get("name", ""))
+    search = given.get("q", "")[:SEARCH_CHARS_MAX]
+    return ViewQuery(view, "", search, given.get("state", ""), int(offset) if offset.isdecimal() else 0)
+
+
+async def _body(request: Request, kind: type[T]) -> T:
+    body = b""
+    async for chunk in request.stream():
+        body += chunk
+        if len(body) > BODY_BYTES_MAX:
+            raise InvalidInput("body", "is too large", f"send at most {BODY_BYTES_MAX} bytes")
+    try:
+        return msgspec.json.decode(body, type=kind)
+    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        raise InvalidInput("body", f"is not valid ({error})", "correct it") from error
+
+
+def _result(text: str, status: HTTPStatus = HTTPStatus.OK) -> Response:
+    return JSONResponse({"ok": status is HTTPStatus.OK, "text": text}, status)

@@ -1,0 +1,114 @@
+"""Checks where and for whom the dashboard may listen, and runs it on uvicorn."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Final
+
+import uvicorn
+
+from incumbent.dashboard.app import Operate, build_app
+from incumbent.dashboard.feed import EventFeed, FeedSources
+from incumbent.dashboard.reader import SharedReader
+from incumbent.dashboard.security import RequestGate
+from incumbent.errors import InvalidInput
+from incumbent.net.address import Address, is_loopback, show_address
+from incumbent.text import get_logger
+
+logger = get_logger("incumbent.dashboard")
+
+CONNECTIONS_MAX: Final = 900
+SHUTDOWN_S_MAX: Final = 3
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DashboardSettings:
+    """Raises InvalidInput for a combination that is not safe."""
+
+    listen: Address
+    users: Mapping[str, str] = field(default_factory=dict, repr=False)
+    hosts: Sequence[str] = ()
+    operate: Operate | None = None
+    tls_certificate: str | None = None
+    tls_key: str | None = None
+
+    def __post_init__(self) -> None:
+        fix = "give --credentials-file, a file with lines user:password"
+        if not self.users and not is_loopback(self.listen[0]):
+            raise InvalidInput("--listen", f"{self.listen[0]} is not loopback, so it needs credentials", fix)
+        if not self.users and self.hosts:
+            raise InvalidInput("--allow-host", "needs credentials", fix)
+        if not self.users and self.operate is not None:
+            raise InvalidInput("--allow-changes", "needs credentials", fix)
+        if (self.tls_certificate is None) != (self.tls_key is None):
+            raise InvalidInput("--tls-certificate", "and --tls-key belong together", "give both")
+
+
+class _EmbeddedUvicorn(uvicorn.Server):
+    @contextmanager
+    def capture_signals(self) -> Iterator[None]:
+        """The caller handles signals, and cancels `serve`."""
+        yield
+
+
+async def serve(
+    reader: SharedReader,
+    sources: FeedSources,
+    settings: DashboardSettings,
+    on_listening: Callable[[str], None],
+) -> None:
+    """Serve until cancelled. `on_listening` receives the page's URL. Raises InvalidInput and Unsupported."""
+    host = settings.listen[0]
+    feed = EventFeed(reader, sources, operations=settings.operate is not None)
+    config = uvicorn.Config(
+        RequestGate(build_app(feed, settings.operate), hosts=(host, *settings.hosts), users=settings.users),
+        ws="none",
+        lifespan="off",
+        log_config=None,
+        log_level="warning",
+        server_header=False,
+        proxy_headers=False,
+        limit_concurrency=CONNECTIONS_MAX,
+        timeout_graceful_shutdown=SHUTDOWN_S_MAX,
+        ssl_certfile=settings.tls_certificate,
+        ssl_keyfile=settings.tls_key,
+    )
+    try:
+        config.load()
+    except OSError as error:
+        raise InvalidInput(
+            "--tls-certificate", f"or its key cannot be loaded: {error}", "give PEM files"
+        ) from error
+    if not is_loopback(host) and not config.is_ssl:
+        logger.warning("passwords cross the network unencrypted; use --tls-certificate, or a proxy with TLS")
+    server = _EmbeddedUvicorn(config)
+    with _bind(settings.listen) as listener:
+        serving, feeding = asyncio.create_task(server.serve([listener])), asyncio.create_task(feed.run())
+        try:
+            address = show_address((host, listener.getsockname()[1]))
+            on_listening(f"{'https' if config.is_ssl else 'http'}://{address}/")
+            for ended in (await asyncio.wait((serving, feeding), return_when=asyncio.FIRST_COMPLETED))[0]:
+                ended.result()
+        finally:
+            feed.close()
+            feeding.cancel()
+            while not server.started and not serving.done():  # noqa: ASYNC110
+                await asyncio.sleep(0)  # uvicorn skips its shutdown if told to exit during its start
+            server.should_exit = True
+            await asyncio.wait((serving, feeding))
+
+
+def _bind(address: Address) -> socket.socket:
+    try:
+        listener = socket.create_server(
+            address, family=socket.AF_INET6 if ":" in address[0] else socket.AF_INET
+        )
+    except OSError as error:
+        problem = f"{show_address(address)} cannot be bound: {error.strerror}"
+        raise InvalidInput("--listen", problem, "use a free address") from error
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # accepted connections inherit it
+    return listener
