@@ -151,9 +151,8 @@ class DemoNodes:
         self._starts = dict.fromkeys(self.NAMES, 0)
         self._killed: dict[str, int] = {}  # when, until it is recorded
         self.operator = Recorder(directory / "history-operator.jsonl")
-        peers = ",".join(
-            f"{name}@127.0.0.1:{port}" for name, port in zip(self.NAMES, free_ports(3), strict=True)
-        )
+        self.ports = dict(zip(self.NAMES, free_ports(3), strict=True))
+        peers = ",".join(f"{name}@127.0.0.1:{port}" for name, port in self.ports.items())
         self._urls = {
             name: f"cluster://{quote(str(directory / name))}?cluster=demo&node={name}&peers={peers}"
             for name in self.NAMES
@@ -186,12 +185,16 @@ class DemoNodes:
     def _history_of(self, name: str) -> Path:
         return self.directory / f"history-{name}-{self._starts[name]}.jsonl"
 
+    async def restart(self, name: str) -> None:
+        """Start a dead worker again from its disk."""
+        await self._bury(name)
+        await self._start(name)
+
     async def settle(self) -> None:
         """Restart dead workers from their disks, and wait until all three are candidates again."""
         for name, worker in self.workers.items():
             if not worker.alive:
-                await self._bury(name)
-                await self._start(name)
+                await self.restart(name)
         for worker in self.workers.values():
             await worker.wait_for("joining the cluster", lambda message: message["event"] == "ready")
         await self.raft_leader()

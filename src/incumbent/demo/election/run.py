@@ -60,7 +60,9 @@ class DemoReport:
 
 
 @asynccontextmanager
-async def running(directory: Path, view: DemoView) -> AsyncIterator[tuple[DemoNodes, LeadershipBoard]]:
+async def running(
+    directory: Path, view: DemoView, ttl: float | None = None
+) -> AsyncIterator[tuple[DemoNodes, LeadershipBoard]]:
     """Three workers and a resource. The block begins when a leader writes."""
     board = LeadershipBoard()
 
@@ -68,7 +70,7 @@ async def running(directory: Path, view: DemoView) -> AsyncIterator[tuple[DemoNo
         board.on_line(name, message)
         view.update(board, nodes)
 
-    nodes = DemoNodes(directory, ttl=TTL_S, on_line=on_line)
+    nodes = DemoNodes(directory, ttl=ttl or TTL_S, on_line=on_line)
     try:
         await nodes.start()
         await board.above(0, nodes)

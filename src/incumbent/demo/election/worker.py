@@ -4,6 +4,7 @@ It reads commands from standard input, one a line, and writes events to standard
 
     status      report the Raft leader and the candidates
     probe       make one linearizable read, and report when the answer came
+    cut PORT …  make exactly these ports unreachable
     resign      end the leadership
     hold        pass the check, then wait for "go" before the write (the demo stops the process meanwhile); then write, and check again
 """
@@ -18,8 +19,9 @@ import socket
 import sys
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
+from incumbent.demo.election.partition import PartitionableLoop
 from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder
 from incumbent.demo.election.resource import ELECTION
 from incumbent.engines.cluster.engine import ClusterEngine
@@ -102,7 +104,10 @@ class DemoWorker:
 
     async def obey(self, command: str) -> None:
         """Carry out one command."""
-        match command:
+        verb, *ports = command.split(" ")
+        match verb:
+            case "cut":
+                cast(PartitionableLoop, asyncio.get_running_loop()).cut(set(map(int, ports)))
             case "status":
                 say("status", **await self._status())
             case "probe":
@@ -155,4 +160,5 @@ async def main(demo_pid: str, name: str, url: str, ttl: str, resource_port: str,
 
 
 if __name__ == "__main__":
-    asyncio.run(main(*sys.argv[1:]))
+    with asyncio.Runner(loop_factory=PartitionableLoop) as runner:
+        runner.run(main(*sys.argv[1:]))
