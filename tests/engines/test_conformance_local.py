@@ -19,6 +19,7 @@ class LocalService:
     ttl_s = 0.25
     ttl_long_s = 600.0
     expiry_late_max_s = 0.1
+    groups_per_page = 3
     patience_s = 3.0  # shorter than a watch takes to look by itself
 
     def __init__(self, directory: Path) -> None:
@@ -51,7 +52,10 @@ class LocalHarness:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
-async def test_the_local_engine_conforms(check: Check, tmp_path: Path) -> None:
+async def test_the_local_engine_conforms(
+    check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("incumbent.engines.local.engine.GROUPS_PER_PAGE_MAX", LocalService.groups_per_page)
     skipped = await run_check(check, LocalHarness(tmp_path / "engine"))
     if skipped:
         pytest.skip(skipped)

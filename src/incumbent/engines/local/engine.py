@@ -3,14 +3,28 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from incumbent.engines.api import Cell, CellWrite, Claimed, Guarantees, Member, Ref, Roster, Session, Waiting
+from incumbent.engines.api import (
+    GROUPS_PER_PAGE_MAX,
+    Cell,
+    CellWrite,
+    Claimed,
+    Guarantees,
+    Member,
+    Ref,
+    Roster,
+    Session,
+    StoredGroup,
+    Waiting,
+)
 from incumbent.engines.checked import checked
+from incumbent.engines.inputs import check_name
 from incumbent.engines.local.boot import Boot, this_boot
 from incumbent.engines.local.directory import refuse_directory_of_others, remove_temporary
 from incumbent.engines.local.guarantees import GUARANTEES
@@ -19,25 +33,21 @@ from incumbent.engines.local.reference import LocalReference
 from incumbent.engines.local.reopening_store import ReopeningStore
 from incumbent.engines.local.store import GroupPeek, LocalStore
 from incumbent.engines.local.wakeups import WakeupSocket, mark_of
-from incumbent.errors import EngineUnavailable, InvalidInput, Overloaded, WatchLost
+from incumbent.engines.local.watchers import LocalWatch, LocalWatchers
+from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, Overloaded, WatchLost
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.fork import OwningProcess
 from incumbent.system.threads import DaemonExecutor
 
 T = TypeVar("T")
-INBOX_MAX: Final = 1024
+INBOX_MAX: Final = 65_536
 """Calls that may wait for that thread."""
+QUEUED_MAX: Final = 16
+"""Calls in the thread's own queue. The others wait in the event loop, where renewals overtake them."""
+FEW_WATCHES: Final = 16
+"""Up to this many watches each read their group after every wake-up. More share one query."""
 LOOK_EVERY_S: Final = 5.0
 """A watch looks at least this often: a deleted directory sends no wake-up."""
-
-
-@dataclass(slots=True, eq=False)
-class GroupsChanged:
-    """One wake-up."""
-
-    told: asyncio.Event = field(default_factory=asyncio.Event)
-    changed: Mapping[int, int] = field(default_factory=dict)
-    """The revision at which a group changed, by the group's mark, if the wake-up names it."""
 
 
 @checked
@@ -54,7 +64,11 @@ class LocalEngine:
         self._clock = BoottimeClock()
         self._wakeup_socket: WakeupSocket | None = None
         self._openings = 0  # rises when the directory was deleted and opened again: older watches are lost
-        self._news = GroupsChanged()  # set and replaced at every wake-up
+        self._watchers = LocalWatchers(loop)
+        self._finder: asyncio.Task[None] | None = None
+        self._has_mail = False  # a wake-up arrived after `_finder` last read the changes
+        self._found_until = 0  # the revision of that read
+        self._queue_room = asyncio.Semaphore(QUEUED_MAX)
         self._pending = 0
 
     @classmethod
@@ -102,7 +116,7 @@ class LocalEngine:
 
     async def renew(self, session: Session) -> None:
         secret = LocalReference.from_bytes(session.ref).secret
-        await self._call(lambda store: store.renew(secret))
+        await self._start(lambda store: store.renew(secret))
 
     async def end_session(self, ref: Ref) -> bool:
         reference = LocalReference.from_bytes(ref)
@@ -142,12 +156,27 @@ class LocalEngine:
     ) -> tuple[Cell, ...]:
         return await self._call(lambda store: store.write_cells(group, writes, claimed))
 
+    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+        if prefix:
+            check_name("prefix", prefix)
+        read, after = partial(LocalStore.list_groups, prefix=prefix, limit=GROUPS_PER_PAGE_MAX), ""
+        while page := await self._call(partial(read, after=after)):
+            after = page[-1].name
+            yield page
+
+    async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        check_name("group", group)
+        versions = {check_name("cells", name): version for name, version in cells.items()}
+        return await self._call(lambda store: store.prune_group(group, versions))
+
     async def close(self) -> None:
         desk, self._store = self._store, None
         if desk is None or not self._owner.is_current:
             return  # closed already, or in a forked child, where everything belongs to the parent
         self._take_wakeup_socket(None)
-        self._wake()
+        self._watchers.wake_all()
+        if self._finder is not None:
+            self._finder.cancel()
         await asyncio.shield(self._loop.run_in_executor(self._thread, desk.close))
         if self._removed_at_end is not None:
             remove_temporary(self._removed_at_end)
@@ -159,74 +188,96 @@ class LocalEngine:
         """Woken by datagrams from other processes, by the death of a member's process in front, and by the end of a session's time."""
         if not isinstance(after, int):
             raise InvalidInput("after", "is not a cursor", "pass the one of a Waiting or a Roster")
-        seen, openings, mark = after, self._openings, mark_of(group)
-        while True:
-            news = self._news  # before looking, so that no change is missed
-            try:
-                peek = await self._call(lambda store: store.peek(group))
-            except EngineUnavailable as error:
-                raise WatchLost(f"the watch cannot go on: {error}") from error
-            if self._openings != openings:
-                raise WatchLost("the directory was deleted and created again")
-            if peek.changed_at > seen:
-                seen = peek.changed_at
-                yield
-                continue
-            await self._wait(news, peek)
-            told = news.changed.get(mark, 0)
-            if told > seen and self._openings == openings:
-                seen = told
-                yield  # without a look here: the caller reads the group
+        seen, openings = after, self._openings
+        with self._watchers.watching(mark_of(group)) as watch:
+            while True:
+                watch.woken.clear()  # before looking, so that no change is missed
+                peek = await self._look(lambda store: store.peek(group), openings)
+                if peek.changed_at > seen:
+                    seen = peek.changed_at
+                    yield
+                    continue
+                await self._wait(watch, peek)
+                if watch.changed_at > seen and self._openings == openings:
+                    seen = watch.changed_at
+                    yield  # without a look here: the caller reads the group
 
-    async def _wait(self, news: GroupsChanged, peek: GroupPeek) -> None:
+    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+        seen, openings = -1, self._openings
+        with self._watchers.watching(None) as watch:
+            while True:
+                watch.woken.clear()
+                seen, changed = await self._look(partial(LocalStore.changes_since, revision=seen), openings)
+                if changed is None:
+                    yield None
+                for group in changed or ():
+                    if group.startswith(prefix):
+                        yield group
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(LOOK_EVERY_S):
+                        await watch.woken.wait()
+
+    async def _look(self, read: Callable[[LocalStore], T], openings: int) -> T:
+        try:
+            found = await self._call(read)
+        except EngineUnavailable as error:
+            raise WatchLost(f"the watch cannot go on: {error}") from error
+        if self._openings != openings:
+            raise WatchLost("the directory was deleted and created again")
+        return found
+
+    async def _wait(self, watch: LocalWatch, peek: GroupPeek) -> None:
         """Wait for a wake-up, the death of a member's process in front, the next end of a session, or `LOOK_EVERY_S`."""
         limit_s = LOOK_EVERY_S
         if peek.next_end_ns is not None:
             limit_s = min(limit_s, max(0.0, (peek.next_end_ns - self._clock.now_ns()) / 1e9))
-        pidfds = list[int]()
-        try:
+        with suppress(TimeoutError, ProcessLookupError), ExitStack() as deaths:
             for holder in peek.holders:
-                if (pidfd := holder.open_pidfd(self._holder.namespace)) is not None:
-                    pidfds.append(pidfd)
-                    self._loop.add_reader(pidfd, self._on_death, pidfd)
+                deaths.enter_context(self._watchers.noticing_death(holder, self._holder.namespace))
             async with asyncio.timeout(limit_s):
-                await news.told.wait()
-        except (TimeoutError, ProcessLookupError):
-            return
-        finally:
-            for pidfd in pidfds:
-                self._loop.remove_reader(pidfd)
-                os.close(pidfd)
-
-    def _on_death(self, pidfd: int) -> None:
-        self._loop.remove_reader(pidfd)  # it stays readable for ever
-        self._wake()
+                await watch.woken.wait()
 
     def _on_mail(self) -> None:
-        self._wake(None if self._wakeup_socket is None else self._wakeup_socket.drain())
+        """Datagrams can be dropped, so groups that they do not name may have changed too."""
+        self._watchers.wake({} if self._wakeup_socket is None else self._wakeup_socket.drain())
+        if self._watchers.count <= FEW_WATCHES:
+            self._watchers.wake_all()
+            return
+        self._has_mail = True
+        if self._finder is None or self._finder.done():
+            self._finder = self._loop.create_task(self._find_changes(), name="incumbent finds changes")
 
-    def _wake(self, changed: Mapping[int, int] | None = None) -> None:
-        news, self._news = self._news, GroupsChanged()
-        news.changed = changed or {}
-        news.told.set()
+    async def _find_changes(self) -> None:
+        while self._has_mail:
+            self._has_mail, changed = False, None
+            with suppress(IncumbentError):  # each watch then reads its group, and reports the error
+                read = partial(LocalStore.changes_since, revision=self._found_until)
+                self._found_until, changed = await self._call(read)
+            if changed is None:
+                self._watchers.wake_all()
+            for group, revision in (changed or {}).items():
+                self._watchers.wake({mark_of(group): revision})
 
     # --- the thread -----------------------------------------------------------------------------------------------
 
     async def _call(self, act: Callable[[LocalStore], T]) -> T:
-        """Run `act` on the thread. If the caller is cancelled, `act` still runs completely or not at all."""
+        """Run `act` on the thread, in order. If the caller is cancelled, `act` still runs completely or not at all."""
         self._owner.check()
-        desk = self._store
-        if desk is None:
-            raise EngineUnavailable("this engine is closed")
         if self._pending >= INBOX_MAX:
             raise Overloaded(f"{INBOX_MAX} calls are waiting for the disk")
         self._pending += 1
-        future = self._loop.run_in_executor(self._thread, desk.run, act)
-        future.add_done_callback(self._done)
-        return await future
+        try:
+            async with self._queue_room:
+                return await self._start(act)
+        finally:
+            self._pending -= 1
 
-    def _done(self, _: asyncio.Future[T]) -> None:
-        self._pending -= 1
+    def _start(self, act: Callable[[LocalStore], T]) -> asyncio.Future[T]:
+        """Put `act` into the thread's queue at once."""
+        self._owner.check()
+        if self._store is None:
+            raise EngineUnavailable("this engine is closed")
+        return self._loop.run_in_executor(self._thread, self._store.run, act)
 
     def _on_open(self, wakeup_socket: WakeupSocket) -> None:
         """Called on the thread, each time the directory was opened."""
@@ -243,4 +294,4 @@ class LocalEngine:
         if wakeup_socket is not None:
             self._openings += 1
             self._loop.add_reader(wakeup_socket, self._on_mail)
-            self._wake()
+            self._watchers.wake_all()

@@ -10,13 +10,24 @@ from __future__ import annotations
 import math
 import secrets
 import sqlite3
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final, cast
 
-from incumbent.engines.api import Cell, CellWrite, Claimed, Entry, Member, Roster, Session, Waiting
+from incumbent.engines.api import (
+    Cell,
+    CellWrite,
+    Claimed,
+    Entry,
+    Member,
+    Roster,
+    Session,
+    StoredGroup,
+    Waiting,
+)
 from incumbent.engines.local.boot import Boot
 from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.reference import LocalReference
@@ -37,6 +48,9 @@ NS: Final = 1_000_000_000
 
 SMALL_GROUP_MAX: Final = 8
 """Members whose deaths each watch notices. Each costs a file descriptor."""
+RECENT_GROUPS_MAX: Final = 1024
+"""After changing this many groups, a connection deletes the rows that the older half left in `changed`."""
+CHANGES_READ_MAX: Final = 4096
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +82,7 @@ class LocalStore:
         self._holder = holder
         self._on_change = on_change
         self._changed = set[str]()  # groups that the open transaction has changed
+        self._recent: dict[str, None] = {}  # groups that this connection has changed, oldest first
         self.revision_seen = 0
 
     def settle(self, floor: int, first_revision: int, *, tidy: bool = True) -> str | None:
@@ -331,6 +346,53 @@ class LocalStore:
         if first is None or first.revision != member.revision or not self._is_member(member):
             raise NotFirst(f"member {member.id} is not the first of its group")
 
+    # --- all groups -----------------------------------------------------------------------------------------------
+
+    def list_groups(self, prefix: str, after: str, limit: int) -> list[StoredGroup]:
+        """The first groups with that prefix whose names sort after `after`. Ends no sessions, so it writes nothing."""
+        start = after + "\x01" if after else prefix  # names contain no NUL
+        with self._snapshot():
+            rows = self._connection.execute(
+                "SELECT group_name FROM cell WHERE group_name >= :start UNION "
+                "SELECT group_name FROM member WHERE group_name >= :start AND EXISTS "
+                "(SELECT 1 FROM session WHERE secret = member.secret AND ends_ns > :now) ORDER BY 1 LIMIT :limit",
+                {"start": start, "now": self._now_ns(), "limit": limit},
+            )
+            cells: dict[str, list[str]] = {name: [] for (name,) in rows if name.startswith(prefix)}
+            for group, name in self._connection.execute(
+                "SELECT group_name, name FROM cell WHERE group_name BETWEEN ? AND ?",
+                (start, max(cells, default="")),
+            ):
+                cells[group].append(name)
+        return [StoredGroup(group, tuple(names)) for group, names in cells.items()]
+
+    def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        self._mark_dead_in_front(group)
+        with self._write(durable=False):
+            if self._first(group) or any(self._cell(group, name).version != cells[name] for name in cells):
+                return False
+            if cells:
+                self._change([group])
+                self._connection.executemany(
+                    "DELETE FROM cell WHERE group_name = ? AND name = ?", [(group, name) for name in cells]
+                )
+            return True
+
+    def changes_since(self, revision: int) -> tuple[int, Mapping[str, int] | None]:
+        """The current revision, and the groups that changed after `revision`, with the revision of each.
+
+        None instead of the groups if they are too many, or no longer known.
+        """
+        with self._snapshot():
+            now, forgotten = self._one("SELECT revision, forgotten FROM meta")
+            if not forgotten <= revision <= now:
+                return now, None
+            rows = self._connection.execute(
+                "SELECT group_name, revision FROM changed WHERE revision > ? LIMIT ?",
+                (revision, CHANGES_READ_MAX),
+            ).fetchall()
+        return now, dict(rows) if len(rows) < CHANGES_READ_MAX else None
+
     # --- transactions ---------------------------------------------------------------------------------------------
 
     @contextmanager
@@ -346,6 +408,7 @@ class LocalStore:
             now_ns = self._now_ns()
             self._expire(now_ns)
             yield now_ns
+            self._forget_older_groups()
             revision = self._revision()
             self._connection.execute("COMMIT")
         except BaseException:
@@ -366,6 +429,11 @@ class LocalStore:
         if self._find("SELECT 1 FROM session WHERE ends_ns <= ? LIMIT 1", now_ns) is not None:
             with self._write(durable=False):
                 pass
+        with self._snapshot():
+            yield
+
+    @contextmanager
+    def _snapshot(self) -> Iterator[None]:
         self._connection.execute("BEGIN")
         try:
             yield
@@ -397,6 +465,7 @@ class LocalStore:
             "INSERT OR REPLACE INTO changed VALUES (?, ?)", [(group, revision) for group in groups]
         )
         self._changed.update(groups)
+        self._recent.update(dict.fromkeys(groups))
         return revision
 
     def _forget_empty_groups(self) -> None:
@@ -405,6 +474,22 @@ class LocalStore:
             "DELETE FROM changed WHERE group_name NOT IN (SELECT group_name FROM member UNION SELECT group_name FROM cell)"
         )
         self._connection.execute("UPDATE meta SET forgotten = revision")
+
+    def _forget_older_groups(self) -> None:
+        """Keep `changed` bounded while this process runs. Recent rows stay, so that watches can still read them."""
+        if len(self._recent) < RECENT_GROUPS_MAX:
+            return
+        for group in list(islice(self._recent, len(self._recent) - RECENT_GROUPS_MAX // 2)):
+            del self._recent[group]
+            unused = self._find(
+                "SELECT revision FROM changed WHERE group_name = ? "
+                "AND NOT EXISTS (SELECT 1 FROM member WHERE group_name = changed.group_name) "
+                "AND NOT EXISTS (SELECT 1 FROM cell WHERE group_name = changed.group_name)",
+                group,
+            )
+            if unused is not None:
+                self._connection.execute("DELETE FROM changed WHERE group_name = ?", (group,))
+                self._connection.execute("UPDATE meta SET forgotten = max(forgotten, ?)", unused)
 
     def _revision(self) -> int:
         return cast(int, self._one("SELECT revision FROM meta")[0])
