@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,6 +18,7 @@ from incumbent.net.address import Address
 from incumbent.node.api import RefusedReason
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.client.voter_connection import VoterConnection
+from incumbent.voter.serving.calls import CallServer
 from incumbent.voter.transport.connection import LIMITS, FrameConnection, NetworkLimits
 from incumbent.voter.transport.formation import peer_hello
 from incumbent.voter.transport.frames import (
@@ -197,6 +200,35 @@ async def test_a_full_voter_is_reported_and_not_pressed() -> None:
             with pytest.raises(Overloaded):
                 await client.submit(PUT, timeout=2)
         assert len(voters["a"].calls) == 1
+
+
+async def test_renewals_overtake_waiting_calls_and_an_outage_fails_them_all(monkeypatch) -> None:
+    def only_renewals(connection: FrameConnection, call: Call) -> None:
+        (answer(DONE) if isinstance(call.request, Renew) else silence)(connection, call)
+
+    monkeypatch.setattr("incumbent.voter.client.client.CALLS_MAX", 2)
+    async with scripted(a=only_renewals) as (addresses, voters), asking(addresses) as client:
+        await client.renew(LeaseId(3), timeout=60)
+        sent = [asyncio.create_task(client.submit(PUT, timeout=60)) for _ in range(2)]
+        waiting = [asyncio.create_task(client.submit(PUT, timeout=0.001)) for _ in range(5)]
+        await asyncio.sleep(0)
+        await client.renew(LeaseId(3), timeout=60)
+        await asyncio.sleep(0.002)  # at least their timeout
+        voters["a"].abort()
+        errors = await asyncio.gather(*sent, *waiting, return_exceptions=True)
+        assert list(map(type, errors)) == [OutcomeUnknown] * 2 + [EngineUnavailable] * 5
+        assert sum(isinstance(call.request, Submit) for call in voters["a"].calls) == 2
+
+
+def test_a_voter_that_is_full_of_calls_still_takes_renewals() -> None:
+    server = CallServer({}, NetworkLimits(calls_in_flight_max=1))
+    server.driver = Mock(ended=False, renew_alone=lambda _: None)
+    connection = SimpleNamespace(is_open=True, holds_session=True, calls_in_flight=0, who=None, send=Mock())
+    for number, request in enumerate((Submit(PUT), Read(READ), Renew(LeaseId(3)), Renew(LeaseId(4)))):
+        server.on_frame(connection, Call(number, request))
+    assert [call.args[0] for call in server.driver.call.mock_calls] == [Submit(PUT), Renew(LeaseId(3))]
+    refused = [call.args[0] for call in connection.send.call_args_list]
+    assert refused == [CallAnswer(number, AnswerRefused(RefusedReason.OVERLOADED)) for number in (1, 3)]
 
 
 async def test_an_expiring_lease_is_asked_about_again() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import aclosing
 
 import pytest
 
@@ -12,6 +13,7 @@ from incumbent.ids import Revision
 from incumbent.kv.api import Change, prefix_end
 from incumbent.voter.loop import watches
 from incumbent.voter.loop.watches import Watches
+from incumbent.voter.transport.changed_keys import KEYS_MAX, ChangedKeys
 
 
 def change(revision: int, key: bytes) -> Change:
@@ -135,6 +137,33 @@ async def test_many_changes_are_one_wake_up() -> None:
 async def test_compacted_history_is_a_lost_watch() -> None:
     with pytest.raises(WatchLost, match="after revision 2"):
         await anext(Watches(Past(compacted=5)).watch(b"k", None, Revision(2)))
+
+
+async def test_watches_of_a_key_a_group_and_all_groups_wake_in_the_order_they_began() -> None:
+    hub, woken = Watches(Past()), list[int]()
+    ranges = [(b"group\0", b"group\1"), (b"group\0a\0m", None), (b"group\0a\0", b"group\0a\1")]
+
+    async def wait(number: int, key: bytes, end: bytes | None) -> None:
+        async with aclosing(hub.watch(key, end, Revision(1))) as watch:
+            await anext(watch)
+            woken.append(number)
+
+    waits = asyncio.gather(*(wait(number, *keys) for number, keys in enumerate(ranges)))
+    await asyncio.sleep(0)
+    hub.wake([change(2, b"group\0a\0m")])
+    await waits
+    assert (woken, hub._by_group) == ([0, 1, 2], {})
+
+
+async def test_changed_keys_are_unknown_when_too_many_or_after_a_snapshot() -> None:
+    hub, changed = Watches(Past(change(2, b"a"))), ChangedKeys()
+    async with aclosing(hub.watch(b"a", b"z", Revision(1), changed=changed)) as watch:
+        await anext(watch)
+        assert changed.take() == (b"a",)
+        hub.wake([change(3, b"k%d" % number) for number in range(KEYS_MAX + 1)])
+        assert (changed.take(), changed.take()) == (None, ())
+        hub.wake_all()
+        assert changed.take() is None
 
 
 async def test_half_of_the_watches_are_kept_for_clients_with_a_session() -> None:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import aclosing
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Final, assert_never
@@ -26,13 +27,14 @@ from incumbent.errors import (
     WatchLost,
 )
 from incumbent.ids import LeaseId, Revision, name_of
-from incumbent.kv.api import NO_LEASE, Command, Query, Result
+from incumbent.kv.api import NO_LEASE, Command, Query, Range, Result
 from incumbent.net.address import Address
 from incumbent.net.tls import Tls
 from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestUnknown
 from incumbent.ports import report_retry
 from incumbent.system.backoff import Backoff
 from incumbent.voter.client.voter_connection import AnswerOutcome, VoterConnection
+from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import LIMITS, NetworkLimits
 from incumbent.voter.transport.frames import (
     AnswerDone,
@@ -61,6 +63,8 @@ STANDBY_CHECK_S: Final = 0.5
 SILENCE_GRACE_S: Final = 0.02
 """When another leader is known, how long the former leader may take to refuse a request; nothing more, if it has not answered a probe for so
 long by then. A former leader that has announced the new one is alive: it has `ATTEMPT_TIMEOUT_S`, because its disk may be slow."""
+CALLS_MAX: Final = 512
+"""Commands and reads in flight, well below a voter's limit for one connection. More wait here; renewals never do."""
 NS_PER_S: Final = 1_000_000_000
 CALL_ROOM_BYTES: Final = 32
 """The bytes that a call's frame adds to its request."""
@@ -101,6 +105,8 @@ class ClusterClient:
         self._standby_checked_s = 0.0
         self._follower: asyncio.Task[None] | None = None
         self._closed = False
+        self._room = asyncio.Semaphore(CALLS_MAX)
+        self._answered_s = 0.0  # when a command or a read last succeeded
 
     async def submit(self, command: Command, *, timeout: float) -> Result:
         """Have `command` applied, and return its result.
@@ -108,11 +114,15 @@ class ClusterClient:
         Raises EngineUnavailable if the command was not and will not be applied; OutcomeUnknown if it may have been applied or may still be;
         Overloaded; InvalidInput if it is too large; NotAllowed.
         """
-        return await self._call(Submit(command), timeout)
+        return await self._call_in_turn(Submit(command), timeout)
 
     async def read(self, query: Query, *, lease: LeaseId = NO_LEASE, timeout: float) -> Result:
         """A linearizable read. Raises EngineUnavailable; Overloaded; InvalidInput if the answer is too large."""
-        return await self._call(Read(query, lease), timeout)
+        return await self._call_in_turn(Read(query, lease), timeout)
+
+    async def read_keys(self, query: Range, *, timeout: float) -> Result:
+        """Read the first keys of a range that this client may see. Their values may be omitted. Raises as `read`."""
+        return await self._call_in_turn(Read(query, keys_only=True), timeout)
 
     async def renew(self, lease: LeaseId, *, patience: float = 0.0, timeout: float) -> Result:
         """Extend a lease by its full TTL. The holder must count the TTL from before this call. With `patience` seconds, the renewal can share a
@@ -120,9 +130,11 @@ class ClusterClient:
 
         Raises EngineUnavailable; OutcomeUnknown if the lease may have been extended; Overloaded.
         """
-        return await self._call(Renew(lease, round(patience * NS_PER_S)), timeout)
+        return await self._call(Renew(lease, round(patience * NS_PER_S)), timeout, timeout)
 
-    async def watch(self, key: bytes, end: bytes | None, after: Revision) -> AsyncIterator[None]:
+    async def watch(
+        self, key: bytes, end: bytes | None, after: Revision, changed: ChangedKeys | None = None
+    ) -> AsyncGenerator[None, None]:
         """Yield after changes in a key range that are newer than `after`, as the leader or another voter applies them. Raises WatchLost, also if
         no voter is reached; Overloaded."""
         name = self._choose(None)
@@ -132,8 +144,9 @@ class ClusterClient:
         except (EngineUnavailable, TimeoutError) as error:
             self._hint = None
             raise WatchLost(f"voter {name} was not reached") from error
-        async for _ in caller.watch(key, end, after):
-            yield None
+        async with aclosing(caller.watch(key, end, after, changed)) as wakeups:
+            async for _ in wakeups:
+                yield None
 
     @property
     def addresses(self) -> Mapping[str, Address]:
@@ -159,11 +172,25 @@ class ClusterClient:
 
     # one call
 
-    async def _call(self, request: Request, seconds: float) -> Result:
+    async def _call_in_turn(self, request: Request, seconds: float) -> Result:
+        """Waiting for a turn counts towards the timeout only while the cluster answers nothing."""
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        async with self._room:
+            left_s = seconds - (loop.time() - max(began_s, self._answered_s))
+            if left_s <= 0 < seconds:
+                raise EngineUnavailable(
+                    f"no leader answered this client's earlier requests within {seconds} s"
+                )
+            result = await self._call(request, seconds, left_s)
+            self._answered_s = loop.time()
+            return result
+
+    async def _call(self, request: Request, seconds: float, left_s: float) -> Result:
         if encoded_bytes(request) > self._limits.frame_bytes_max - CALL_ROOM_BYTES:
             raise _too_large(request)
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + seconds
+        deadline = loop.time() + left_s
         backoff = Backoff(self._random, min_s=BACKOFF_MIN_S, max_s=BACKOFF_MAX_S)
         redirects = 0
         maybe_applied = False
@@ -252,7 +279,9 @@ class ClusterClient:
     async def _attempt(self, name: str, request: Request, seconds: float) -> AnswerOutcome | str:
         """Send the request to `name` once. Returns a text that says why, if the request was certainly not sent."""
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + (seconds if isinstance(request, Submit) else min(seconds, ATTEMPT_TIMEOUT_S))
+        # A listing can take long, when the voter skips many keys that this client may not see.
+        is_patient = isinstance(request, Submit) or (isinstance(request, Read) and request.keys_only)
+        deadline = loop.time() + (seconds if is_patient else min(seconds, ATTEMPT_TIMEOUT_S))
         local = self._running_local()
         try:
             if local is not None and name == name_of(local.me):

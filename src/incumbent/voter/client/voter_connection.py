@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -19,6 +19,7 @@ from incumbent.ids import Revision
 from incumbent.net.address import Address
 from incumbent.net.tls import Tls
 from incumbent.node.api import RefusedReason
+from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import FrameConnection, NetworkLimits
 from incumbent.voter.transport.frames import (
     AnswerDone,
@@ -51,6 +52,7 @@ connection is closed: the host may have vanished, and the watches would never en
 
 @dataclass(slots=True, eq=False)
 class _Watching:
+    changed: ChangedKeys | None
     woken: asyncio.Event = field(default_factory=asyncio.Event)
     over: EngineError | None = None
 
@@ -126,12 +128,14 @@ class VoterConnection:
             future.add_done_callback(partial(self._forget, self._last_id))
         return future
 
-    async def watch(self, key: bytes, end: bytes | None, after: Revision) -> AsyncIterator[None]:
+    async def watch(
+        self, key: bytes, end: bytes | None, after: Revision, changed: ChangedKeys | None = None
+    ) -> AsyncGenerator[None, None]:
         """Yield after changes in a key range that are newer than `after`, as this voter applies them. Raises WatchLost if the voter has no
         such old history, or the connection is lost; Overloaded; NotAllowed."""
         self._last_id += 1
-        number, watching = self._last_id, _Watching()
-        if not self._connection.send(Watch(number, key, end, after)):
+        number, watching = self._last_id, _Watching(changed)
+        if not self._connection.send(Watch(number, key, end, after, with_keys=changed is not None)):
             raise WatchLost("the connection to the voter is closed or full")
         self._watches[number] = watching
         self._keep_asking()
@@ -208,6 +212,8 @@ class VoterConnection:
                 self._greeting.refused(frame)
             case WatchWoken():
                 if (watching := self._watches.get(frame.id)) is not None:
+                    if watching.changed is not None:
+                        watching.changed.add(frame.keys)
                     watching.woken.set()
             case WatchOver():
                 self._end_watch(frame.id, _why_over(frame))

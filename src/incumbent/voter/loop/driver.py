@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from concurrent.futures import Executor
 from dataclasses import dataclass
 from functools import partial
@@ -49,6 +49,7 @@ from incumbent.voter.loop.metrics import DriverMetrics
 from incumbent.voter.loop.notes import Notes
 from incumbent.voter.loop.watches import WATCHES_MAX, Watches
 from incumbent.voter.loop.write_policy import WritePolicy
+from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.frames import Read, Renew, Request, Submit
 
 INBOX_MAX: Final = 8192
@@ -236,8 +237,14 @@ class Driver:
     # notifications
 
     def watch(
-        self, key: bytes, end: bytes | None, after: Revision, *, holds_session: bool = True
-    ) -> AsyncIterator[None]:
+        self,
+        key: bytes,
+        end: bytes | None,
+        after: Revision,
+        *,
+        holds_session: bool = True,
+        changed: ChangedKeys | None = None,
+    ) -> AsyncGenerator[None, None]:
         """Yield after changes in a key range that are newer than `after`, as THIS voter applies them. Several changes can cause one wake-up,
         but none is missed.
 
@@ -246,7 +253,7 @@ class Driver:
         """
         if self.me in self._node.summary().membership.witnesses:
             raise WatchLost("a witness has no data that could change")
-        return self._watches.watch(key, end, after, holds_session=holds_session)
+        return self._watches.watch(key, end, after, holds_session=holds_session, changed=changed)
 
     async def leadership_changed(self) -> None:
         """Wait for the next change of `leadership`, or for the end of the driver. Read `leadership` before you wait."""

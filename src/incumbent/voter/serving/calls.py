@@ -10,9 +10,11 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final, assert_never
 
+from msgspec.structs import replace
+
 from incumbent.errors import ProtocolViolation
 from incumbent.ids import name_of
-from incumbent.kv.api import KvResultCode, ReportDigest
+from incumbent.kv.api import KvResultCode, OperationResult, Range, ReportDigest
 from incumbent.net.address import Address
 from incumbent.net.tls import voter_name
 from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestResult, RequestUnknown
@@ -43,6 +45,10 @@ from incumbent.voter.transport.frames import (
 
 ANSWER_ROOM_BYTES: Final = 32
 """The bytes that the answer's frame adds to the result."""
+KEYS_READ_MAX: Final = 1000
+"""Keys that one step of a listing checks against the access rules."""
+RENEWALS_FACTOR: Final = 2
+"""Renewals may exceed the limits of open calls by this factor, so that a burst of other calls ends no session."""
 
 
 class CallServer:
@@ -59,7 +65,7 @@ class CallServer:
         self._limits = limits
         self._access = access or AccessRules("", ())
         self._in_flight = 0
-        self._watches = RemoteWatches(limits.watches_max)
+        self._watches = RemoteWatches(limits.watches_max, self._access)
         self._followers: set[FrameConnection] = set()
 
     def on_frame(self, connection: FrameConnection, frame: Frame) -> None:
@@ -67,7 +73,7 @@ class CallServer:
         match frame:
             case Call():
                 self._on_call(connection, frame)
-            case Watch() if not self._access.may_look(connection.who, frame.key, frame.end):
+            case Watch(with_keys=False) if not self._access.may_look(connection.who, frame.key, frame.end):
                 why = "no rule admits this client to that election"
                 _send(connection, WatchOver(frame.id, why, not_allowed=True))
             case Watch():
@@ -118,7 +124,9 @@ class CallServer:
             return
         # Half of the calls are reserved for clients with a session: other clients must not delay their renewals.
         total_max = self._limits.calls_total_max // (1 if connection.holds_session else 2)
-        if connection.calls_in_flight >= self._limits.calls_in_flight_max or self._in_flight >= total_max:
+        factor = RENEWALS_FACTOR if isinstance(frame.request, Renew) else 1
+        own_max = self._limits.calls_in_flight_max
+        if connection.calls_in_flight >= factor * own_max or self._in_flight >= factor * total_max:
             _answer(connection, frame.id, AnswerRefused(RefusedReason.OVERLOADED))
             return
         if not self._may(connection, frame.request):
@@ -126,7 +134,30 @@ class CallServer:
             return
         connection.calls_in_flight += 1
         self._in_flight += 1
-        self.driver.call(frame.request, partial(self._on_outcome, connection, frame))
+        match frame.request:
+            case Read(Range() as query, keys_only=True):
+                limit = query.limit if 0 < query.limit < KEYS_READ_MAX else KEYS_READ_MAX
+                self._read_keys(connection, frame, replace(query, limit=limit))
+            case _:
+                self.driver.call(frame.request, partial(self._on_outcome, connection, frame))
+
+    def _read_keys(self, connection: FrameConnection, call: Call, query: Range) -> None:
+        if self.driver is None or self.driver.ended or not connection.is_open:
+            self._on_outcome(connection, call, RequestUnknown())
+        else:
+            self.driver.call(Read(query), partial(self._on_keys, connection, call, query))
+
+    def _on_keys(self, connection: FrameConnection, call: Call, query: Range, outcome: RequestResult) -> None:
+        if isinstance(outcome, RequestDone) and outcome.result.results:
+            found = outcome.result.results[0].kvs
+            visible = [kv for kv in found if self._access.may_look(connection.who, kv.key, None)]
+            if not visible and len(found) == query.limit and query.end is not None:
+                # Continue here, because a position for the client to continue from would reveal a hidden name.
+                self._read_keys(connection, call, replace(query, key=found[-1].key + b"\0"))
+                return
+            keys = OperationResult(tuple(replace(kv, value=b"") for kv in visible))
+            outcome = RequestDone(replace(outcome.result, results=(keys,)))
+        self._on_outcome(connection, call, outcome)
 
     def _may(self, connection: FrameConnection, request: Request) -> bool:
         match request:
@@ -138,6 +169,8 @@ class CallServer:
                 )
             case Submit(command):
                 return self._access.may_ask(connection.who, command)
+            case Read(Range(), keys_only=True):
+                return True  # the answer is filtered
             case Read(query):
                 return self._access.may_ask(connection.who, query)
             case Renew():

@@ -6,6 +6,8 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from incumbent.errors import Overloaded, ProtocolViolation, WatchLost
+from incumbent.voter.transport.access import AccessRules
+from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import FrameConnection
 from incumbent.voter.transport.frames import Watch, WatchOver, WatchWoken
 
@@ -17,7 +19,8 @@ class RemoteWatches:
     """Each watch is a task. It ends with its connection, when the client ends it, or with the driver. A wake-up takes a few bytes, and several
     changes share one. So a slow client costs little, and one that never reads loses its connection when the write buffer is full."""
 
-    def __init__(self, per_connection_max: int) -> None:
+    def __init__(self, per_connection_max: int, access: AccessRules) -> None:
+        self._access = access
         self._max = per_connection_max
         self._tasks: dict[FrameConnection, dict[int, asyncio.Task[None]]] = {}
 
@@ -61,11 +64,15 @@ class RemoteWatches:
                     task.cancel()
 
     async def _follow(self, connection: FrameConnection, watch: Watch, driver: Driver) -> None:
+        changed = None
+        if watch.with_keys:
+            changed = ChangedKeys(lambda key: self._access.may_look(connection.who, key, None))
         try:
             async for _ in driver.watch(
-                watch.key, watch.end, watch.after, holds_session=connection.holds_session
+                watch.key, watch.end, watch.after, holds_session=connection.holds_session, changed=changed
             ):
-                if not connection.send(WatchWoken(watch.id)):
+                keys = None if changed is None else changed.take()
+                if keys != () and not connection.send(WatchWoken(watch.id, keys)):
                     connection.abort()
                     return
         except WatchLost as error:

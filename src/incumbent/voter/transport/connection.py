@@ -46,7 +46,7 @@ class NetworkLimits:
     stranger_note_interval_s: float = 60.0  # between two notes about failed handshakes of one host
     calls_in_flight_max: int = 1024  # of one client connection
     calls_total_max: int = 4096
-    watches_max: int = 1024  # of one client connection
+    watches_max: int = 4096  # of one client connection; a waiting candidate needs two
     handshake_timeout_s: float = 5.0
     connect_timeout_s: float = 2.0
     unacknowledged_timeout_s: float = UNACKNOWLEDGED_TIMEOUT_S

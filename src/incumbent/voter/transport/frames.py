@@ -96,6 +96,8 @@ class Submit(msgspec.Struct, frozen=True, array_like=True, tag="submit"):
 class Read(msgspec.Struct, frozen=True, array_like=True, tag="read"):
     query: Query
     lease: LeaseId = NO_LEASE
+    # For a Range: omit the values, and the keys that the client may not see. Voters before 0.3.0 ignore this.
+    keys_only: bool = False
 
 
 class Renew(msgspec.Struct, frozen=True, array_like=True, tag="renew"):
@@ -140,6 +142,7 @@ class Watch(msgspec.Struct, frozen=True, array_like=True, tag="watch"):
     key: bytes
     end: bytes | None
     after: Revision
+    with_keys: bool = False  # name the changed keys that the client may see. Voters before 0.3.0 ignore this
 
 
 class Unwatch(msgspec.Struct, frozen=True, array_like=True, tag="unwatch"):
@@ -150,6 +153,7 @@ class WatchWoken(msgspec.Struct, frozen=True, array_like=True, tag="woken"):
     """One or more keys in the watched range have changed."""
 
     id: int
+    keys: tuple[bytes, ...] | None = None  # None: not asked for, too many, or not known
 
 
 class WatchOver(msgspec.Struct, frozen=True, array_like=True, tag="watch_over"):
