@@ -32,8 +32,13 @@ class SharedLink(VoterLink):
         super().__init__(voter, AsyncExitStack())
         self._closed = asyncio.Event()
 
-    async def watch(self, key: bytes, end: bytes | None, after: Revision) -> AsyncIterator[None]:
-        wakes = super().watch(key, end, after)
+    def watch(self, key: bytes, end: bytes | None, after: Revision) -> AsyncIterator[None]:
+        return self._until_closed(super().watch(key, end, after))
+
+    def watch_keys(self, key, end, after, changed):
+        return self._until_closed(super().watch_keys(key, end, after, changed))
+
+    async def _until_closed(self, wakes: AsyncIterator[None]) -> AsyncIterator[None]:
         closed = asyncio.create_task(self._closed.wait())
         try:
             while not closed.done():

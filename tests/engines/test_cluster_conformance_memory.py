@@ -47,5 +47,6 @@ class MemoryHarness:
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
-async def test_the_cluster_engine_conforms_in_memory(check: Check) -> None:
+async def test_the_cluster_engine_conforms_in_memory(check: Check, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("incumbent.engines.cluster.listing.KEYS_PER_PAGE", 3)  # pages end inside groups
     assert await run_check(check, MemoryHarness()) is None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 
 import pytest
@@ -109,6 +110,61 @@ async def test_what_arrives_after_a_later_leave_is_void(bench: Bench, way: str) 
     assert len(bench.link.submitted) == before + 2, "also for who was removed"
     assert await bench.engine.end_session(session.ref)
     assert bench.cluster.machine.query(Range(*group_range("g"))).results[0].kvs == (), "no mark stays"
+
+
+async def test_a_cancelled_join_stays_void_after_a_leave_and_pruning(bench: Bench) -> None:
+    session = await bench.session()
+    sent = asyncio.Event()
+
+    async def never_answer(command: Command, *, timeout: float) -> Result:
+        bench.cluster.delay(command)
+        sent.set()
+        return await asyncio.Future()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(bench.link, "submit", never_answer)
+        joining = asyncio.create_task(bench.engine.join(session, "g", "r", b""))
+        await sent.wait()
+    joining.cancel()
+    await asyncio.wait([joining])
+    await bench.engine.leave(await bench.engine.join(session, "g", "r", b""))
+    await bench.other.write_cells("g", [CellWrite("c", b"", 0)], None)
+    assert await bench.other.prune_group("g", {"c": 1})
+    bench.cluster.deliver_delayed()
+    assert (await bench.other.roster("g")).members == ()
+    assert [page async for page in bench.other.list_groups()] == []
+    assert list(bench.engine._unanswered._sessions.values()) == [{}]
+
+
+async def test_a_delayed_leave_does_not_let_a_delayed_join_through(bench: Bench) -> None:
+    session = await bench.session()
+    old = await bench.engine.join(session, "g", "r", b"")
+    bench.link.faults.extend([Fault.DELAYED] * ATTEMPTS_MAX)
+    with pytest.raises(OutcomeUnknown):
+        await bench.engine.leave(old)
+    bench.link.faults.append(Fault.DELAYED)
+    member = await bench.engine.join(session, "g", "r", b"")
+    bench.cluster.deliver_delayed()
+    await bench.engine.leave(member)
+    assert (await bench.other.roster("g")).members == ()
+
+
+async def test_a_join_of_another_engine_stays_void(bench: Bench) -> None:
+    session = await bench.session()
+    bench.link.faults.append(Fault.DELAYED)
+    await bench.other.leave(await bench.engine.join(session, "g", "r", b""))
+    bench.cluster.deliver_delayed()
+    assert (await bench.other.roster("g")).members == ()
+
+
+@pytest.mark.parametrize("fault", TRICKY)
+async def test_a_repeated_prune_succeeds_and_spares_a_newer_cell(bench: Bench, fault: Fault) -> None:
+    await bench.other.write_cells("g", [CellWrite("c", b"old", 0)], None)
+    bench.link.faults.append(fault)
+    assert await bench.engine.prune_group("g", {"c": 1})
+    await bench.other.write_cells("g", [CellWrite("c", b"new", 0)], None)
+    bench.cluster.deliver_delayed()
+    assert await bench.other.read_cell("g", "c") == Cell(b"new", 1)
 
 
 async def test_an_answer_that_stays_lost_is_unknown(bench: Bench) -> None:

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import math
 import secrets
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, aclosing, nullcontext
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from incumbent.engines.api import (
@@ -20,14 +22,24 @@ from incumbent.engines.api import (
     Ref,
     Roster,
     Session,
+    StoredGroup,
     Waiting,
 )
 from incumbent.engines.checked import checked
-from incumbent.engines.cluster import members
+from incumbent.engines.cluster import listing, members
 from incumbent.engines.cluster.guarantees import GUARANTEES
-from incumbent.engines.cluster.layout import group_range, lease_for, lease_of
-from incumbent.engines.cluster.link import ClusterLink, any_of
+from incumbent.engines.cluster.layout import (
+    INCARNATION_KEY,
+    group_range,
+    groups_range,
+    lease_for,
+    lease_of,
+    split_key,
+)
+from incumbent.engines.cluster.link import ClusterLink, KeyListingLink, any_of
 from incumbent.engines.cluster.reference import Address, ClusterReference
+from incumbent.engines.cluster.unanswered import UnansweredRequests
+from incumbent.engines.inputs import check_name
 from incumbent.engines.transactions import cells
 from incumbent.engines.transactions.cells import WRITER_BYTES, CellStep
 from incumbent.engines.transactions.lost_answers import settle, until_known
@@ -54,6 +66,7 @@ from incumbent.kv.api import (
     Txn,
 )
 from incumbent.system.fork import OwningProcess
+from incumbent.voter.transport.changed_keys import ChangedKeys
 
 if TYPE_CHECKING:
     from incumbent.net.tls import TlsFiles
@@ -92,6 +105,7 @@ class ClusterEngine:
         self._call_timeout_s = call_timeout_s
         self._owner = OwningProcess()
         self._closed = False
+        self._unanswered = UnansweredRequests()
         self._revision = (
             0  # the newest revision in an answer; every leave that this engine knows of is not newer
         )
@@ -120,6 +134,7 @@ class ClusterEngine:
             await self._renew(reference.lease)
         except (EngineUnavailable, Overloaded) as error:
             raise OutcomeUnknown("the session was opened, and then the cluster was lost") from error
+        self._unanswered.opened(reference.lease)
         return Session(ref, ttl)
 
     async def renew(self, session: Session) -> None:
@@ -128,13 +143,16 @@ class ClusterEngine:
 
     async def end_session(self, ref: Ref) -> bool:
         """If an answer was lost and the next attempt finds the session ended, this call counts as the one that ended it."""
-        result, asked_before = await self._apply(LeaseRevoke(self._reference(ref).lease))
+        lease = self._reference(ref).lease
+        self._unanswered.ended(lease)
+        result, asked_before = await self._apply(LeaseRevoke(lease))
         return result.code is KvResultCode.OK or asked_before
 
     async def _renew(self, lease: LeaseId, patience: float = 0.0) -> None:
         self._check_open()
         result = await self._link.renew(lease, patience=patience, timeout=self._call_timeout_s)
         if result.code is not KvResultCode.OK:
+            self._unanswered.ended(lease)
             raise SessionGone("the session has ended")
 
     # --- members --------------------------------------------------------------------------------------------------
@@ -162,8 +180,12 @@ class ClusterEngine:
 
     async def _join(self, lease: LeaseId, group: str, command: Callable[[int], Txn]) -> tuple[Member, Result]:
         """Call `command` with a revision. A join has no effect if the session left the group after that revision."""
+        while revisions := [sent.leaves for sent in self._unanswered.of(lease, group) if sent.leaves]:
+            # Otherwise this join could return the old member, and that leave could then remove it without a mark.
+            await self._leave(lease, group, revisions[0])
         for _ in range(JOINS_MAX):
-            result, _ = await self._apply(command(self._revision))
+            sending = partial(self._unanswered.sending, lease, group)
+            result, _ = await self._apply(command(self._revision), sending)
             member = members.joined(lease, group, result)
             if member is not None:
                 return member, result
@@ -182,7 +204,16 @@ class ClusterEngine:
         lease = lease_of(id)
         if lease is None or revision <= 0:
             return False
-        result, asked_before = await self._apply(members.remove(lease, group, revision))
+        return await self._leave(lease, group, revision)
+
+    async def _leave(self, lease: LeaseId, group: str, revision: int) -> bool:
+        earlier, mark = self._unanswered.of(lease, group), self._unanswered.needs_mark(lease, group)
+        sending = nullcontext if mark else partial(self._unanswered.sending, lease, group, leaves=revision)
+        result, asked_before = await self._apply(members.remove(lease, group, revision, mark=mark), sending)
+        if result.succeeded:
+            self._unanswered.forget(lease, group, earlier)
+        repeats = [sent for sent in self._unanswered.of(lease, group) if sent.leaves == revision]
+        self._unanswered.forget(lease, group, repeats)
         return result.succeeded or asked_before
 
     async def roster(self, group: str) -> Roster:
@@ -218,6 +249,45 @@ class ClusterEngine:
         step = CellStep(members, group, writes, claimed, secrets.token_bytes(WRITER_BYTES))
         return await settle(step, self._link, self._call_timeout_s)
 
+    # --- all groups -----------------------------------------------------------------------------------------------
+
+    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+        return listing.list_groups(self._read_keys, prefix and check_name("prefix", prefix))
+
+    async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        check_name("group", group)
+        versions = {check_name("cells", name): version for name, version in cells.items()}
+        found = await self._read(listing.unused(group, versions))
+        if not found.succeeded or not versions:
+            return found.succeeded
+        result, asked_before = await self._apply(listing.prune(group, versions, found.revision))
+        if result.succeeded or not asked_before:
+            return result.succeeded
+        unknown = OutcomeUnknown("the answer was lost, and the group may have been pruned and used again")
+        try:
+            is_pruned = (await self._read(listing.unused(group, dict.fromkeys(versions, 0)))).succeeded
+        except (EngineUnavailable, Overloaded) as error:
+            raise unknown from error
+        if not is_pruned:
+            raise unknown
+        return True
+
+    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+        """Voters before 0.3.0 do not name the groups, so each of their changes yields None."""
+        key, end = groups_range(prefix and check_name("prefix", prefix))
+        after = (await self._read(Range(INCARNATION_KEY))).revision
+        yield None
+        if not isinstance(self._link, KeyListingLink):
+            async for _ in self._link.watch(key, end, after):
+                yield None
+            return
+        changed = ChangedKeys()
+        async with aclosing(self._link.watch_keys(key, end, after, changed)) as wakeups:
+            async for _ in wakeups:
+                keys = changed.take()
+                for group in (None,) if keys is None else {split_key(each)[0] for each in keys}:
+                    yield group
+
     async def close(self) -> None:
         if self._closed or not self._owner.is_current:
             return  # closed already, or in a forked child, which must not touch its parent's connections
@@ -226,12 +296,20 @@ class ClusterEngine:
 
     # --- asking ---------------------------------------------------------------------------------------------------
 
-    async def _apply(self, command: Command) -> tuple[Result, bool]:
-        """Have an idempotent command applied. Also returns whether an earlier attempt may have been applied."""
+    async def _apply(
+        self, command: Command, sending: Callable[[], AbstractContextManager[None]] = nullcontext
+    ) -> tuple[Result, bool]:
+        """Have an idempotent command applied. Also returns whether an earlier attempt may have been applied.
+
+        `sending` wraps each attempt.
+        """
         self._check_open()
-        result, asked_before = await until_known(
-            lambda left_s: self._link.submit(command, timeout=left_s), self._call_timeout_s
-        )
+
+        async def attempt(left_s: float) -> Result:
+            with sending():
+                return await self._link.submit(command, timeout=left_s)
+
+        result, asked_before = await until_known(attempt, self._call_timeout_s)
         self._revision = max(self._revision, result.revision)
         return result, asked_before
 
@@ -240,6 +318,12 @@ class ClusterEngine:
         result = await self._link.read(query, lease=lease, timeout=self._call_timeout_s)
         self._revision = max(self._revision, result.revision)
         return result
+
+    async def _read_keys(self, query: Range) -> Result:
+        if not isinstance(self._link, KeyListingLink):
+            return await self._read(query)
+        self._check_open()
+        return await self._link.read_keys(query, timeout=self._call_timeout_s)
 
     def _reference(self, ref: Ref) -> ClusterReference:
         reference = ClusterReference.from_bytes(ref)

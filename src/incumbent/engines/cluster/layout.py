@@ -1,7 +1,7 @@
 r"""The keys of groups, members and cells. PURE.
 
     group NUL <group> NUL m NUL <lease id, 16 hexadecimal digits>     a member, attached to its session's lease
-    group NUL <group> NUL l NUL <lease id, 16 hexadecimal digits>     when that session left the group last, attached to its lease
+    group NUL <group> NUL l NUL <lease id, 16 hexadecimal digits>     a mark that voids that session's delayed joins, attached to its lease
     group NUL <group> NUL c NUL <cell>                                a cell, attached to nothing
     meta/incarnation                                                  decimal; absent = 0
 
@@ -20,6 +20,8 @@ from incumbent.ids import LeaseId
 from incumbent.kv.api import GROUP_PREFIX
 
 INCARNATION_KEY: Final = b"meta/incarnation"
+CELL: Final = "c"
+LEFT: Final = "l"
 _MEMBER_DIGITS: Final = 16
 _LEASE_BITS: Final = 63
 
@@ -27,6 +29,18 @@ _LEASE_BITS: Final = 63
 def group_range(group: str) -> KeyRange:
     """All keys of a group, for watches."""
     return KeyRange.below(GROUP_PREFIX + b"%b\0" % group.encode())
+
+
+def groups_range(prefix: str) -> KeyRange:
+    """All keys of the groups whose names start with `prefix`."""
+    return KeyRange.below(GROUP_PREFIX + prefix.encode())
+
+
+def split_key(key: bytes) -> tuple[str, str, str]:
+    """The group of a key, its kind, and the name of its cell or member."""
+    group, _, rest = key.removeprefix(GROUP_PREFIX).decode(errors="replace").partition("\0")
+    kind, _, name = rest.partition("\0")
+    return group, kind, name
 
 
 def members_range(group: str) -> KeyRange:

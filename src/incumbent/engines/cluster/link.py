@@ -6,11 +6,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
-from typing import Protocol
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from typing import Protocol, runtime_checkable
 
 from incumbent.ids import LeaseId, Revision
-from incumbent.kv.api import NO_LEASE, Command, Query, Result
+from incumbent.kv.api import NO_LEASE, Command, Query, Range, Result
+from incumbent.voter.transport.changed_keys import ChangedKeys
 
 
 class ClusterLink(Protocol):
@@ -32,6 +33,21 @@ class ClusterLink(Protocol):
         ...
 
     async def close(self) -> None: ...
+
+
+@runtime_checkable
+class KeyListingLink(Protocol):
+    """A link to real voters, which can report keys without their values and omit those that the client may not see."""
+
+    async def read_keys(self, query: Range, *, timeout: float) -> Result:
+        """Like `read`. Only an empty result means that the range has no more keys."""
+        ...
+
+    def watch_keys(
+        self, key: bytes, end: bytes, after: Revision, changed: ChangedKeys
+    ) -> AsyncGenerator[None, None]:
+        """Like `watch`, and adds the keys that caused each wake-up to `changed`."""
+        ...
 
 
 async def any_of(watches: Sequence[AsyncIterator[None]]) -> AsyncIterator[None]:

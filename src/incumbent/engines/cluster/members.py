@@ -1,6 +1,6 @@
 """Members of a group as transactions of the machine, and the meaning of their results. PURE.
 
-To join is the transaction "if my key does not exist, put it", so a repeated join finds its own key. To leave also puts a mark, and a join that
+To join is the transaction "if my key does not exist, put it", so a repeated join finds its own key. To leave can put a mark, and a join that
 was sent before it then has no effect. The first member is the one with the lowest create revision. So one comparison over the group's
 keys tells whether a member is the first: no key was created before its own.
 """
@@ -175,11 +175,12 @@ def update(lease: LeaseId, member: Member, value: bytes) -> Txn:
     return Txn(conditions=(_is_there(key, member.revision),), then=(PutKey(key, value, lease),))
 
 
-def remove(lease: LeaseId, group: str, revision: int) -> Txn:
+def remove(lease: LeaseId, group: str, revision: int, *, mark: bool) -> Txn:
     """The create revision is compared, so a delayed removal does not remove a member that joined again. The mark stops delayed joins."""
     member = member_id(lease)
-    key, left = member_key(group, member), left_key(group, member)
-    return Txn(conditions=(_is_there(key, revision),), then=(DeleteRange(key), PutKey(left, b"", lease)))
+    key = member_key(group, member)
+    marks = (PutKey(left_key(group, member), b"", lease),) if mark else ()
+    return Txn(conditions=(_is_there(key, revision),), then=(DeleteRange(key), *marks))
 
 
 def roster(group: str) -> Txn:

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from typing import Final
 
 from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.engines.cluster.reference import Address
 from incumbent.errors import EngineUnavailable, IncumbentError
 from incumbent.ids import LeaseId, Revision
-from incumbent.kv.api import NO_LEASE, Command, Query, Result
+from incumbent.kv.api import NO_LEASE, Command, Query, Range, Result
 from incumbent.net.tls import Tls, TlsFiles
 from incumbent.ports import report_retry
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.client.voter_connection import VoterConnection
 from incumbent.voter.transport.access import warn_of_open_secret
+from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import LIMITS
 
 CONNECT_TIMEOUT_S: Final = 10.0
@@ -90,6 +91,14 @@ class RemoteLink:
 
     def watch(self, key: bytes, end: bytes | None, after: Revision) -> AsyncIterator[None]:
         return self._client.watch(key, end, after)
+
+    async def read_keys(self, query: Range, *, timeout: float) -> Result:
+        return await self._client.read_keys(query, timeout=timeout)
+
+    def watch_keys(
+        self, key: bytes, end: bytes, after: Revision, changed: ChangedKeys
+    ) -> AsyncGenerator[None, None]:
+        return self._client.watch(key, end, after, changed=changed)
 
     async def close(self) -> None:
         await self._client.close()

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack
 
 from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.ids import LeaseId, Revision
-from incumbent.kv.api import NO_LEASE, Command, Query, Result
+from incumbent.kv.api import NO_LEASE, Command, Query, Range, Result
 from incumbent.voter.config import VoterConfig
+from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.voter import Voter
 
 
@@ -42,6 +43,14 @@ class VoterLink:
 
     def watch(self, key: bytes, end: bytes | None, after: Revision) -> AsyncIterator[None]:
         return self.voter.driver.watch(key, end, after)
+
+    async def read_keys(self, query: Range, *, timeout: float) -> Result:
+        return await self._client.read_keys(query, timeout=timeout)
+
+    def watch_keys(
+        self, key: bytes, end: bytes, after: Revision, changed: ChangedKeys
+    ) -> AsyncGenerator[None, None]:
+        return self.voter.driver.watch(key, end, after, changed=changed)
 
     async def close(self) -> None:
         """Stop the voter. Raises the error that had stopped it before, if there was one."""
