@@ -32,7 +32,7 @@ LAYERS: tuple[tuple[str, ...], ...] = (
     ("server",),
     ("run",),
     ("sim", "testing"),
-    ("contrib", "demo"),
+    ("contrib", "demo", "dashboard"),
     ("cli",),
     ("__main__",),
 )

@@ -60,6 +60,36 @@ def _demo(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--keep", default=None, metavar="DIR", help="keep histories, logs and disks in this new directory"
     )
+    parser.add_argument(
+        "--web", action="store_true", help="show the nodes on the dashboard, and inject the faults yourself"
+    )
+    parser.add_argument("--listen", metavar="[HOST:]PORT", help="with --web (default: a free port)")
+
+
+def _dashboard(parser: argparse.ArgumentParser) -> None:
+    _add_url(parser)
+    parser.add_argument(
+        "--listen", default="7480", metavar="[HOST:]PORT", help="where to listen (default: 127.0.0.1:7480)"
+    )
+    parser.add_argument("--prefix", default="", help="show only elections whose names start with this")
+    parser.add_argument(
+        "--credentials-file", metavar="FILE", help="require a login; the file has lines user:password"
+    )
+    parser.add_argument(
+        "--allow-changes", action="store_true", help="let users pause, resume, drain and hand over"
+    )
+    parser.add_argument(
+        "--allow-host",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="a host name that browsers use for the dashboard; repeat it for several",
+    )
+    parser.add_argument("--tls-certificate", metavar="FILE", help="serve HTTPS with this PEM certificate")
+    parser.add_argument("--tls-key", metavar="FILE", help="PEM file: the certificate's key")
+    parser.add_argument(
+        "--poll-rate", type=int, default=100, metavar="N", help="elections polled each second (default: 100)"
+    )
 
 
 def _run(parser: argparse.ArgumentParser) -> None:
@@ -77,6 +107,7 @@ def _check(parser: argparse.ArgumentParser) -> None:
         metavar="DURATION",
         help="also fail if an available candidate exists and no work is done for this long",
     )
+    parser.add_argument("--html", metavar="FILE", help="also write a timeline, as one HTML file")
     _add_json(parser)
 
 
@@ -368,6 +399,15 @@ GROUPS: Final[Mapping[str, Sequence[CliCommand]]] = {
     ),
     "Look at an election": LOOK,
     "Change an election": CHANGE,
+    "Watch in a browser": (
+        CliCommand(
+            "dashboard",
+            "serve a web page with all elections and their timelines",
+            "incumbent dashboard redis://localhost",
+            "incumbent.cli.dashboard:dashboard",
+            _dashboard,
+        ),
+    ),
     "Examine an engine": (
         CliCommand(
             "doctor",

@@ -6,11 +6,14 @@ import argparse
 import json
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
 from incumbent.check import history
 from incumbent.check.leadership import ElectionJudgement, ElectionVerdict, judge
+from incumbent.dashboard.report import render_report
 from incumbent.durations import seconds
+from incumbent.errors import InvalidInput
 from incumbent.system.textfile import decoded, read_text
 from incumbent.text import join_lines
 
@@ -26,8 +29,19 @@ def check(arguments: argparse.Namespace) -> int:
     bound_ns = None if within is None else round(seconds("--progress-within", within, most=BOUND_S_MAX) * 1e9)
     events = history.parse(line for path in arguments.history for line in _lines(path))
     judgement = judge(events, progress_within_ns=bound_ns)
+    if arguments.html is not None:
+        _write_html(Path(arguments.html), render_report(events, judgement))
     print(json.dumps(_as_json(judgement), indent=1) if arguments.json else _summary(judgement))
     return EXIT[judgement.verdict]
+
+
+def _write_html(path: Path, page: str) -> None:
+    try:
+        path.write_text(page, encoding="utf-8")
+    except OSError as error:
+        raise InvalidInput(
+            "--html", f"{path}: {error.strerror}", "name a file that can be written"
+        ) from error
 
 
 def _lines(path: str) -> Sequence[str]:

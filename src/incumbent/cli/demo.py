@@ -3,20 +3,32 @@
 from __future__ import annotations
 
 import argparse
+import asyncio
 import json
 import os
 import sys
+import tempfile
+from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
+from typing import Final
 
 from incumbent.cli.arguments import ELECTIONS, EXAMPLES
+from incumbent.demo.election.controls import NodeControls
 from incumbent.demo.election.nodes import DemoFailed
-from incumbent.demo.election.run import DemoReport, run_demo
+from incumbent.demo.election.resource import ELECTION
+from incumbent.demo.election.run import DemoReport, run_demo, running
 from incumbent.demo.election.view import SilentView, TerminalView
 from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import connect
+from incumbent.net.address import is_loopback
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.interrupt import run_interruptibly
+
+WEB_TTL_S: Final = 2.0
+"""Long enough to watch a lease expire."""
+WEB_S_MAX: Final = 3600.0
+"""The web demo stops by itself, because its recorded history keeps growing."""
 
 
 def demo(arguments: argparse.Namespace) -> int:
@@ -24,12 +36,16 @@ def demo(arguments: argparse.Namespace) -> int:
 
     Raises InvalidInput before anything is started.
     """
+    if arguments.listen is not None and not arguments.web:
+        raise InvalidInput("--listen", "is for --web only", "add --web, or leave it out")
     if arguments.system != ELECTIONS:
         return _example(arguments)
     if arguments.url is not None:
         raise InvalidInput(
             "--url", "is not for elections", "leave it out: they run on three nodes of their own"
         )
+    if arguments.web:
+        return _web(arguments)
     directory = None if arguments.keep is None else _new_directory(Path(arguments.keep).absolute())
     seed = int.from_bytes(os.urandom(4)) if arguments.seed is None else arguments.seed
     view = SilentView() if arguments.json else TerminalView()
@@ -44,8 +60,34 @@ def demo(arguments: argparse.Namespace) -> int:
     return 0 if report.clean else 1
 
 
+def _web(arguments: argparse.Namespace) -> int:
+    """Show the nodes on the dashboard, where the viewer injects the faults."""
+    from incumbent.cli.dashboard import listen_address, require_extra, run_until_stopped, serve_dashboard
+
+    require_extra()
+    from incumbent.dashboard.server import DashboardSettings
+
+    listen = listen_address(arguments.listen or "0")
+    if arguments.json:
+        raise InvalidInput("--json", "is not for --web", "leave it out")
+    if not is_loopback(listen[0]):
+        raise InvalidInput("--listen", "is not loopback", "the demo runs only on this machine")
+
+    async def show(directory: Path) -> None:
+        async with running(directory, SilentView(), WEB_TTL_S) as (nodes, _):
+            url = "cluster://" + ",".join(f"127.0.0.1:{port}" for port in nodes.ports.values())
+            with suppress(TimeoutError):
+                async with asyncio.timeout(WEB_S_MAX):
+                    settings, controls = DashboardSettings(listen=listen), NodeControls(nodes)
+                    await serve_dashboard(url, settings, demo=controls, route=f"#/election?name={ELECTION}")
+
+    with tempfile.TemporaryDirectory(prefix="incumbent-demo-") as temporary:
+        run_until_stopped(show(_new_directory(Path(arguments.keep or temporary).absolute())))
+    return 0
+
+
 def _example(arguments: argparse.Namespace) -> int:
-    for flag in ("json", "keep"):
+    for flag in ("json", "keep", "web"):
         if getattr(arguments, flag):
             raise InvalidInput(f"--{flag}", "is for elections only", "leave it out")
     if arguments.url is not None:
