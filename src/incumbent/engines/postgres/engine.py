@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import replace
 from typing import Final, TypeVar
 
 from incumbent.engines.api import (
+    GROUPS_PER_PAGE_MAX,
     Cell,
     CellWrite,
     Claimed,
@@ -18,18 +20,21 @@ from incumbent.engines.api import (
     Ref,
     Roster,
     Session,
+    StoredGroup,
     Waiting,
 )
 from incumbent.engines.checked import checked
+from incumbent.engines.inputs import check_name
 from incumbent.engines.postgres import queries
 from incumbent.engines.postgres.guarantees import guarantees
 from incumbent.engines.postgres.history import PostgresHistory
 from incumbent.engines.postgres.hosts import PostgresHosts, short_connection
 from incumbent.engines.postgres.observed import ObservedSessions
 from incumbent.engines.postgres.pool import CONNECTIONS_MAX, PostgresPool, PostgresQuery, PostgresReply
-from incumbent.engines.postgres.schema import require, settle
+from incumbent.engines.postgres.schema import add_cleanup, require, settle
 from incumbent.engines.postgres.settings import PostgresSettings
-from incumbent.engines.postgres.wakeups import wakeups
+from incumbent.engines.postgres.sweeper import PostgresSweeper
+from incumbent.engines.postgres.wakeups import GroupAnnouncer, wakeups
 from incumbent.engines.reference import Reference, check_url, session_id
 from incumbent.errors import (
     EngineUnavailable,
@@ -69,7 +74,10 @@ class PostgresEngine:
         self._calls = PostgresPool(hosts, CONNECTIONS_MAX)
         # Renewals have a connection of their own, so no lock and no connection limit delays them.
         self._renewals = PostgresPool(hosts, 1, idle_s=math.inf)
-        self._wakeups = wakeups(hosts)
+        self._announcer = GroupAnnouncer()
+        self._wakeups = wakeups(hosts, self._announcer)
+        self._sweeper = PostgresSweeper(self._call)
+        self._has_cleanup = False
         self._history = PostgresHistory()
         self._observed = ObservedSessions()
         self._next_expiry_ns: int | None = (
@@ -125,13 +133,17 @@ class PostgresEngine:
         reference = Reference.from_bytes(ref, SCHEME)
         ended = await self._call(queries.end_session(reference.session))
         self._observed.forget(reference.session)
+        self._sweeper.sessions_ended()
+        await self._sweeper.sweep_if_due()
         return ended
 
     # --- members --------------------------------------------------------------------------------------------------
 
     async def join(self, session: Session, group: str, request_id: str, value: bytes) -> Member:
         own = Reference.from_bytes(session.ref, SCHEME).session
-        return await self._joined(group, lambda since: self._call(queries.join(own, group, value, since)))
+        return await self._joined(
+            own, group, lambda since: self._call(queries.join(own, group, value, since))
+        )
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
         await self._end_silent_sessions()
@@ -143,6 +155,7 @@ class PostgresEngine:
         own = Reference.from_bytes(session.ref, SCHEME).session
         await self._end_silent_sessions()
         member, found = await self._joined(
+            own,
             group,
             lambda since: self._call_to_lead(
                 queries.stand(own, group, value, since, cell), self._calls, group
@@ -150,10 +163,11 @@ class PostgresEngine:
         )
         return member, self._answer(found)
 
-    async def _joined(self, group: str, ask: Callable[[int], Awaitable[T | None]]) -> T:
+    async def _joined(self, session: bytes, group: str, ask: Callable[[int], Awaitable[T | None]]) -> T:
         """`ask` gets the number of changes in the group that this client knows: a later leave makes the join void."""
         for _ in range(JOINS_MAX):
-            joined = await ask(self._history.changes(group))
+            with self._sweeper.joining(session, group):
+                joined = await ask(self._history.changes(group))
             if joined is not None:
                 return joined
         raise EngineUnavailable("the session leaves that group again and again")
@@ -175,12 +189,18 @@ class PostgresEngine:
         await self._call(queries.update(member, value))
 
     async def leave(self, member: Member) -> None:
-        if queries.is_named(member):
-            await self._call(queries.remove(member))
+        await self._remove(member)
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
-        member = Member(group, id, revision)
-        return queries.is_named(member) and await self._call(queries.remove(member))
+        return await self._remove(Member(group, id, revision))
+
+    async def _remove(self, member: Member) -> bool:
+        mark = await self._call(queries.remove(member)) if queries.is_named(member) else None
+        if mark is None:
+            return False
+        self._sweeper.left(member.group, mark)
+        await self._sweeper.sweep_if_due()
+        return True
 
     async def roster(self, group: str) -> Roster:
         asked_ns = self._clock.now_ns()
@@ -214,6 +234,41 @@ class PostgresEngine:
         await self._end_silent_sessions()
         return await self._call_to_lead(query, self._calls, group)
 
+    # --- all groups -----------------------------------------------------------------------------------------------
+
+    async def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+        if prefix:
+            check_name("prefix", prefix)
+        after = ""
+        while page := await self._ask(queries.list_groups(prefix, after), self._calls):
+            after = page[-1].name
+            yield page
+            if len(page) < GROUPS_PER_PAGE_MAX:
+                return
+
+    async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        check_name("group", group)
+        for name in cells:
+            check_name("cells", name)
+        if not self._has_cleanup:
+            async with short_connection(self._hosts) as link:
+                await add_cleanup(link, self._settings)
+            self._has_cleanup = await self._call(queries.has_cleanup())
+        if not self._has_cleanup:
+            raise NotAllowed(
+                f"the schema {self._settings.schema} lacks this release's functions for pruning; connect once as its owner"
+            )
+        return await self._call(queries.prune(group, cells))
+
+    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+        if prefix:
+            check_name("prefix", prefix)
+        query = queries.fingerprint(prefix)
+        names = self._announcer.watch(self._wakeups, prefix, lambda: self._ask(query, self._calls))
+        async with aclosing(names):
+            async for name in names:
+                yield name
+
     # --- watching -------------------------------------------------------------------------------------------------
 
     async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
@@ -228,9 +283,9 @@ class PostgresEngine:
                 changes = await self._call(queries.peek(group))
             except IncumbentError as error:
                 raise WatchLost(f"the watch cannot go on: {error}") from error
-            if changes < seen:
+            if 0 < changes < seen:  # 0: the group was deleted
                 raise WatchLost("the server lost changes that this client has seen")
-            if changes > seen:
+            if changes != seen:
                 seen = changes
                 yield
                 continue
@@ -243,9 +298,12 @@ class PostgresEngine:
     async def close(self) -> None:
         if self._expiry_task is not None:
             self._expiry_task.cancel()
-        await self._wakeups.close()
-        await self._calls.close()
-        await self._renewals.close()
+        try:
+            await self._wakeups.close()
+            await self._sweeper.close()
+        finally:
+            await self._calls.close()
+            await self._renewals.close()
 
     # --- queries ------------------------------------------------------------------------------------------------
 
@@ -306,7 +364,8 @@ class PostgresEngine:
         if not due or (own is not None and all(sighting.session != own for sighting in due)):
             return
         try:
-            await self._ask(queries.end_silent(due), self._calls)
+            if await self._ask(queries.end_silent(due), self._calls):
+                self._sweeper.sessions_ended()
         except NotAllowed:  # a read-only client leaves them out of its rosters instead
             for sighting in due:
                 self._observed.mark_expired(sighting)

@@ -29,7 +29,7 @@ _HEAD: Final = f"""
     INTO STRICT r_uuid, r_incarnation, r_timeline, r_flushed, r_started
     FROM {_HEAD_TABLES};
 """
-_CHECK_SEEN: Final = """
+CHECK_SEEN: Final = """
     -- The cell without a group records the server run on which these tables were last used: see `adopt`.
     PERFORM FROM cell WHERE team = '' AND name = concat_ws(' ', tableoid, r_started);
     IF NOT FOUND THEN
@@ -81,7 +81,8 @@ _FIND_CELL: Final = """
         SELECT encode(value, 'hex'), version INTO r_value, r_version FROM cell WHERE team = p_team AND name = p_cell;
     END IF;
 """
-_LEFT: Final = "repeat(' ', 256) || p_team"
+LEFT_PREFIX: Final = "repeat(' ', 256)"
+_LEFT: Final = f"{LEFT_PREFIX} || p_team"
 """The group name of the row that a member leaves behind: see `schema`. It is too long for a real group."""
 _CLAIMED: Final = (
     "r_changes bigint, r_revision bigint, r_own smallint, r_ahead text, r_value text, r_version bigint"
@@ -122,7 +123,7 @@ _FUNCTIONS: Final = {
         r_said := 'rights';
         RETURN;
     END IF;"""
-        + _CHECK_SEEN
+        + CHECK_SEEN
         + """
     INSERT INTO session AS s VALUES (p_session, p_ttl, p_delay, 1, r_incarnation)
     ON CONFLICT (id) DO UPDATE SET beats = s.beats + 1
@@ -133,7 +134,7 @@ _FUNCTIONS: Final = {
         f"p_session bytea, {_NEED}",
         "r_beats bigint, r_lasts bigint",
         _CHECK_NEED
-        + _CHECK_SEEN
+        + CHECK_SEEN
         + """
     UPDATE session SET beats = beats + 1 WHERE id = p_session AND incarnation = r_incarnation
     RETURNING beats, ttl_ns + delay_ns INTO r_beats, r_lasts;
@@ -174,7 +175,7 @@ _FUNCTIONS: Final = {
     "stand": Function(
         "p_session bytea, p_team text, p_value bytea, p_since bigint, p_cell text, p_near integer",
         f"{_CLAIMED}, r_before bigint",
-        _CHECK_SEEN
+        CHECK_SEEN
         + f"""
     SELECT incarnation INTO r_own FROM session WHERE id = p_session FOR KEY SHARE;
     IF NOT FOUND THEN
@@ -225,7 +226,7 @@ _FUNCTIONS: Final = {
     "claim": Function(
         "p_team text, p_revision bigint, p_cell text, p_near integer",
         _CLAIMED,
-        _CHECK_SEEN
+        CHECK_SEEN
         + """
     r_revision := p_revision;
     SELECT changes INTO r_changes FROM team WHERE name = p_team;
@@ -274,7 +275,7 @@ _FUNCTIONS: Final = {
     END IF;
     IF p_first IS NOT NULL THEN"""
         + _CHECK_NEED
-        + _CHECK_SEEN
+        + CHECK_SEEN
         + """
         IF r_changes < p_changes THEN
             r_said := 'lacking';
@@ -368,7 +369,7 @@ _STAMPED: Final = b"""
 """Records when a session was opened or renewed, as a hint for `Entry.expires_in`. A `member` row needs no
 migration or new grants, and every release deletes it with its session. It is written outside the functions
 so that their digest stays the same, and roles that do not own the schema can upgrade first."""
-_RECENTLY_RENEWED: Final = """EXISTS (
+RECENTLY_RENEWED: Final = """EXISTS (
     SELECT FROM member stamp WHERE stamp.session = s.id AND stamp.team = '' AND CASE WHEN stamp.team = '' THEN
         abs(extract(epoch FROM clock_timestamp()) - convert_from(stamp.value, 'UTF8')::numeric) * 1e9
     END < s.ttl_ns + s.delay_ns
@@ -381,7 +382,7 @@ _READS: Final = {
         ("team",),
         f"""changes, (SELECT string_agg(
             concat_ws(',', revision, encode(id, 'hex'), beats, ttl_ns + delay_ns, s.incarnation,
-                      encode(value, 'hex'), {_RECENTLY_RENEWED}),
+                      encode(value, 'hex'), {RECENTLY_RENEWED}),
             ' ' ORDER BY revision
         ) FROM member JOIN session s ON id = session WHERE team = %(team)s)""",
         "LEFT JOIN team ON name = %(team)s",
@@ -413,7 +414,12 @@ def statement(operation: str, values: Sequence[bytes]) -> bytes:
         return b"SELECT * FROM %s(%s)" % (function(operation).encode(), b", ".join(values))
     names, columns, source = _READS[operation]
     literals = {name.encode(): value for name, value in zip(names, values, strict=True)}
-    return f"SELECT {_HEAD_VALUES}, NULL, {columns} FROM {_HEAD_TABLES} {source}".encode() % literals
+    return select_with_header(columns, source).encode() % literals
+
+
+def select_with_header(columns: str, source: str = "") -> str:
+    """A plain query whose row begins like that of a function."""
+    return f"SELECT {_HEAD_VALUES}, NULL, {columns} FROM {_HEAD_TABLES} {source}"
 
 
 def create() -> str:

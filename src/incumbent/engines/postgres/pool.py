@@ -25,7 +25,7 @@ from incumbent.system.fork import OwningProcess
 T = TypeVar("T")
 CONNECTIONS_MAX: Final = 4
 """Connections for calls. Renewals and notifications have one more each."""
-PENDING_MAX: Final = 1024
+PENDING_MAX: Final = 65_536
 """Calls that may wait for a connection."""
 
 
@@ -70,6 +70,7 @@ class PostgresQuery(Generic[T]):
     values: tuple[Value, ...]
     read: Callable[[PostgresReply], T]
     writes: bool = True
+    sql: bytes | None = None  # with a %s for each value; None: the operation is one of `functions`
 
 
 ADOPT: Final[PostgresQuery[None]] = PostgresQuery("adopt", (), lambda _: None, writes=False)
@@ -101,6 +102,7 @@ class PostgresPool:
         )
         self._busy: set[PostgresConnection] = set()
         self._pending = 0
+        self._answered_s = 0.0  # the event loop's time of the last answer
         self._owner = OwningProcess()
         timeout_ms = max(1, round(settings.timeout_s * 1000))
         self._prologue = (
@@ -132,10 +134,18 @@ class PostgresPool:
         if self._pending >= PENDING_MAX:
             raise Overloaded(f"{PENDING_MAX} calls are waiting for the server")
         self._pending += 1
-        call = _Call()
+        call, loop = _Call(), asyncio.get_running_loop()
+        asked_s = loop.time()
         try:
-            async with asyncio.timeout(self._settings.timeout_s), self._places:
-                return await self._exchange(query, call)
+            async with self._places:
+                # Waiting for a connection counts only while the server is silent, so a burst just takes longer.
+                deadline_s = max(asked_s, self._answered_s) + self._settings.timeout_s
+                if deadline_s <= loop.time():
+                    raise TimeoutError
+                async with asyncio.timeout_at(deadline_s):
+                    reply = await self._exchange(query, call)
+                self._answered_s = loop.time()
+                return reply
         except TimeoutError as error:
             words = f"{self._settings.shown}: no answer in {self._settings.timeout_s} s"
             raise _lost(query, call, words) from error
@@ -179,10 +189,9 @@ class PostgresPool:
         return _reply(row)
 
     def _statements(self, link: PostgresConnection, query: PostgresQuery[Any]) -> bytes:
-        return b"%s%s; COMMIT" % (
-            self._prologue,
-            statement(query.operation, [link.literal(value) for value in query.values]),
-        )
+        values = tuple(map(link.literal, query.values))
+        sql = statement(query.operation, values) if query.sql is None else query.sql % values
+        return b"%s%s; COMMIT" % (self._prologue, sql)
 
     async def _connect(self) -> PostgresConnection:
         if self.closed:

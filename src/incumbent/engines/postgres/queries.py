@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from incumbent.engines.api import Cell, CellWrite, Claimed, Entry, Member, Roster
+from incumbent.engines.api import Cell, CellWrite, Claimed, Entry, Member, Roster, StoredGroup
+from incumbent.engines.postgres import cleanup_sql
 from incumbent.engines.postgres.functions import WITH_TIMESTAMP
 from incumbent.engines.postgres.history import HistoryNeed
 from incumbent.engines.postgres.observed import ObservedSession, ServerRun
@@ -166,11 +168,14 @@ def update(member: Member, value: bytes) -> PostgresQuery[None]:
     return PostgresQuery("update", (member.group, member.revision, value), read)
 
 
-def remove(member: Member) -> PostgresQuery[bool]:
-    def read(reply: PostgresReply) -> bool:
-        if not reply.said:
-            reply.changes[member.group] = _number(reply.found[0])
-        return not reply.said
+def remove(member: Member) -> PostgresQuery[int | None]:
+    """The revision of the mark that it leaves, or None if there is no such member."""
+
+    def read(reply: PostgresReply) -> int | None:
+        if reply.said:
+            return None
+        reply.changes[member.group] = _number(reply.found[0])
+        return reply.changes[member.group]
 
     return PostgresQuery("remove", (member.group, member.revision), read)
 
@@ -241,6 +246,56 @@ def write_cells(
     )
     first = None if claimed is None else claimed.member.revision
     return PostgresQuery("write_cells", (group, *columns, first, changes_before, *need.values), read)
+
+
+# --- all groups -------------------------------------------------------------------------------------------------------
+
+
+def list_groups(prefix: str, after: str) -> PostgresQuery[list[StoredGroup]]:
+    def read(reply: PostgresReply) -> list[StoredGroup]:
+        return [StoredGroup(name, tuple(cells)) for name, cells in json.loads(reply.found[0] or b"[]")]
+
+    return PostgresQuery("list", (after, prefix), read, writes=False, sql=cleanup_sql.LIST)
+
+
+def fingerprint(prefix: str) -> PostgresQuery[bytes | None]:
+    return PostgresQuery(
+        "fingerprint", (prefix,), lambda reply: reply.found[0], writes=False, sql=cleanup_sql.FINGERPRINT
+    )
+
+
+def has_cleanup() -> PostgresQuery[bool]:
+    return PostgresQuery(
+        "has_cleanup", (), lambda reply: reply.found[0] == b"t", writes=False, sql=cleanup_sql.IS_INSTALLED
+    )
+
+
+def prune(group: str, cells: Mapping[str, int]) -> PostgresQuery[bool]:
+    def read(reply: PostgresReply) -> bool:
+        if reply.said:
+            raise NotAllowed(
+                f"pruning could repeat tokens, because the trigger {cleanup_sql.TRIGGER} on the table team is "
+                "missing or disabled; restore it"
+            )
+        return reply.found[0] == b"t"
+
+    return PostgresQuery("prune", (group, list(cells), list(cells.values())), read, sql=cleanup_sql.PRUNE)
+
+
+def delete_marks(marks: Sequence[tuple[str, int]], sessions: Sequence[bytes]) -> PostgresQuery[bool]:
+    """Returns whether this role can `sweep`."""
+
+    def read(reply: PostgresReply) -> bool:
+        # No claim observes a dead session without members, so it would stay forever.
+        reply.seen.extend(_beat(words)[1] for words in _words(reply.found[1]))
+        return reply.found[0] == b"t"
+
+    values = ([group for group, _ in marks], [revision for _, revision in marks], sessions)
+    return PostgresQuery("delete_marks", values, read, sql=cleanup_sql.DELETE_MARKS)
+
+
+def sweep(groups: Sequence[str]) -> PostgresQuery[None]:
+    return PostgresQuery("sweep", (groups,), lambda _: None, sql=cleanup_sql.SWEEP)
 
 
 # --- the operator -----------------------------------------------------------------------------------------------------

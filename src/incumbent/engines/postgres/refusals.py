@@ -40,6 +40,8 @@ def translated(error: psycopg.Error) -> IncumbentError:
             return _no_database(words)
         case "42501":
             return NotAllowed(f"{words}; grant the role what the engine's page lists under “Rights”")
+        case "23502":  # between two statements of a function, the group was created and deleted again
+            return EngineUnavailable(f"the group was deleted during the call: {words}")
         case "23514":
             return EngineError(f"a counter is used up: {words}")
         case "25006" | "0A000" | "55000" if "recovery" in words or state == "25006":

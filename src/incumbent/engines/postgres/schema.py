@@ -3,9 +3,9 @@
 To avoid deadlocks, locks are taken in this order: sessions by id, groups by name, then members and cells.
 
     session   a row for each live session. `beats` counts its renewals: a client that sees it unchanged for a TTL ends the session
-    team      a row for each group, never deleted. `joins` numbers the members, `changes` counts everything that wakes a watch. Both
+    team      a row for each group in use (see `cleanup_sql`). `joins` numbers the members, `changes` counts everything that wakes a watch. Both
               rise under the row's lock, so they are committed in their order; the numbers of a SEQUENCE are not
-    member    the lowest revision leads. A member that left keeps a row until its session ends, under a name that no real group can
+    member    the lowest revision leads. A member that left keeps a row until it is swept (`sweeper`), under a name that no real group can
               have. The row's revision is the number of changes at that time; a join that was sent before it is void.
               A session's row without a group holds the server's time of its last renewal: see `functions`
     cell      a deleted cell keeps its row and its version. The cell without a group records the server run on which the tables were
@@ -19,16 +19,35 @@ from typing import Any, Final
 import psycopg
 
 from incumbent.engines.inputs import NeverUsed
-from incumbent.engines.postgres import functions
+from incumbent.engines.postgres import cleanup_sql, functions
 from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.refusals import first_line
 from incumbent.engines.postgres.settings import PostgresSettings
-from incumbent.errors import EngineUnavailable, NotAllowed, Unsupported
+from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, Unsupported
+from incumbent.text import get_logger
+
+logger = get_logger(__name__)
 
 VERSION_MIN: Final = 130000
 FORMAT: Final = 1
 ATTEMPTS_MAX: Final = 10
 """Attempts to create the schema, when other clients create it at the same time."""
+TRIGGER_WAIT_MS: Final = 500
+"""How long creating the trigger may wait for its lock. Joins and leaves of other clients wait meanwhile."""
+_COLUMNS: Final = {
+    "meta": {"one", "format", "uuid", "incarnation"},
+    "session": {"id", "ttl_ns", "delay_ns", "beats", "incarnation"},
+    "team": {"name", "joins", "changes"},
+    "member": {"team", "revision", "session", "value"},
+    "cell": {"team", "name", "value", "version"},
+}
+_NAMESAKES: Final = """
+SELECT name::text, ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = relation)
+FROM (
+    SELECT relname, relnamespace, oid FROM pg_class UNION SELECT typname, typnamespace, typrelid FROM pg_type
+) AS objects(name, namespace, relation) JOIN pg_namespace n ON n.oid = namespace
+WHERE nspname = %s AND name = ANY(%s::name[])
+"""
 _RACED: Final = (
     psycopg.errors.UniqueViolation,
     psycopg.errors.DuplicateSchema,
@@ -93,6 +112,7 @@ async def settle(link: PostgresConnection, settings: PostgresSettings) -> bool:
     for _ in range(ATTEMPTS_MAX):
         try:
             if await _make(link, settings):
+                await add_cleanup(link, settings)
                 return made
             made = True
         except _RACED:
@@ -108,9 +128,43 @@ async def settle(link: PostgresConnection, settings: PostgresSettings) -> bool:
 async def require(link: PostgresConnection, settings: PostgresSettings) -> None:
     """Raises NeverUsed if the schema is missing, and what `settle` raises. Creates nothing."""
     await _examine(link, settings)
+    await reject_clash(link, settings)
     ((tables,),) = await link.run("SELECT to_regclass(%s)::text", f"{settings.quoted}.meta")
     if tables[0] is None:
         raise NeverUsed(f"the schema {settings.schema} of this database")
+
+
+async def reject_clash(link: PostgresConnection, settings: PostgresSettings) -> None:
+    """Raises InvalidInput if the application has objects with the names of our tables. Reads only the catalog."""
+    (rows,) = await link.run(_NAMESAKES, settings.schema, list(_COLUMNS))
+    ours = {name for name, columns in rows if _COLUMNS[name] <= set(columns)}
+    foreign = sorted(f"{settings.schema}.{name}" for name, _ in rows if not {name, "meta"} <= ours)
+    if foreign:
+        raise InvalidInput(
+            "url",
+            f"schema={settings.schema} already contains {', '.join(foreign)}, and incumbent needs these names for its own tables",
+            "remove schema= from the URL, or name a schema that is only for incumbent",
+        )
+
+
+async def add_cleanup(link: PostgresConnection, settings: PostgresSettings) -> None:
+    """Create the functions of `cleanup_sql`, if they are missing and this role may. Elections work without them."""
+    schema = settings.quoted
+    (((wanted,),),) = await link.run(
+        "SELECT to_regproc(%s) IS NULL AND has_schema_privilege(%s, 'CREATE') "
+        "AND has_table_privilege(to_regclass(%s), 'TRIGGER')",
+        f"{schema}.{cleanup_sql.ANY}",
+        settings.schema,
+        f"{schema}.team",
+    )
+    if not wanted:
+        return
+    try:
+        await _create(link, schema, cleanup_sql.CREATE, f"SET LOCAL lock_timeout = {TRIGGER_WAIT_MS};")
+    except psycopg.Error as error:
+        await link.run("ROLLBACK")
+        if not isinstance(error, _RACED):
+            logger.warning("unused names stay in the schema %s for now: %s", schema, first_line(error))
 
 
 async def _examine(link: PostgresConnection, settings: PostgresSettings) -> None:
@@ -143,6 +197,7 @@ async def look(link: PostgresConnection) -> dict[str, Any]:
 
 async def _make(link: PostgresConnection, settings: PostgresSettings) -> bool:
     schema = settings.quoted
+    await reject_clash(link, settings)
     ((there,), (tables,)) = await link.run(
         "SELECT count(*) FROM pg_namespace WHERE nspname = %s; SELECT to_regclass(%s)::text, to_regproc(%s)::text",
         settings.schema,
@@ -151,7 +206,9 @@ async def _make(link: PostgresConnection, settings: PostgresSettings) -> bool:
     )
     if tables[0] is None:
         create = "" if there[0] else f"CREATE SCHEMA {schema};"
-        await _create(link, schema, _TABLES.format(format=FORMAT) + functions.create(), create)
+        await _create(
+            link, schema, _TABLES.format(format=FORMAT) + functions.create() + cleanup_sql.CREATE, create
+        )
         return False
     ((found,),) = await link.run(f"SELECT format FROM {schema}.meta")  # noqa: S608  - see Settings
     if found[0] != FORMAT:

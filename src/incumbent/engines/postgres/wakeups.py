@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final
 
 import psycopg
@@ -10,16 +11,57 @@ import psycopg
 from incumbent.engines.postgres.hosts import PostgresHosts
 from incumbent.engines.postgres.refusals import translated
 from incumbent.engines.wakeups import Ready, Wake, Wakeups
-from incumbent.errors import EngineUnavailable
+from incumbent.errors import EngineUnavailable, WatchLost
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
 PROBE_EVERY_S: Final = 1.0
 """How long the listening connection may be quiet before it is tested: a lost server would never wake a watch."""
+ANY_GROUP: Final = "\0"
+"""Woken with every group. No group can have this name."""
+ANNOUNCED_MAX: Final = 4096
+"""Names that wait for a slow reader of `watch_groups`. Beyond that it is told that any group may have changed."""
 
 
-def wakeups(hosts: PostgresHosts) -> Wakeups:
+class GroupAnnouncer:
+    """Passes the names in notifications on to `watch_groups`."""
+
+    def __init__(self) -> None:
+        self._readers: dict[object, tuple[str, set[str | None]]] = {}
+
+    def announce(self, group: str) -> None:
+        for prefix, names in self._readers.values():
+            if group and group.startswith(prefix):
+                names.add(group if len(names) < ANNOUNCED_MAX else None)
+
+    async def watch(
+        self, source: Wakeups, prefix: str, fingerprint: Callable[[], Awaitable[object]]
+    ) -> AsyncGenerator[str | None, None]:
+        """Without notifications this polls `fingerprint`, and cannot tell which group changed."""
+        losses, key, names = source.losses, object(), set[str | None]()
+        await source.prepare()
+        self._readers[key] = (prefix, names)
+        try:
+            seen = await fingerprint() if source.polls else None
+            yield None
+            while losses == source.losses:
+                if names:
+                    batch = {None} if None in names else names.copy()
+                    names.clear()
+                    for name in batch:
+                        yield name
+                    continue
+                await source.wait(source.news(ANY_GROUP), losses)
+                if source.polls and (found := await fingerprint()) != seen:
+                    seen = found
+                    yield None
+            raise WatchLost("the connection for notifications was lost")
+        finally:
+            del self._readers[key]
+
+
+def wakeups(hosts: PostgresHosts, announcer: GroupAnnouncer) -> Wakeups:
     settings = hosts.settings
 
     async def listen(ready: Ready, wake: Wake) -> None:
@@ -37,7 +79,9 @@ def wakeups(hosts: PostgresHosts) -> Wakeups:
                 groups = await link.notifications(PROBE_EVERY_S)
                 for group in groups:
                     wake(group)
+                    announcer.announce(group)
                 if groups:
+                    wake(ANY_GROUP)
                     continue
                 async with asyncio.timeout(settings.timeout_s):
                     await link.exchange(b"SELECT 1", b"SELECT 1")
