@@ -19,6 +19,9 @@ T = TypeVar("T")
 CONFLICT_PAUSE_S_MIN: Final = 0.002
 CONFLICT_PAUSE_S_MAX: Final = 0.25
 UNKNOWN_PAUSE_S: Final = 0.05
+RUNNING_MAX: Final = 16
+"""Calls that run at the same time, each on its own connection. Calls for sessions don't count, and never wait."""
+PENDING_MAX: Final = 65_536
 
 
 class Calls:
@@ -32,6 +35,9 @@ class Calls:
         self._rng = random.Random()
         self._owner = OwningProcess()
         self._closed = False
+        self._places = asyncio.Semaphore(RUNNING_MAX)
+        self._pending = 0
+        self._answered_s = 0.0  # the event loop's time at which a queued call last succeeded
 
     async def close(self) -> bool:
         """Cancel running calls. Returns False when it was closed already, or in a forked child."""
@@ -57,13 +63,15 @@ class Calls:
         """Wait until nothing runs in the background."""
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    async def finish(self, act: Callable[[Leases], Awaitable[T]], *, one_at_a_time: str = "") -> T:
+    async def finish(
+        self, act: Callable[[Leases], Awaitable[T]], *, one_at_a_time: str = "", urgent: bool = False
+    ) -> T:
         """Run `act` to its end, also when the caller is cancelled, so that the answer to a request that was sent is still read."""
         self.check()
 
         async def run() -> T:
             if not one_at_a_time:
-                return await self.ask(act)
+                return await self.ask(act, urgent=urgent)
             lock = self._locks.setdefault(one_at_a_time, asyncio.Lock())
             async with lock:
                 return await self.ask(act)
@@ -77,12 +85,29 @@ class Calls:
                 raise OutcomeUnknown("this client was closed while it waited for an answer") from None
             raise
 
-    async def ask(self, act: Callable[[Leases], Awaitable[T]]) -> T:
+    async def ask(self, act: Callable[[Leases], Awaitable[T]], *, urgent: bool = False) -> T:
         """Repeat `act` after a conflict and after a lost answer. It must be harmless when done twice."""
         self.check()
         loop = asyncio.get_running_loop()
-        leases = self.leases()
-        deadline_s = loop.time() + self._timeout_s
+        asked_s = loop.time()
+        if urgent:
+            return await self._repeat(act, asked_s + self._timeout_s)
+        if self._pending >= PENDING_MAX:
+            raise Overloaded(f"{PENDING_MAX} calls are waiting for the API server")
+        self._pending += 1
+        try:
+            async with self._places:
+                self.check()
+                # Waiting counts only while no call succeeds, so a burst just takes longer.
+                answer = await self._repeat(act, max(asked_s, self._answered_s) + self._timeout_s)
+                self._answered_s = loop.time()
+                return answer
+        finally:
+            self._pending -= 1
+
+    async def _repeat(self, act: Callable[[Leases], Awaitable[T]], deadline_s: float) -> T:
+        loop = asyncio.get_running_loop()
+        leases = self._server.until(deadline_s)
         unknown: OutcomeUnknown | None = None
         backoff = Backoff(min_s=CONFLICT_PAUSE_S_MIN, max_s=CONFLICT_PAUSE_S_MAX)
         while True:

@@ -18,13 +18,15 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
-from collections.abc import Iterator, Mapping, Sequence
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.engines.kubernetes.leases import (
     BLOB,
+    CELL_NAMES,
     CELLS,
     IN,
     KIND,
@@ -45,6 +47,15 @@ TABLE_BYTES_MAX: Final = 192 * 1024
 """Room for some 1,500 cells in one group. The rest of the 256 KiB is for other annotations."""
 PIECE_BYTES_MAX: Final = 180 * 1024
 """In base64 this is 240 KiB."""
+NAMES_BYTES_MAX: Final = 32 * 1024
+"""For the annotation with the cells' names, which only listings need."""
+RELEASED_NAMES: Final = (
+    *("incumbent.control", "incumbent.history", "in-sync", "last-runs", "last-tick", "last-ticks"),
+    *("partitions", "ring", "slots"),
+)
+"""Earlier releases stored only the hash of a cell's name. These are the names that they used."""
+_UNNAMED: Final = re.compile(r"sha256:([-\w]{43})", re.ASCII)
+"""Stands for a cell whose name is unknown, in listings and in calls."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +74,42 @@ Table = dict[str, CellEntry]
 
 def key_of(name: str) -> str:
     """A short key for a cell's name, which may have 1 KiB. Two names never share one."""
+    if unnamed := _UNNAMED.fullmatch(name):
+        return unnamed[1]
     return base64.urlsafe_b64encode(hashlib.sha256(name.encode()).digest()).decode().rstrip("=")
+
+
+_RELEASED_KEYS: Final = {key_of(name): name for name in RELEASED_NAMES}
+
+
+def cell_names(election: Lease) -> tuple[str, ...]:
+    known = _RELEASED_KEYS | {key_of(name): name for name in _stored_names(election)}
+    return tuple(known.get(key, f"sha256:{key}") for key in read_table(election))
+
+
+def without_cells(election: Lease, names: Collection[str]) -> Lease:
+    keys = set(map(key_of, names))
+    table = {key: entry for key, entry in read_table(election).items() if key not in keys}
+    kept = [name for name in _stored_names(election) if key_of(name) in table]
+    return changed(
+        election,
+        annotations={
+            CELLS: _encode(table) if table else None,
+            CELL_NAMES: json.dumps(kept) if kept else None,
+        },
+    )
+
+
+def _stored_names(election: Lease) -> list[str]:
+    return list(json.loads(notes(election).get(CELL_NAMES, "[]")))
+
+
+def _with_names(election: Lease, writes: Sequence[CellWrite]) -> Lease:
+    added = [write.name for write in writes if write.name not in RELEASED_NAMES]
+    text = json.dumps(list(dict.fromkeys([*_stored_names(election), *added])))
+    if not added or len(text) > NAMES_BYTES_MAX:
+        return election
+    return changed(election, annotations={CELL_NAMES: text})
 
 
 def read_table(election: Lease | None) -> Table:
@@ -120,7 +166,7 @@ def prepare(election: Lease, group: str, writes: Sequence[CellWrite], tag: str, 
         pieces += made
         table[key] = CellEntry(version, tag, pieces=tuple(str(piece["metadata"]["name"]) for piece in made))
     return Prepared(
-        with_table(election, table),
+        _with_names(with_table(election, table), writes),
         tuple(pieces),
         tuple(Cell(write.value, version) for write in writes),
         tuple(replaced),

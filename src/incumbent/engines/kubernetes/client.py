@@ -202,18 +202,29 @@ class Leases:
 
     async def _pages(self, selector: str, page: int, since: int) -> Listed:
         leases: list[Lease] = []
-        common = {"labelSelector": selector, "limit": str(page)}
-        more = {"resourceVersion": str(since), "resourceVersionMatch": "NotOlderThan"} if since else {}
+        cursor = ""
         while True:
-            answer = await self._call("list", "GET", self._server.path(query=common | more), kind="LeaseList")
-            # The items of a list lack apiVersion and kind.
-            leases += (
-                {**lease, "apiVersion": API_VERSION, "kind": "Lease"} for lease in answer["items"] or ()
-            )
-            next_page = answer["metadata"].get("continue")
-            if not next_page:
-                return Listed(as_revision(answer["metadata"]["resourceVersion"]), tuple(leases))
-            more = {"continue": next_page}
+            listed, cursor = await self.page(selector, cursor, limit=page, since=since)
+            leases += listed.leases
+            if not cursor:
+                return Listed(listed.revision, tuple(leases))
+
+    async def page(
+        self, selector: str, cursor: str, *, limit: int = PAGE, since: int = 0
+    ) -> tuple[Listed, str]:
+        """One page of `list`, and the cursor of the next. The first and the last cursor are empty. Raises Gone."""
+        query = {"labelSelector": selector, "limit": str(limit)}
+        if cursor:
+            query["continue"] = cursor
+        elif since:
+            query |= {"resourceVersion": str(since), "resourceVersionMatch": "NotOlderThan"}
+        answer = await self._call("list", "GET", self._server.path(query=query), kind="LeaseList")
+        # The items of a list lack apiVersion and kind.
+        leases = tuple(
+            {**lease, "apiVersion": API_VERSION, "kind": "Lease"} for lease in answer["items"] or ()
+        )
+        metadata = answer["metadata"]
+        return Listed(as_revision(metadata["resourceVersion"]), leases), metadata.get("continue") or ""
 
     async def create(self, lease: Lease) -> Lease:
         return await self._call("create", "POST", self._server.path(), lease)
@@ -229,6 +240,12 @@ class Leases:
             await self._call("delete", "DELETE", self._server.path(name_of(lease)), options, kind="")
         except (NotThere, Conflict):
             return
+
+    async def delete_unchanged(self, name: str, uid: str, version: int) -> None:
+        """Delete the Lease if it still has this version. Raises Conflict, NotThere."""
+        preconditions = {"uid": uid, "resourceVersion": str(version)}
+        options = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": preconditions}
+        await self._call("delete", "DELETE", self._server.path(name), options, kind="")
 
     async def attempt(self, verb: str) -> None:
         """Send a request without an effect that needs this right. Raises NotAllowed, InvalidInput when the namespace does not

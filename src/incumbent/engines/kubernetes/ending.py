@@ -19,7 +19,8 @@ An etcd without space accepts deletions only. Then steps 1 and 2 are left out. G
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
 
 from incumbent.engines.kubernetes.client import Conflict, Leases, NotThere
 from incumbent.engines.kubernetes.leases import (
@@ -45,6 +46,9 @@ from incumbent.engines.kubernetes.leases import (
 )
 from incumbent.engines.kubernetes.refusals import StoreFull
 from incumbent.errors import OutcomeUnknown
+
+AT_ONCE_MAX: Final = 32
+"""Simultaneous requests for the Leases of one session."""
 
 
 async def mark(leases: Leases, lease: Lease) -> Lease:
@@ -84,15 +88,18 @@ async def finish_session(leases: Leases, session: Lease) -> None:
     held = (await leases.list(f"{OF}={name}", since=version_of(session))).leases
     suffix = name.rpartition("-")[2]
     elections = [lease for lease in held if labels(lease).get(KIND) == "election"]
-    await asyncio.gather(
-        *(
-            release(leases, lease, lambda holder: holder.partition("/")[0].endswith(f"-{suffix}"))
-            for lease in elections
-        )
+    await for_each(
+        elections,
+        lambda lease: release(leases, lease, lambda holder: holder.partition("/")[0].endswith(f"-{suffix}")),
     )
     await leases.delete(session)
     members = [lease for lease in held if labels(lease).get(KIND) == "member"]
-    await asyncio.gather(*(leases.delete(m) for m in members if notes(m).get(SESSION_UID) == uid))
+    await for_each([m for m in members if notes(m).get(SESSION_UID) == uid], leases.delete)
+
+
+async def for_each(found: Sequence[Lease], act: Callable[[Lease], Awaitable[object]]) -> None:
+    for start in range(0, len(found), AT_ONCE_MAX):
+        await asyncio.gather(*map(act, found[start : start + AT_ONCE_MAX]))
 
 
 async def finish_member(leases: Leases, member: Lease) -> None:

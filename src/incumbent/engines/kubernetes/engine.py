@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import math
 import secrets
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -20,14 +20,17 @@ from incumbent.engines.api import (
     Ref,
     Roster,
     Session,
+    StoredGroup,
     Waiting,
 )
 from incumbent.engines.checked import checked
+from incumbent.engines.inputs import check_name
 from incumbent.engines.kubernetes import ending
 from incumbent.engines.kubernetes.access import open_access
 from incumbent.engines.kubernetes.calls import Calls
 from incumbent.engines.kubernetes.cell_store import CellStore, CellWriteStep, Undecidable
 from incumbent.engines.kubernetes.claims import Claims, LeaseCursor, member_gone
+from incumbent.engines.kubernetes.cleanup import LeaseSweeper, Pruning, list_groups
 from incumbent.engines.kubernetes.client import ApiServer, Conflict, Exists, Leases, NotThere
 from incumbent.engines.kubernetes.ending import Leaving
 from incumbent.engines.kubernetes.group_reader import GroupReader
@@ -36,6 +39,7 @@ from incumbent.engines.kubernetes.history import KubernetesHistory
 from incumbent.engines.kubernetes.informer import Informer
 from incumbent.engines.kubernetes.joining import Joining
 from incumbent.engines.kubernetes.leases import (
+    ELECTION,
     JOINED,
     NS,
     OF,
@@ -83,6 +87,9 @@ from incumbent.system.clock import BoottimeClock
 CONNECT_TIMEOUT_S: Final = 5.0
 CALL_TIMEOUT_S: Final = 5.0
 """How long one call may take, with all its attempts."""
+LEFT_MAX: Final = 2048
+"""Members of a session that are remembered after they left. Beyond that only those with an unanswered join are kept."""
+UNANSWERED_MAX: Final = LEFT_MAX // 2
 
 
 @checked
@@ -113,6 +120,8 @@ class KubernetesEngine:
         ] = {}  # for each session, the incarnation known when its Lease was last written
         self._members: dict[str, Lease] = {}  # members that this engine created
         self._left: dict[str, set[str]] = {}  # for each session: members that left and have not joined again
+        self._unanswered: dict[str, None] = {}  # members whose creation may still arrive, oldest first
+        self._sweeper = LeaseSweeper(self._calls, self._informer)
 
     @classmethod
     async def open(
@@ -148,26 +157,28 @@ class KubernetesEngine:
             return await leases.update(renewed(found))
 
         try:
-            lease = await self._calls.finish(act)
+            lease = await self._calls.finish(act, urgent=True)
         except SessionGone:  # the session of an earlier attempt has ended; open a new one
-            lease = await self._calls.finish(act)
+            lease = await self._calls.finish(act, urgent=True)
         self._remember(lease)
         return Session(KubernetesReference(self._settings, name, uid_of(lease)).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
         """One write for the session, and one for each election that it holds, because client-go's candidates look at the election's
-        Lease only."""
+        Lease only. They cannot share an election with a hashed name, such as a lock, so those cost nothing."""
         reference = KubernetesReference.from_bytes(session.ref)
 
         async def act(leases: Leases) -> None:
             held = self._claims.held.get(reference.name, {})
+            shared = [lease for name, lease in held.items() if not name.startswith(ELECTION)]
             await asyncio.gather(
                 self._renew_session(leases, reference),
-                *(self._renew_election(leases, reference.name, lease) for lease in tuple(held.values())),
+                *(self._renew_election(leases, reference.name, lease) for lease in shared),
             )
 
         # It is cancelled with its caller. The next renewal makes up for it.
-        await self._calls.ask(act)
+        await self._calls.ask(act, urgent=True)
+        self._sweeper.start_if_due()
         for member in self._left.get(reference.name, ()):
             if self._informer.lease(member) is not None:
                 self._calls.spawn(partial(self._delete_late, reference.name, member))
@@ -229,8 +240,9 @@ class KubernetesEngine:
                 raise
             return ended or unanswered
 
-        ended = await self._calls.finish(act)
+        ended = await self._calls.finish(act, urgent=True)
         self._forget(reference.name)
+        self._sweeper.start_if_due()
         return ended
 
     async def _live_session(self, leases: Leases, name: str, uid: str | None) -> Lease:
@@ -290,7 +302,13 @@ class KubernetesEngine:
         return await self._calls.finish(act, one_at_a_time=joining.name)
 
     async def _create(self, leases: Leases, joining: Joining) -> bool:
-        is_new = await joining.create(leases)
+        try:
+            is_new = await joining.create(leases)
+        except OutcomeUnknown:
+            self._unanswered[joining.name] = self._unanswered.pop(joining.name, None)
+            if len(self._unanswered) > UNANSWERED_MAX:
+                del self._unanswered[next(iter(self._unanswered))]
+            raise
         self._members[joining.name] = joining.made
         self._left.get(joining.session, set()).discard(joining.name)
         return is_new
@@ -374,7 +392,11 @@ class KubernetesEngine:
         self._members.pop(member.id, None)
         self._claims.held.get(session, {}).pop(election_name(member.group), None)
         if session in self._sessions:
-            self._left.setdefault(session, set()).add(member.id)
+            left = self._left.setdefault(session, set())
+            left.add(member.id)
+            if len(left) > LEFT_MAX:
+                left.intersection_update(self._unanswered)
+        self._sweeper.start_if_due()
 
     async def roster(self, group: str) -> Roster:
 
@@ -418,6 +440,24 @@ class KubernetesEngine:
                 return self._informer.watch((hashed(group), election_name(group)), after)
             case _:
                 raise InvalidInput("after", "is not a cursor", "pass the one of a Waiting or a Roster")
+
+    # --- all groups -----------------------------------------------------------------------------------------------
+
+    def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
+        if prefix:
+            check_name("prefix", prefix)
+        return list_groups(self._calls, prefix)
+
+    async def prune_group(self, group: str, cells: Mapping[str, int]) -> bool:
+        check_name("group", group)
+        for name in cells:
+            check_name("cells", name)
+        return await self._calls.finish(Pruning(self._claims.groups, self._observed, group, cells).act)
+
+    def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+        if prefix:
+            check_name("prefix", prefix)
+        return self._informer.watch_groups(prefix)
 
     # --- cells ----------------------------------------------------------------------------------------------------
 

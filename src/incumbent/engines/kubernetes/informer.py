@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Iterable
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from incumbent.engines.kubernetes.client import ApiServer, Gone, Listed
@@ -21,19 +22,23 @@ from incumbent.engines.kubernetes.leases import (
     JOINED,
     KIND,
     OF,
+    SESSION,
     Lease,
     as_revision,
     hashed,
+    is_free_election,
+    is_only_ours,
     labels,
     name_of,
     notes,
     spec,
+    stored_group_of,
     uid_of,
     version_of,
 )
 from incumbent.engines.kubernetes.observed import Observed
 from incumbent.engines.kubernetes.snapshot import incarnation_of
-from incumbent.errors import IncumbentError, WatchLost
+from incumbent.errors import EngineUnavailable, IncumbentError, WatchLost
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
@@ -45,8 +50,15 @@ EVENT_WITHIN_S: Final = 0.05
 """How long an event is waited for, before the group is read from the server."""
 PAUSE_S_MIN: Final = 0.05
 PAUSE_S_MAX: Final = 2.0
-REMEMBERED_MAX: Final = 50_000
-"""Names whose last change is remembered. Beyond that all are forgotten, and all watches wake once."""
+REMEMBERED_MAX: Final = 8192
+"""Names whose last change is remembered. Beyond that all are forgotten, and a new watch with an older cursor wakes once."""
+LISTS_MAX: Final = 3
+FREE_KNOWN_MAX: Final = 256
+"""Elections without a holder that stay in memory. The others are read from the server when they are claimed."""
+UNUSED_KEPT: Final = 64
+"""Free elections without cells that stay in the namespace, because a claim is faster if its Lease exists."""
+UNUSED_KNOWN_MAX: Final = 16_384
+"""The names of such elections that wait for deletion."""
 
 logger = get_logger(__name__)
 
@@ -57,6 +69,24 @@ class _Known:
     keys: tuple[str, ...]  # the keys of the watches that a change wakes
     session: str  # for a member: its session's name
     lease: Lease
+
+
+@dataclass(frozen=True, slots=True)
+class UnusedLease:
+    name: str
+    uid: str
+    version: int
+    group: str  # its hash
+
+
+@dataclass(eq=False, slots=True)
+class _Watch:
+    changed_at: int
+    woken: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def wake(self, revision: int) -> None:
+        self.changed_at = max(self.changed_at, revision)
+        self.woken.set()
 
 
 class Informer:
@@ -71,6 +101,10 @@ class Informer:
             str, set[str]
         ] = {}  # by the group's hash: the names of its members and its election
         self._changed: dict[str, int] = {}
+        self._free: dict[str, None] = {}  # known elections without a holder, oldest first
+        self._unused: dict[str, UnusedLease] = {}
+        self._watches: dict[str, set[_Watch]] = {}
+        self._readers: dict[object, tuple[str, set[str | None]]] = {}  # of `watch_groups`: prefix and names
         self._floor = 0  # revision up to which any Lease may have changed unseen
         self.position = 0
         """The revision that the stream has reached."""
@@ -92,21 +126,66 @@ class Informer:
         if task is not None:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
-        self._wake()
+        self._wake_all()
 
     async def watch(self, keys: Iterable[str], after: int) -> AsyncGenerator[None, None]:
         """Wakes for changes after that revision to Leases with one of these keys. Raises WatchLost."""
-        wanted, seen, lost = tuple(keys), after, self._lost
-        while True:
-            if not self._follows or self._lost != lost:
-                raise WatchLost("the watch on the API server was lost, or this client is closed")
-            pulse = self._pulse  # taken before the changes are read
-            changed_at = max(self._floor, *(self._changed.get(key, 0) for key in wanted))
-            if changed_at > seen:
-                seen = changed_at
-                yield
-            else:
-                await pulse.wait()
+        wanted, seen, lost = set(keys), after, self._lost
+        watch = _Watch(max(self._floor, *(self._changed.get(key, 0) for key in wanted)))
+        for key in wanted:
+            self._watches.setdefault(key, set()).add(watch)
+        try:
+            while True:
+                self._check_follows(lost)
+                if watch.changed_at > seen:
+                    seen = watch.changed_at
+                    yield
+                else:
+                    watch.woken.clear()
+                    await watch.woken.wait()
+        finally:
+            for key in wanted:
+                self._watches[key].discard(watch)
+                if not self._watches[key]:
+                    del self._watches[key]
+
+    async def watch_groups(self, prefix: str) -> AsyncGenerator[str | None, None]:
+        """See `AnnouncingEngine`."""
+        key, names, lost = object(), set[str | None]([None]), self._lost
+        self._readers[key] = (prefix, names)
+        try:
+            while True:
+                self._check_follows(lost)
+                if None in names:
+                    names.clear()
+                    yield None
+                elif names:
+                    yield names.pop()
+                else:
+                    await self._pulse.wait()
+        finally:
+            del self._readers[key]
+
+    def _check_follows(self, lost: int) -> None:
+        if not self._follows or self._lost != lost:
+            raise WatchLost("the watch on the API server was lost, or this client is closed")
+
+    def take_unused(self, count: int) -> list[UnusedLease]:
+        """Hand out the oldest free elections without cells or members, for deletion. UNUSED_KEPT of them stay."""
+        taken: list[UnusedLease] = []
+        while len(taken) < count and len(self._unused) > UNUSED_KEPT:
+            unused = self._unused.pop(next(iter(self._unused)))
+            if self._groups.get(unused.group, set()) <= {unused.name}:
+                taken.append(unused)
+        return taken
+
+    def give_back(self, unused: UnusedLease) -> None:
+        """After a deletion that failed."""
+        self._unused.setdefault(unused.name, unused)
+
+    @property
+    def has_unused(self) -> bool:
+        return len(self._unused) > UNUSED_KEPT
 
     async def reaches(self, revision: int) -> bool:
         """Whether all changes up to that revision have arrived. Waits a little, since the event of a write arrives together with
@@ -174,27 +253,51 @@ class Informer:
                 must_read = True
                 self._connected = False
                 self._lost += 1
-                self._wake()
+                self._wake_all()
             await backoff.pause()
             if not lost:
                 backoff.reset()
 
+    async def _list(self) -> tuple[Listed, dict[str, UnusedLease]]:
+        """All Leases, but only FREE_KNOWN_MAX of the free elections. Raises Gone."""
+        leases: list[Lease] = []
+        unused: dict[str, UnusedLease] = {}
+        cursor, free = "", 0
+        while True:
+            api = self._server.until(asyncio.get_running_loop().time() + LIST_TIMEOUT_S)
+            page, cursor = await api.page(EVERYTHING_BUT_BLOBS, cursor)
+            for lease in page.leases:
+                _note_unused(unused, lease)
+                free += is_free_election(lease)
+                if free <= FREE_KNOWN_MAX or not is_free_election(lease):
+                    leases.append(lease)
+            if not cursor:
+                return Listed(page.revision, tuple(leases)), unused
+
     async def _relist(self) -> None:
-        leases = self._server.until(asyncio.get_running_loop().time() + LIST_TIMEOUT_S)
         asked_at = self._history.newest
-        listed = await leases.list(EVERYTHING_BUT_BLOBS)
+        for _ in range(LISTS_MAX):
+            with suppress(Gone):
+                listed, unused = await self._list()
+                break
+        else:
+            raise EngineUnavailable("the revision is compacted before all pages are read")
         is_older = self.has_seen_newer(listed, self.position)
         self._history.saw((incarnation_of(listed), listed.revision), asked_at, is_older=is_older)
         self._breaks = self._history.breaks
         self._known.clear()
         self._groups.clear()
         self._changed.clear()
+        self._free.clear()
         for lease in listed.leases:
             self._learn(lease)
+        self._unused = unused
         self.position = listed.revision
         self._floor = listed.revision
         self._connected = True
-        self._wake()
+        for _, names in self._readers.values():
+            names.add(None)
+        self._wake_all()
 
     async def _follow(self) -> None:
         events = self._server.watch(self.position, EVERYTHING_BUT_BLOBS, seconds=WATCH_S, slack_s=SLACK_S)
@@ -212,6 +315,7 @@ class Informer:
                     known = self._learn(lease)
                     if before is None or before.digest != known.digest:
                         self._touch({*known.keys, *(() if before is None else before.keys)}, revision)
+                        self._announce(lease)
 
     def _learn(self, lease: Lease) -> _Known:
         self._observed.saw(lease)
@@ -224,6 +328,11 @@ class Informer:
         self._known[name] = known
         for key in group:
             self._groups.setdefault(key, set()).add(name)
+        _note_unused(self._unused, lease)
+        if is_free_election(lease):
+            self._free[name] = None
+            if len(self._free) > FREE_KNOWN_MAX:
+                self._drop(next(iter(self._free)))
         return known
 
     def _forget(self, lease: Lease, revision: int) -> None:
@@ -231,13 +340,29 @@ class Informer:
         known = self._drop(name)
         self._observed.forget(name)
         keys = {name, *(() if known is None else known.keys)}
-        for member in self._known.values():  # members of a deleted session
+        if labels(lease).get(KIND) == "election" and IN in labels(lease):
+            keys.add(labels(lease)[IN])  # it may have been forgotten
+        self._unused.pop(name, None)
+        if labels(lease).get(KIND) == "member":
+            for other in self._groups.get(labels(lease).get(IN, ""), ()):
+                if other in self._free:  # `take_unused` skipped it if it had this member
+                    _note_unused(self._unused, self._known[other].lease)
+        for member in self._known.values() if name.startswith(SESSION) else ():
             if member.session == name:
                 keys.update(member.keys)
+                self._announce(member.lease)
+        self._announce(lease)
         self._touch(keys, revision)
+
+    def _announce(self, lease: Lease) -> None:
+        for prefix, names in self._readers.values():
+            group = stored_group_of(lease)
+            if group is not None and group.startswith(prefix):
+                names.add(group if len(names) < REMEMBERED_MAX else None)
 
     def _drop(self, name: str) -> _Known | None:
         known = self._known.pop(name, None)
+        self._free.pop(name, None)
         for key in () if known is None else known.keys[1:]:
             names = self._groups.get(key, set())
             names.discard(name)
@@ -248,14 +373,31 @@ class Informer:
     def _touch(self, keys: Iterable[str], revision: int) -> None:
         for key in keys:
             self._changed[key] = revision
+            for watch in self._watches.get(key, ()):
+                watch.wake(revision)
         if len(self._changed) > REMEMBERED_MAX:
             self._changed.clear()
             self._floor = revision
         self._wake()
 
+    def _wake_all(self) -> None:
+        for watches in self._watches.values():
+            for watch in watches:
+                watch.wake(self._floor)
+        self._wake()
+
     def _wake(self) -> None:
         self._pulse.set()
         self._pulse = asyncio.Event()
+
+
+def _note_unused(unused: dict[str, UnusedLease], lease: Lease) -> None:
+    name = name_of(lease)
+    unused.pop(name, None)
+    if is_free_election(lease) and CELLS not in notes(lease) and is_only_ours(lease):
+        unused[name] = UnusedLease(name, uid_of(lease), version_of(lease), labels(lease).get(IN, ""))
+        if len(unused) > UNUSED_KNOWN_MAX:
+            del unused[next(iter(unused))]
 
 
 def _digest(lease: Lease) -> object:

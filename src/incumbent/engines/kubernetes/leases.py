@@ -46,6 +46,7 @@ HOLDER: Final = "incumbent/holder"
 TOKEN: Final = "incumbent/token"  # noqa: S105
 LEFT: Final = "incumbent/left"
 CELLS: Final = "incumbent/cells"
+CELL_NAMES: Final = "incumbent/cell-names"
 NUMBER: Final = "incumbent/number"
 
 NS: Final = 1_000_000_000
@@ -104,6 +105,20 @@ def token_of(election: Lease) -> int:
     """The token of the last member that acquired the election; 0 when there was none."""
     text = notes(election).get(TOKEN, "0")
     return int(text) if text.isdecimal() and len(text) < 20 else 0
+
+
+def is_free_election(lease: Lease) -> bool:
+    return labels(lease).get(KIND) == "election" and not spec(lease, "holderIdentity")
+
+
+def is_only_ours(election: Lease) -> bool:
+    """Whether the Lease may be deleted once it is unused. Helm and similar tools mark the ones that they manage."""
+    if name_of(election).startswith(ELECTION):
+        return True
+    keys = (*labels(election), *notes(election))
+    return not election["metadata"].get("ownerReferences") and all(
+        key.startswith("incumbent/") for key in keys
+    )
 
 
 def left_of(election: Lease) -> str:
@@ -259,6 +274,17 @@ def election_labels(group: str) -> dict[str, str]:
 
 def group_of(lease: Lease) -> str:
     return str(json.loads(notes(lease)[GROUP]))
+
+
+def stored_group_of(lease: Lease) -> str | None:
+    """The group of any Lease in the namespace, or None if it isn't a member or an election of this library."""
+    if GROUP not in notes(lease):
+        # Another library created it, and we only added cells.
+        return name_of(lease) if CELLS in notes(lease) else None
+    try:
+        return group_of(lease)
+    except ValueError:
+        return None
 
 
 def acquired(election: Lease, group: str, session: str, holder: str, token: int, duration_ns: int) -> Lease:

@@ -9,10 +9,13 @@ from __future__ import annotations
 from typing import Final
 
 from incumbent.engines.kubernetes.leases import (
+    KIND,
     NS,
     Lease,
     duration_ns,
     is_ending,
+    is_free_election,
+    labels,
     name_of,
     recently_renewed,
     uid_of,
@@ -33,6 +36,9 @@ class Observed:
     def saw(self, lease: Lease) -> None:
         """To be called with each Lease that arrives, at once."""
         name, record = name_of(lease), _record(lease)
+        if is_free_election(lease) or labels(lease).get(KIND) == "member":  # these never expire
+            self.forget(name)
+            return
         known = self._seen.get(name)
         if known is not None and known[0] == record:
             return
