@@ -104,7 +104,8 @@ async def test_the_doctor_tells_an_ordinary_user_the_truth(server: Redis, url: s
     """What it may not ask is named, and nothing is made up."""
     async with user(server, url) as engine:
         found = {each.code: each for each in (await registry.examine(engine._settings.url)).findings}
-        assert found.keys() == {"redis-untold"}
+        assert found.keys() == {"redis-untold", "redis-cannot-list"}
+        server.ask("ACL", "SETUSER", "app", "+scan")
         server.ask(
             "ACL", "SETUSER", "app", "+info", "+config|get" if server.version > "Redis 7" else "+config"
         )
@@ -235,7 +236,7 @@ async def test_what_was_idle_for_long_is_not_used_again(
     """Something on the way may have forgotten it, and then it costs a whole timeout."""
     await asyncio.gather(*(engine.read_cell("g", "c") for _ in range(3)))
     first = list(engine._calls._idle)
-    assert len(first) == 3
+    assert len(first) == 1
     await engine.read_cell("g", "c")
     assert list(engine._calls._idle) == first
     link = first[0]._wire._transport.get_extra_info("socket")

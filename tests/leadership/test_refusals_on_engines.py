@@ -14,6 +14,7 @@ from incumbent.engines import registry
 from incumbent.leadership.rules.leader import Leader
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
+from tests.engines.leading import opened
 from tests.engines.zookeeper_service import service
 from tests.leadership.lab import until
 from tests.servers.redis import redis
@@ -70,6 +71,8 @@ async def test_a_redis_that_lost_its_data_is_led_on_after_a_bump(
     with redis(tmp_path, persistent=False) as server:
         url = server.url().replace("redis://", "redis://default:secret@") + "?accept=advisory"
         server.ask("config", "set", "requirepass", "secret")
+        async with opened(url) as other:  # with such a lease, the candidate's own wait outlasts the test
+            await other.open_session(3600.0, "a long lease")
         async with (
             incumbent.connect(url, ttl=TTL_S) as cluster,
             incumbent.connect(url, ttl=TTL_S) as operator,

@@ -42,6 +42,11 @@ class History:
         """Whether the server is refused until its incarnation is raised."""
         return bool(self._refused)
 
+    @property
+    def reason(self) -> str:
+        """Why the server is refused; empty if it isn't."""
+        return self._refused
+
     def check(self, floor: Position, identity: str, here: Position) -> None:
         """As `look`. Raises IncarnationChanged while the server is refused."""
         self.look(floor, identity, here)

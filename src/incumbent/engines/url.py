@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import parse_qsl, unquote
 
+from incumbent.engines.sentinel_url import SENTINEL_SCHEME, rewrite_sentinel_url
 from incumbent.errors import InvalidInput
 from incumbent.net.address import split_address
 from incumbent.text import get_logger
@@ -24,6 +25,7 @@ _DIALECTS: Final = (
     (r"((db|sqla)\+)?postgres(ql)?(\+[a-z0-9]+)?|postgis|pgsql|psql", "postgresql"),
     (r"valkey|rediscache", "redis"),
     (r"valkeys", "rediss"),
+    (SENTINEL_SCHEME, "redis"),
 )
 """Schemes of SQLAlchemy, Celery, Django's URL packages and Valkey. Unlike ALIASES, a third-party engine can claim them."""
 _ESCAPE_PASSWORD: Final = "in a password, write / as %2F, ? as %3F and # as %23"  # noqa: S105
@@ -143,7 +145,7 @@ def read_url(url: str | EngineUrl) -> EngineUrl:
     """Parse the URL of a built-in engine, unless this function has already done so. Raises InvalidInput(field="url")."""
     if isinstance(url, EngineUrl):
         return url
-    url = in_own_scheme(url)
+    url = in_own_scheme(rewrite_sentinel_url(url))
     parsed = EngineUrl.parse(url)
     _reject_ambiguous(url)
     _reject_stray_password(parsed)

@@ -29,11 +29,12 @@ _REFUSED_IN_SCRIPT: Final = (
 
 
 class RedisConnection:
-    """Used by one call at a time. Every call has a timeout."""
+    """Several calls may use it at once. It closes itself if the server stops answering them."""
 
     def __init__(self, settings: RedisSettings, host: str, port: int) -> None:
         self._settings = settings
         self.address = (host, port)
+        self.needs_login = False  # whether the server refused the first command for lack of one
         self._wire = Wire()
 
     async def open(self) -> None:
@@ -41,7 +42,7 @@ class RedisConnection:
         settings = self._settings
         try:
             async with asyncio.timeout(settings.timeout_s):
-                self._wire = await connect(*self.address, settings.context())
+                self._wire = await connect(*self.address, settings.context(), settings.timeout_s)
                 await self._log_in()
         except ErrorReply as error:
             self.close()
@@ -55,6 +56,7 @@ class RedisConnection:
 
     async def _log_in(self) -> None:
         settings, ask = self._settings, self._wire.ask
+        password = settings.login.current()
         try:
             # A server with too many clients refuses the first command, so that must be a command that changes nothing. Other errors
             # have codes of their own, and come again with the next command.
@@ -62,10 +64,11 @@ class RedisConnection:
         except ErrorReply as error:
             if error.code == "ERR":
                 raise
-        if settings.user is not None or settings.password is not None:
+            self.needs_login = error.code == "NOAUTH"
+        if settings.user is not None or password is not None:
             user = () if settings.user is None else (settings.user,)
             try:
-                await ask("AUTH", *user, settings.password or "")
+                await ask("AUTH", *user, password or "")
             except ErrorReply as error:
                 raise NotAllowed(f"{settings.shown}: {error}") from error
         if settings.database:
@@ -82,17 +85,10 @@ class RedisConnection:
     async def ask(self, *words: Word) -> Any:
         """Send one command. Raises ErrorReply when the server answers with an error, OutcomeUnknown without an answer."""
         try:
-            async with asyncio.timeout(self._settings.timeout_s):
-                return await self._wire.ask(*words)
-        except ErrorReply:
-            raise
+            return await self._wire.ask(*words)
         except LOST as error:
             self.close()
             raise OutcomeUnknown(self._lost(error)) from error
-        except BaseException:
-            # Cancelled: its answer may still arrive, and would be taken for the answer to the next command.
-            self.close()
-            raise
 
     async def hear(self, timeout_s: float) -> Any:
         """The next message from the server. None: there was none in that time. Raises EngineUnavailable."""
@@ -107,6 +103,10 @@ class RedisConnection:
     @property
     def is_idle(self) -> bool:
         """Whether the connection is open and no answer is outstanding."""
+        return self._wire.is_idle
+
+    @property
+    def is_open(self) -> bool:
         return self._wire.is_open
 
     def close(self) -> None:

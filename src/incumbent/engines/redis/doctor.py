@@ -11,7 +11,7 @@ from incumbent.engines.examination import Examination, Finding, Severity, plain_
 from incumbent.engines.redis.connection import RedisConnection, translated
 from incumbent.engines.redis.pool import RedisPool
 from incumbent.engines.redis.rights import IN_SCRIPTS, needed
-from incumbent.engines.redis.scripts import TRIAL
+from incumbent.engines.redis.scripts import LIST, TRIAL
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply
 from incumbent.errors import EngineError, EngineUnavailable, NotAllowed, OutcomeUnknown, Unsupported
@@ -28,19 +28,21 @@ async def examine(url: str) -> Examination:
     """Changes nothing. Raises InvalidInput, EngineUnavailable, NotAllowed."""
     settings = RedisSettings.parse(url)
     pool = RedisPool(settings, 1)
+    link = RedisConnection(settings, *pool.address)
     try:
-        refusal = await _refusal(pool, settings)
-    finally:
-        await pool.close()
-    link = RedisConnection(settings, *pool.address)  # in a Redis Cluster, the node that has the elections
-    await link.open()
-    try:
+        refusal = await _refusal(pool, settings) or await _listing(pool)
+        if pool.sentinels is not None:
+            link = await pool.connect()
+        else:  # in a Redis Cluster, the node that has the elections
+            link = RedisConnection(settings, *pool.address)
+            await link.open()
         info = await _info(link, settings)
         config = await _config(link)
     except OutcomeUnknown as error:  # of a command that only reads
         raise EngineUnavailable(str(error)) from error
     finally:
         link.close()
+        await pool.close()
     replicas = int(info.get("connected_slaves", "0"))
     return Examination(
         server=f"{_name(info)}, {1 + replicas} server{'s' if replicas else ''}",
@@ -61,6 +63,17 @@ async def _refusal(pool: RedisPool, settings: RedisSettings) -> tuple[Finding, .
         return ()
     words = f"the user has no right to {missing.decode()}; give it these: {needed(settings)}"
     return (Finding(Severity.FAULT, "redis-rights", words),)
+
+
+async def _listing(pool: RedisPool) -> tuple[Finding, ...]:
+    try:
+        await pool.run(LIST, 0, "*", 1, reads=True)
+    except NotAllowed:
+        words = "this user can lead, but cannot list or prune elections; grant +scan for that"
+        return (Finding(Severity.INFO, "redis-cannot-list", words),)
+    except EngineError:  # such as a moving slot, which says nothing about rights
+        pass
+    return ()
 
 
 async def _info(link: RedisConnection, settings: RedisSettings) -> dict[str, str]:
@@ -98,8 +111,16 @@ def _judge(
             "only fencing tokens protect here, and the URL does not say that you know: check the tokens where writes arrive, "
             "and add accept=advisory",
         )  # fmt: skip
+    if settings.sentinel is not None:
+        fix = "; set min-replicas-to-write 1 on all servers to limit that time"
+        yield Finding(
+            Severity.WARNING, "redis-sentinel",
+            "Sentinel promotes a replica without stopping the old primary, so a process that reaches only the old primary keeps "
+            "leading beside the new leader" + (fix if config.get("min-replicas-to-write", "0") == "0" else ""),
+        )  # fmt: skip
     if not settings.tls:
-        yield from plain_text("redis", [settings.host], "give tls=1")
+        hosts = [host for host, _ in settings.sentinel.addresses] if settings.sentinel else [settings.host]
+        yield from plain_text("redis", hosts, "give tls=1")
     elif not (settings.tls.verify and settings.tls.check_hostname):
         yield Finding(
             Severity.WARNING, "redis-unverified",
@@ -134,7 +155,7 @@ def _judge_server(info: dict[str, str], config: dict[str, str], replicas: int) -
     if not kept or config.get("appendfsync", "always") != "always":
         yield Finding(
             Severity.WARNING, "redis-forgets",
-            "a restart loses acknowledged writes, and then no connected client leads until an operator raises the incarnation; "
+            "a restart loses acknowledged writes, and then all terms end and connected clients wait for a TTL; "
             "use appendonly yes and appendfsync always",
         )  # fmt: skip
     if replicas:

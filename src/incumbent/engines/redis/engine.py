@@ -22,12 +22,12 @@ from incumbent.engines.api import (
     Waiting,
 )
 from incumbent.engines.checked import checked
-from incumbent.engines.history import History, Position
 from incumbent.engines.inputs import check_name
 from incumbent.engines.redis import scripts
 from incumbent.engines.redis.connection import RedisConnection
 from incumbent.engines.redis.guarantees import guarantees
-from incumbent.engines.redis.pool import CONNECTIONS_MAX, RedisHeader, RedisPool
+from incumbent.engines.redis.pool import IN_FLIGHT_MAX, Argument, RedisHeader, RedisPool
+from incumbent.engines.redis.recovery import Recovery
 from incumbent.engines.redis.rights import IN_SCRIPTS, needed
 from incumbent.engines.redis.scripts import Script
 from incumbent.engines.redis.settings import RedisSettings
@@ -48,7 +48,7 @@ from incumbent.errors import (
     VersionConflict,
     WatchLost,
 )
-from incumbent.ids import make_token
+from incumbent.ids import make_token, split_token
 
 SCHEME: Final = "redis"
 JOINS_MAX: Final = 4
@@ -65,21 +65,22 @@ class RedisEngine:
 
     def __init__(self, settings: RedisSettings) -> None:
         self._settings = settings
-        self._calls = RedisPool(settings, CONNECTIONS_MAX)
-        self._renewals = RedisPool(
-            settings, 1
-        )  # renewals have a connection of their own, so no other call delays them
-        self._wakeups = wakeups(settings)
+        self._guarantees = guarantees(advisory=settings.advisory, sentinel=settings.sentinel is not None)
+        self._calls = RedisPool(settings, IN_FLIGHT_MAX)
+        # Renewals have a connection of their own, so no other call delays them.
+        self._renewals = RedisPool(settings, 1, self._calls.sentinels)
+        self._wakeups = wakeups(self._calls, settings)
         self._subscriptions: set[RedisConnection] = set()
-        self._history = History()
+        self._recovery = Recovery(settings.shown)
 
     @classmethod
     async def open(cls, settings: RedisSettings) -> RedisEngine:
         check_url(settings.url)
-        settings.context()  # raises if a file cannot be read
+        settings.context()  # these raise if a file cannot be read
+        settings.login.current()
         engine = cls(settings)
         try:
-            head, _ = await engine._calls.run(scripts.HELLO, reads=True)
+            head, _ = await engine._run(scripts.HELLO, reads=True)
             if head.format != scripts.FORMAT:
                 raise Unsupported(
                     f"url: the namespace {settings.namespace} has format {head.format}, and this version reads "
@@ -88,12 +89,11 @@ class RedisEngine:
         except BaseException:
             await engine.close()
             raise
-        engine._learn(head)
         return engine
 
     @property
     def guarantees(self) -> Guarantees:
-        return guarantees(advisory=self._settings.advisory)
+        return self._guarantees
 
     # --- sessions -------------------------------------------------------------------------------------------------
 
@@ -111,6 +111,7 @@ class RedisEngine:
                 f"give it these: {needed(self._settings)}"
             )
         _check(said)
+        self._recovery.saw_session(lasts_ms)
         return Session(Reference(SCHEME, session, self._settings.url).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
@@ -135,7 +136,7 @@ class RedisEngine:
         head, answer = await self._run(
             scripts.CLAIM, member.group, member.revision, *_cell_arguments(cell), to_lead=True, reads=True
         )
-        return _stands(member, head, answer)
+        return self._stands(member, head, answer)
 
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None
@@ -145,12 +146,14 @@ class RedisEngine:
             scripts.STAND, own.hex(), group, value, *_cell_arguments(cell), to_lead=True
         )
         member = _member(group, int(revision))
-        return member, _stands(member, head, answer)
+        return member, self._stands(member, head, answer)
 
     async def _join(
         self, script: Script, session: str, group: str, value: bytes, *beside: str, to_lead: bool = False
     ) -> tuple[RedisHeader, list[Any]]:
-        (since,) = self._history.position.rest or (0,)  # at least that of our last acknowledged leave
+        def since() -> int:
+            return self._recovery.revision  # at least that of our last acknowledged leave
+
         for _ in range(JOINS_MAX):
             head, (said, *rest) = await self._run(
                 script, session, group, value, since, *beside, to_lead=to_lead
@@ -158,7 +161,6 @@ class RedisEngine:
             if said != b"left":
                 _check(said)
                 return head, rest
-            since = head.revision
         raise EngineUnavailable("the session leaves that group again and again")
 
     async def update(self, member: Member, value: bytes) -> None:
@@ -184,6 +186,7 @@ class RedisEngine:
             for revision, value in zip(revisions, found[1::2], strict=True)
         )
         token = make_token(head.incarnation, revisions[0]) if may_claim else None
+        self._recovery.saw_token(token or 0)
         return Roster(int(changes), members, token)
 
     # --- cells ----------------------------------------------------------------------------------------------------
@@ -242,7 +245,7 @@ class RedisEngine:
 
     async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
         """Has a connection of its own, so that a slow reader delays no election."""
-        link = await subscribe(self._settings)
+        link = await subscribe(self._calls, self._settings)
         self._subscriptions.add(link)
         try:
             if self._calls.closed:
@@ -298,30 +301,38 @@ class RedisEngine:
     async def _run(
         self,
         script: Script,
-        *arguments: Word,
+        *arguments: Argument,
         to_lead: bool = False,
         reads: bool = False,
         pool: RedisPool | None = None,
     ) -> tuple[RedisHeader, list[Any]]:
-        """`to_lead`: a leader relies on the answer, so a server that lost data is refused with IncarnationChanged."""
-        floor = self._history.position
-        head, answer = await (pool or self._calls).run(script, *arguments, reads=reads)
-        look = self._history.check if to_lead else self._history.look
-        try:
-            look(floor, head.uuid, _position(head))
-        except IncarnationChanged as error:
-            raise IncarnationChanged(
-                f"{error}: run incumbent engine bump '{self._settings.shown}'"
-            ) from error
-        self._learn(head)
+        """`to_lead`: a leader relies on the answer, so a server that lost data is refused until `Recovery` allows it."""
+        recovery, pool = self._recovery, pool or self._calls
+        if to_lead and (loss := recovery.loss) is not None and recovery.has_waited:
+            highest = split_token(recovery.highest_token)[1]
+            await self._run(scripts.RESUME, loss.incarnation, highest, reads=True, pool=pool)
+            recovery.resumed(loss)
+        history, floor = recovery.history, recovery.history.position
+        head, answer = await pool.run(script, *arguments, reads=reads)
+        recovery.see(history, floor, head)
+        if to_lead:
+            recovery.check()
         return head, answer
 
-    def _learn(self, head: RedisHeader) -> None:
-        self._history.learn(head.uuid, _position(head), used=head.revision > 0)
-
-
-def _position(head: RedisHeader) -> Position:
-    return Position(head.incarnation, (head.revision,))
+    def _stands(self, member: Member, head: RedisHeader, answer: list[Any]) -> Claimed | Waiting:
+        token = make_token(head.incarnation, member.revision)
+        match answer:
+            case [b"first", *beside]:
+                self._recovery.check_token(token)
+                self._recovery.saw_token(token)
+                return Claimed(member, token, _cell(*beside) if beside else None)
+            case [b"waiting", behind, changes, left_ms]:
+                self._recovery.saw_token(token)  # it is above the tokens of all members in front
+                return Waiting(
+                    _member(member.group, int(behind)).id, int(changes), left_ms / 1000 + EXPIRED_S
+                )
+            case _:
+                _refuse(answer[0], member)
 
 
 def _member(group: str, revision: int) -> Member:
@@ -330,18 +341,6 @@ def _member(group: str, revision: int) -> Member:
 
 def _cell_arguments(cell: str | None) -> tuple[str, ...]:
     return () if cell is None else (cell,)
-
-
-def _stands(member: Member, head: RedisHeader, answer: list[Any]) -> Claimed | Waiting:
-    match answer:
-        case [b"first", *beside]:
-            return Claimed(
-                member, make_token(head.incarnation, member.revision), _cell(*beside) if beside else None
-            )
-        case [b"waiting", behind, changes, left_ms]:
-            return Waiting(_member(member.group, int(behind)).id, int(changes), left_ms / 1000 + EXPIRED_S)
-        case _:
-            _refuse(answer[0], member)
 
 
 def _cell(version: bytes, value: bytes | None) -> Cell:

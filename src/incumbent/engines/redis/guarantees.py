@@ -41,6 +41,10 @@ GUARANTEES: Final = Guarantees(
 )
 
 
-def guarantees(*, advisory: bool) -> Guarantees:
+def guarantees(*, advisory: bool, sentinel: bool = False) -> Guarantees:
     """`advisory`: the caller accepts tokens that rise only as far as the servers' clocks agree."""
-    return replace(GUARANTEES, fenced=True, survives_pause=True) if advisory else GUARANTEES
+    declared = replace(GUARANTEES, fenced=True, survives_pause=True) if advisory else GUARANTEES
+    if not sentinel:
+        return declared
+    source = "; with Sentinel, a primary that is cut off keeps issuing tokens beside the new one"
+    return replace(declared, token_source=declared.token_source + source)

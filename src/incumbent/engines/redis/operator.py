@@ -11,8 +11,8 @@ from incumbent.errors import EngineError
 async def bump(url: str) -> int:
     """Raise the incarnation: all later tokens are above all earlier ones, and all present terms end. Returns the new incarnation.
 
-    Needed after data was lost or restored, while clients fail with IncarnationChanged. If the data was deleted, the old incarnation is
-    lost too: raise the new one until it is higher.
+    After data was lost or restored, this ends the wait of connected clients. If the data was deleted, the old incarnation is lost too:
+    raise the new one until it is higher.
     Raises InvalidInput, EngineUnavailable, OutcomeUnknown; EngineError when the incarnation is at its limit.
     """
     pool = RedisPool(RedisSettings.parse(url), 1)

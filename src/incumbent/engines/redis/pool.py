@@ -1,27 +1,31 @@
-"""Runs scripts on a few connections: with a timeout, safe to cancel, and never unclear whether a script may have run."""
+"""Runs scripts on one pipelined connection: with a timeout, safe to cancel, and never unclear whether a script may have run."""
 
 from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from incumbent.engines.redis.connection import RedisConnection, translated
-from incumbent.engines.redis.scripts import Script
+from incumbent.engines.redis.scripts import MARKS_MAX, Script
+from incumbent.engines.redis.sentinels import Sentinels
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply, Word
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.net.pool import ConnectionPool
 from incumbent.system.fork import OwningProcess
 
-CONNECTIONS_MAX: Final = 4
-"""Connections for calls. Renewals and notifications have one more each."""
-PENDING_MAX: Final = 1024
-"""Calls that may wait for a connection."""
+IN_FLIGHT_MAX: Final = MARKS_MAX
+"""Calls that are sent and not answered yet. With more, a join could be overtaken by more leaves than a session remembers."""
+PENDING_MAX: Final = 100_000
+"""Calls that may wait to be sent."""
 REDIRECTIONS_MAX: Final = 3
 _ELSEWHERE: Final = ("MOVED", "READONLY", "CLUSTERDOWN", "MASTERDOWN", "LOADING")
 """Error codes of a server that does not have the data, or not any more."""
+Argument: TypeAlias = Word | Callable[[], Word]
+"""A function is called at the moment when the script is sent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,20 +36,27 @@ class RedisHeader:
     format: str
     incarnation: int
     revision: int
+    longest_ms: int  # how long the longest session on the server lasts without a renewal
 
 
 class RedisPool:
-    """Up to `size` connections, opened when needed."""
+    """Sends up to `size` calls at once, on a connection that is opened when needed. Closing it also closes `sentinels`."""
 
-    def __init__(self, settings: RedisSettings, size: int) -> None:
+    def __init__(self, settings: RedisSettings, size: int, sentinels: Sentinels | None = None) -> None:
         self._settings = settings
+        self.sentinels = sentinels or (Sentinels(settings) if settings.sentinel else None)
         self._prefix = "{" + settings.namespace + "}"
         self._named = self.address = (settings.host, settings.port)
+        self._size = size
         self._places = asyncio.Semaphore(size)
+        self._connecting = asyncio.Lock()
+        self._link: RedisConnection | None = None  # shared while there are calls, then kept in `_idle`
         self._idle = ConnectionPool[RedisConnection](
-            self._connect, is_usable=lambda link: link.is_idle, close=RedisConnection.close, idle_max=size
+            self._connect, is_usable=lambda link: link.is_idle, close=RedisConnection.close, idle_max=1
         )
-        self._pending = 0
+        self._calls = 0
+        self._failures = 0  # how often the server could not be reached
+        self._last_failure = ""
         self._owner = OwningProcess()
         self._candidate = os.urandom(16).hex()  # the identity of the data, if this client creates it
 
@@ -54,57 +65,85 @@ class RedisPool:
         return self._idle.closed
 
     async def run(
-        self, script: Script, *arguments: Word, reads: bool = False
+        self, script: Script, *arguments: Argument, reads: bool = False
     ) -> tuple[RedisHeader, list[Any]]:
         """Run the script, and return its answer. `reads`: it changes nothing that matters, so a lost answer means "not done".
 
+        A call waits for its turn as long as the server keeps answering the calls before it.
         Raises EngineUnavailable (nothing was done), OutcomeUnknown (it was sent, no answer came), Overloaded, NotAllowed.
         """
         self._owner.check()
-        if self.closed:
-            raise EngineUnavailable("this engine is closed")
-        if self._places.locked():
-            await self._wait_for_a_place()
-        else:
-            await self._places.acquire()  # at once
+        if self._calls >= self._size + PENDING_MAX:
+            raise Overloaded(f"{PENDING_MAX} calls are waiting for the server")
+        failures = self._failures
+        self._calls += 1
         try:
-            return await self._redirected(script, arguments)
+            async with self._places:
+                try:
+                    return await self._redirected(script, arguments, failures)
+                except asyncio.CancelledError:
+                    # The caller may have given up on a dead connection. Keep it only if other calls may be using it.
+                    if self._link is not None and self._size == 1:
+                        self._link.close()
+                    raise
         except OutcomeUnknown as error:
-            self._idle.clear()  # they lead to the same server, and each would wait for a timeout of its own
+            self._note_failure(error)
             if reads:
                 raise EngineUnavailable(str(error)) from error
             raise
         finally:
-            self._places.release()
+            self._calls -= 1
+            if self._link is not None and self._calls == 0:
+                link, self._link = self._link, None
+                if link.is_idle:
+                    self._idle.give_back(link)
+                else:
+                    link.close()
+
+    async def connect(self) -> RedisConnection:
+        """Open a connection for another purpose, to the host in the URL or its primary. The caller closes it."""
+        if self.sentinels is not None:
+            return await self.sentinels.connect()
+        link = RedisConnection(self._settings, *self._named)
+        await link.open()
+        return link
 
     async def close(self) -> None:
         self._idle.close()
+        if self._link is not None:
+            self._link.close()
+        if self.sentinels is not None:
+            await self.sentinels.close()
 
-    async def _wait_for_a_place(self) -> None:
-        """Wait for a free connection, with a timeout."""
-        if self._pending >= PENDING_MAX:
-            raise Overloaded(f"{PENDING_MAX} calls are waiting for the server")
-        self._pending += 1
-        try:
-            async with asyncio.timeout(self._settings.timeout_s):
-                await self._places.acquire()
-        except TimeoutError as error:
-            raise EngineUnavailable("all connections are waiting for the server") from error
-        finally:
-            self._pending -= 1
+    def _note_failure(self, error: Exception) -> None:
+        self._failures += 1
+        self._last_failure = str(error)
 
-    async def _redirected(self, script: Script, arguments: tuple[Word, ...]) -> tuple[RedisHeader, list[Any]]:
+    async def _open_link(self, failures: int) -> RedisConnection:
+        """Calls that waited during a failure fail too. Otherwise each would wait for a timeout of its own."""
+        async with self._connecting:
+            if self._link is None or not self._link.is_open:
+                if self._failures != failures:
+                    raise EngineUnavailable(self._last_failure)
+                if not self.closed:
+                    self._link = await self._idle.take()
+            if self._link is None or self.closed:
+                raise EngineUnavailable("this engine is closed")  # `run` closes the connection
+            return self._link
+
+    async def _redirected(
+        self, script: Script, arguments: tuple[Argument, ...], failures: int
+    ) -> tuple[RedisHeader, list[Any]]:
         for _ in range(REDIRECTIONS_MAX):
-            link = await self._idle.take()
+            link = self._link
+            if link is None or not link.is_open or self.closed:
+                link = await self._open_link(failures)
             try:
                 answer = await self._evaluated(link, script, arguments)
             except ErrorReply as error:
                 if error.code in _ELSEWHERE:
                     link.close()
-                    self._idle.clear()
                     self.address = self._named  # the name may lead to another server by now
-                else:
-                    self._idle.give_back(link)
                 match error.code:
                     case "MOVED":
                         self.address = _node(error, link)
@@ -113,12 +152,10 @@ class RedisPool:
                         answer = await self._asked(_node(error, link), script, arguments)
                     case _:
                         raise translated(error, self._settings) from error
-            else:
-                self._idle.give_back(link)
             return _read(answer)
         raise EngineUnavailable("the nodes of the Redis Cluster redirect again and again")
 
-    async def _asked(self, address: tuple[str, int], script: Script, arguments: tuple[Word, ...]) -> Any:
+    async def _asked(self, address: tuple[str, int], script: Script, arguments: tuple[Argument, ...]) -> Any:
         """Ask the node that the slot is moving to. The session's key has arrived there, so it can be renewed during the move."""
         link = RedisConnection(self._settings, *address)
         await link.open()
@@ -130,7 +167,7 @@ class RedisPool:
         finally:
             link.close()
 
-    async def _evaluated(self, link: RedisConnection, script: Script, arguments: tuple[Word, ...]) -> Any:
+    async def _evaluated(self, link: RedisConnection, script: Script, arguments: tuple[Argument, ...]) -> Any:
         words = self._words(script, arguments)
         try:
             return await link.ask("EVALSHA", script.digest, *words)
@@ -139,15 +176,23 @@ class RedisPool:
                 raise
             return await link.ask("EVAL", script.text, *words)
 
-    def _words(self, script: Script, arguments: tuple[Word, ...]) -> list[Word]:
+    def _words(self, script: Script, arguments: tuple[Argument, ...]) -> list[Word]:
         keys = script.names(self._prefix, arguments)
-        return [len(keys), *keys, self._candidate, *arguments]
+        return [
+            len(keys),
+            *keys,
+            self._candidate,
+            *[each() if callable(each) else each for each in arguments],
+        ]
 
     async def _connect(self) -> RedisConnection:
-        link = RedisConnection(self._settings, *self.address)
         try:
+            if self.sentinels is not None:
+                return await self.sentinels.connect()
+            link = RedisConnection(self._settings, *self.address)
             await link.open()
-        except EngineUnavailable:
+        except EngineUnavailable as error:
+            self._note_failure(error)
             self.address = self._named  # start again from the address in the URL
             raise
         return link
@@ -157,8 +202,8 @@ def _read(answer: Any) -> tuple[RedisHeader, list[Any]]:
     """Split what a script answers. Raises OutcomeUnknown for anything else, which no Redis server sends."""
     try:
         head, *rest = answer
-        uuid, version, incarnation, revision = head.decode().split(" ")
-        return RedisHeader(uuid, version, int(incarnation), int(revision)), rest
+        uuid, version, incarnation, revision, longest = head.decode().split(" ")
+        return RedisHeader(uuid, version, int(incarnation), int(revision), int(longest)), rest
     except (TypeError, ValueError, AttributeError) as error:
         raise OutcomeUnknown(f"what answers there is not a Redis server: it says {answer!r:.100}") from error
 

@@ -1,7 +1,8 @@
 """The operations as Lua scripts on keys of one slot. The server runs each script atomically.
 
     {ns}meta        hash: uuid, format, incarnation, revision (of all changes). For deleted groups: floor (their highest join
-                    revision) and forgotten (the revision of the last deletion)
+                    revision) and forgotten (the revision of the last deletion). For the wait after a loss of data: longest (the
+                    highest `lasts` of the live sessions) and longest_until (when that session expires, in ms)
     {ns}s:<id>      hash of a session: ttl, lasts (ms), incarnation. For each group that it is in: g:<group> = its join revision. For the
                     last groups that it left: l:<group> = the revision at that time; a join that was sent before it is void. These
                     marks form a ring (marks, r:<place> = group), and `left` stands in for those that were evicted from it. The server
@@ -58,12 +59,13 @@ _PRELUDE: Final = (
     """
 local P = string.sub(KEYS[1], 1, -5)
 local call = redis.call
-local meta = call('HMGET', KEYS[1], 'uuid', 'format', 'incarnation', 'revision', 'floor', 'forgotten')
-local floor, forgotten = meta[5] or '0', meta[6] or '0'
+local meta = call('HMGET', KEYS[1], 'uuid', 'format', 'incarnation', 'revision', 'longest', 'floor', 'forgotten')
+local floor, forgotten = meta[6] or '0', meta[7] or '0'
 local fresh = not meta[1]
 if fresh then meta = {ARGV[1], '1', '0', '0'} end
+meta[5] = meta[5] or '0'
 local incarnation = meta[3]
-local function answer(...) return {table.concat(meta, ' ', 1, 4), ...} end
+local function answer(...) return {table.concat(meta, ' ', 1, 5), ...} end
 local function pad(text) return string.rep('0', 19 - #text) .. text end
 local function count(key, field) return string.format('%.0f', call('HINCRBY', key, field, 1)) end
 local function moved()
@@ -193,6 +195,16 @@ local function join(session, group, value)
     return revision, changes
 end
 """
+_EXTEND: Final = """
+local function extend(key, lasts)
+    local time, known = math.floor(now() / 1000), call('HGET', KEYS[1], 'longest_until') or 0
+    call('PEXPIRE', key, lasts)
+    if tonumber(lasts) >= tonumber(meta[5]) or tonumber(known) < time then
+        meta[5] = lasts
+        call('HSET', KEYS[1], 'longest', lasts, 'longest_until', time + lasts)
+    end
+end
+"""
 _CLAIM: Final = """
 local function claim(group, mine, cell)
     local front = first(group)
@@ -239,7 +251,7 @@ TRIAL: Final = Script(
     + """
 local missing = lacks(ARGV[2])
 redis.call('ZADD', string.sub(KEYS[1], 1, -5) .. 'trial', 'XX', 0, '')
-return {'- 1 0 0', missing or 'ok'}
+return {'- 1 0 0 0', missing or 'ok'}
 """,
     (),
     alone=True,
@@ -250,6 +262,7 @@ HELLO: Final = _script("return answer('ok')", alone=True)
 # before there is a session that never expires
 OPEN: Final = _script(
     _RIGHTS
+    + _EXTEND
     + """
 local key = KEYS[2]
 local ttl = call('HGET', key, 'ttl')
@@ -260,10 +273,10 @@ else
     local missing = lacks(ARGV[5])
     if missing then return answer('right', missing) end
     moved()
-    call('PEXPIRE', key, ARGV[4])
+    extend(key, ARGV[4])
     call('HSET', key, 'ttl', ARGV[3], 'lasts', ARGV[4], 'incarnation', incarnation)
 end
-call('PEXPIRE', key, call('HGET', key, 'lasts'))
+extend(key, call('HGET', key, 'lasts'))
 return answer('ok')
 """,
     "s",
@@ -272,12 +285,13 @@ return answer('ok')
 
 # session
 RENEW: Final = _script(
-    """
+    _EXTEND
+    + """
 local key = KEYS[2]
 local fields = call('HMGET', key, 'lasts', 'incarnation')
 if not fields[1] then return answer('session') end
 if fields[2] ~= incarnation then return answer('incarnation') end
-call('PEXPIRE', key, fields[1])
+extend(key, fields[1])
 return answer('ok')
 """,
     "s",
@@ -466,6 +480,18 @@ forget(group)
 return answer(1)
 """,
     "gmvcn",
+)
+
+# The highest incarnation and join revision that the client saw before the server lost data
+RESUME: Final = _script(
+    """
+moved()
+if tonumber(ARGV[2]) > tonumber(incarnation) then meta[3] = ARGV[2] end
+if pad(ARGV[3]) > pad(floor) then floor = ARGV[3] end
+call('HSET', KEYS[1], 'incarnation', meta[3], 'floor', floor)
+return answer('ok')
+""",
+    alone=True,
 )
 
 BUMP: Final = _script(

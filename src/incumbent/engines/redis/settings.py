@@ -6,11 +6,16 @@ import re
 import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Final
+from urllib.parse import quote
 
-from incumbent.engines.tls import TLS_OPTIONS, ClientTls
+from incumbent.engines.password import Password
+from incumbent.engines.redis.wire import TIMEOUT_S
+from incumbent.engines.tls import TLS_FILE_OPTIONS, TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
+from incumbent.net.address import Address
 from incumbent.text import get_logger
 
 _REDIS_PY_FILES: Final = {
@@ -27,20 +32,36 @@ _IGNORED: Final = (
         "health_check_interval",
     ),
     *("max_connections", "decode_responses", "encoding", "protocol", "client_name"),
+    *("socket_read_size", "retry_on_error", "encoding_errors", "legacy_responses", "lib_name", "lib_version"),
 )
 """They configure the application's own client, and do not affect where or as whom it connects."""
+_SENTINEL_OPTIONS: Final = ("sentinel_username", "sentinel_password", "sentinel_password_file")
+_FILE_OPTIONS: Final = ("password_file", "sentinel_password_file", *TLS_FILE_OPTIONS, *_REDIS_PY_FILES)
+SENTINEL_PORT: Final = 26379
 OPTIONS: Final = (
     *("accept", "namespace", "timeout", *TLS_OPTIONS, "tls_verify"),
+    *("password_file", "master_name", *_SENTINEL_OPTIONS),
     *("db", "username", "password", "ssl", "ssl_cert_reqs", "ssl_check_hostname", *_REDIS_PY_FILES),
     *_IGNORED,
 )
-_SWITCH: Final = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
+_SWITCH: Final = {
+    **dict.fromkeys(("1", "true", "yes", "t", "y"), True),
+    **dict.fromkeys(("0", "false", "no", "f", "n"), False),
+}
 _CERT_REQS: Final = {
     **dict.fromkeys(("required", "cert_required", "optional", "cert_optional"), True),
     **dict.fromkeys(("none", "cert_none"), False),
 }
 ADVISORY: Final = "advisory"
 _NAMESPACE: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}")
+
+
+@dataclass(frozen=True, slots=True)
+class SentinelSettings:
+    addresses: tuple[Address, ...]
+    master_name: str
+    user: str | None
+    login: Password
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,19 +74,27 @@ class RedisSettings:
     port: int
     database: int
     user: str | None = field(repr=False)  # may be a password that lacks its colon
-    password: str | None = field(repr=False)
+    login: Password
     namespace: str
     timeout_s: float
     advisory: bool  # the caller accepts weak promises, and checks tokens
     tls: ClientTls | None
+    sentinel: SentinelSettings | None  # if set, `host` and `port` are those of the first Sentinel
+
+    @property
+    def password(self) -> str | None:
+        """The password in the URL."""
+        return self.login.text
 
     @classmethod
     def parse(cls, url: str | EngineUrl) -> RedisSettings:
         """Raises InvalidInput(field="url")."""
         parsed = read_url(url)
         parsed.allow_options(OPTIONS)
-        if len(parsed.hosts) != 1:
-            raise InvalidInput("url", f"names {len(parsed.hosts)} hosts", "write redis://host:6379/0")
+        sentinel = _sentinel(parsed)
+        if not parsed.hosts or (len(parsed.hosts) > 1 and sentinel is None):
+            fix = "write redis://host:6379/0, or add master_name if the hosts are Sentinels"
+            raise InvalidInput("url", f"names {len(parsed.hosts)} hosts", fix)
         database = parsed.either("db", parsed.path.strip("/")) or "0"
         if not (database.isascii() and database.isdigit() and len(database) < 6):
             raise InvalidInput(
@@ -79,16 +108,42 @@ class RedisSettings:
         accept = parsed.options.get("accept", "")
         if accept not in ("", ADVISORY):
             raise InvalidInput("url", f"accept={accept!r} is not known", f"use accept={ADVISORY}")
-        host = parsed.hosts[0]
+        host, port = parsed.hosts[0].name, parsed.hosts[0].port or (SENTINEL_PORT if sentinel else 6379)
         user, password = parsed.either("username", parsed.user), parsed.either("password", parsed.password)
         return cls(
-            parsed.text, str(parsed), host.name, host.port or 6379, int(database), user, password, namespace,
-            parsed.seconds("timeout", 5.0), accept == ADVISORY, _tls(parsed),
+            _with_absolute_files(parsed), str(parsed), host, port, int(database), user,
+            Password.from_url(parsed, password), namespace, parsed.seconds("timeout", TIMEOUT_S),
+            accept == ADVISORY, _tls(parsed), sentinel,
         )  # fmt: skip
 
     def context(self) -> ssl.SSLContext | None:
         """None: no TLS. Raises InvalidInput for files that cannot be read."""
         return None if self.tls is None else self.tls.context()
+
+
+def _sentinel(url: EngineUrl) -> SentinelSettings | None:
+    options = url.options
+    if not options.get("master_name"):
+        if any(name in options for name in ("master_name", *_SENTINEL_OPTIONS)):
+            raise InvalidInput(
+                "master_name", "is missing", "give the name under which the Sentinels know the primary"
+            )
+        return None
+    return SentinelSettings(
+        tuple((host.name, host.port or SENTINEL_PORT) for host in url.hosts),
+        options["master_name"],
+        options.get("sentinel_username") or None,
+        Password.from_url(url, options.get("sentinel_password") or None, "sentinel_password_file"),
+    )
+
+
+def _with_absolute_files(url: EngineUrl) -> str:
+    """The guardian gets this text, and runs in another directory."""
+    text = url.text
+    for option in _FILE_OPTIONS:
+        if (file := url.options.get(option)) and not Path(file).is_absolute():
+            text = re.sub(f"(?<=[?&]{option}=)[^&]*", quote(bytes(Path(file).absolute())), text)
+    return text
 
 
 def _tls(url: EngineUrl) -> ClientTls | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from incumbent.engines.redis.connection import RedisConnection, translated
+from incumbent.engines.redis.pool import RedisPool
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply
 from incumbent.engines.wakeups import LOOK_EVERY_S, Ready, Wake, Wakeups
@@ -14,9 +15,9 @@ PROBE_EVERY_S: Final = 1.0
 """How often the subscribed connection is tested: a lost server would never wake a watch."""
 
 
-def wakeups(settings: RedisSettings) -> Wakeups:
+def wakeups(pool: RedisPool, settings: RedisSettings) -> Wakeups:
     async def listen(ready: Ready, wake: Wake) -> None:
-        link = await subscribe(settings)
+        link = await subscribe(pool, settings)
         try:
             ready()
             while True:
@@ -27,10 +28,9 @@ def wakeups(settings: RedisSettings) -> Wakeups:
     return Wakeups(listen, poll_s=LOOK_EVERY_S)
 
 
-async def subscribe(settings: RedisSettings) -> RedisConnection:
+async def subscribe(pool: RedisPool, settings: RedisSettings) -> RedisConnection:
     """Open a connection that receives every later change. The caller closes it. Raises EngineUnavailable, NotAllowed."""
-    link = RedisConnection(settings, settings.host, settings.port)
-    await link.open()
+    link = await pool.connect()
     try:
         await link.ask("SUBSCRIBE", "{" + settings.namespace + "}wake")
     except OutcomeUnknown as error:

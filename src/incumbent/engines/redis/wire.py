@@ -1,4 +1,4 @@
-"""The Redis protocol RESP 2 (redis.io/docs/reference/protocol-spec) over a socket, one request at a time.
+"""The Redis protocol RESP 2 (redis.io/docs/reference/protocol-spec) over a socket, with pipelined requests.
 
 It needs no client library, and never sends a request twice.
 """
@@ -16,6 +16,7 @@ from incumbent.system.threads import connect_by_name
 
 ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024
 """A cell has up to 1 MiB, and one answer holds all members of a group."""
+TIMEOUT_S: Final = 5.0
 UNREAD_MAX: Final = 1000
 """Messages received and not read yet. With more, reading from the socket pauses."""
 KEEPALIVE_IDLE_S: Final = 30
@@ -43,7 +44,11 @@ class ErrorReply(Exception):
 class Wire(asyncio.Protocol):
     """Created by `connect`. The caller must call `close`."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeout_s: float = TIMEOUT_S) -> None:
+        self._timeout_s = timeout_s
+        self._asked: deque[asyncio.Future[Any]] = deque()  # in the order of sending, including cancelled ones
+        self._progress_s = 0.0  # when the oldest of them became the oldest
+        self._timer: asyncio.TimerHandle | None = None
         self._transport: Any = None
         self._received = b""
         self._unread: deque[Any] = deque()
@@ -52,14 +57,32 @@ class Wire(asyncio.Protocol):
 
     @property
     def is_open(self) -> bool:
+        return self._lost is None
+
+    @property
+    def is_idle(self) -> bool:
         """Whether the connection is open and no answer is outstanding."""
-        return self._lost is None and self._waiter is None and not self._unread
+        return self._lost is None and self._waiter is None and not self._unread and not self._asked
 
     async def ask(self, *words: Word) -> Any:
-        """Send a command, and return its answer. Raises ErrorReply; OSError or ValueError when the answer is lost or unreadable."""
-        if self._lost is None:
-            self._transport.write(_packed(words))
-        return await self.hear()
+        """Send a command, and return its answer. Raises ErrorReply; OSError or ValueError when the answer is lost or unreadable.
+
+        Several tasks may ask at once. The timeout counts from the previous answer, so a long queue alone never causes one.
+        """
+        if self._lost is not None or self._unread:
+            return await self.hear()
+        packed, loop = _packed(words), asyncio.get_running_loop()
+        if not self._asked:
+            self._progress_s = loop.time()
+        if self._timer is None:
+            self._timer = loop.call_at(self._progress_s + self._timeout_s, self._check_progress)
+        asked = loop.create_future()
+        self._asked.append(asked)
+        self._transport.write(packed)
+        answer = await asked
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
 
     async def hear(self) -> Any:
         """The next message. Raises what `ask` raises."""
@@ -71,7 +94,7 @@ class Wire(asyncio.Protocol):
                 await self._waiter
             finally:
                 self._waiter = None
-        if len(self._unread) == UNREAD_MAX:
+        if len(self._unread) == UNREAD_MAX and self._lost is None:
             self._transport.resume_reading()
         answer = self._unread.popleft()
         if isinstance(answer, ErrorReply):
@@ -79,9 +102,7 @@ class Wire(asyncio.Protocol):
         return answer
 
     def close(self) -> None:
-        self._lost = self._lost or ConnectionAbortedError("closed by this side")
-        if self._transport is not None:
-            self._transport.abort()
+        self._give_up(ConnectionAbortedError("closed by this side"))
 
     # --- asyncio.Protocol -----------------------------------------------------------------------------------------
 
@@ -90,8 +111,8 @@ class Wire(asyncio.Protocol):
         _keep_alive(transport.get_extra_info("socket"))
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._lost = self._lost or exc or ConnectionResetError("the server closed the connection")
-        self._wake()
+        self._transport = None
+        self._give_up(exc or ConnectionResetError("the server closed the connection"))
 
     def data_received(self, data: bytes) -> None:
         self._received += data
@@ -99,6 +120,12 @@ class Wire(asyncio.Protocol):
         try:
             while at < len(self._received):
                 answer, at = _read(self._received, at)
+                if self._asked:
+                    asked = self._asked.popleft()
+                    self._progress_s = asked.get_loop().time()
+                    if not asked.done():
+                        asked.set_result(answer)
+                    continue
                 self._unread.append(answer)
                 if len(self._unread) == UNREAD_MAX:
                     self._transport.pause_reading()
@@ -116,16 +143,38 @@ class Wire(asyncio.Protocol):
             self._waiter.set_result(None)
 
     def _give_up(self, error: Exception) -> None:
-        self._lost = error
-        self._transport.abort()
+        self._lost = self._lost or error
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._transport is not None:
+            self._transport.abort()
+        while self._asked:
+            if not (asked := self._asked.popleft()).done():
+                asked.set_result(self._lost)
+        self._wake()
+
+    def _check_progress(self) -> None:
+        self._timer = None
+        if not self._asked:
+            return
+        loop = asyncio.get_running_loop()
+        if loop.time() < self._progress_s + self._timeout_s:
+            self._timer = loop.call_at(self._progress_s + self._timeout_s, self._check_progress)
+        else:
+            self._give_up(TimeoutError())
 
 
-async def connect(host: str, port: int, tls: ssl.SSLContext | None) -> Wire:
+async def connect(host: str, port: int, tls: ssl.SSLContext | None, timeout_s: float) -> Wire:
     """Raises OSError; ssl.SSLError is one."""
     loop, name = asyncio.get_running_loop(), None if tls is None else host
     _, wire = await connect_by_name(
         lambda at: loop.create_connection(
-            Wire, at, port, ssl=tls, server_hostname=name, happy_eyeballs_delay=NEXT_ADDRESS_S
+            lambda: Wire(timeout_s),
+            at,
+            port,
+            ssl=tls,
+            server_hostname=name,
+            happy_eyeballs_delay=NEXT_ADDRESS_S,
         ),
         host,
     )

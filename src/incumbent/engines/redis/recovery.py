@@ -1,0 +1,96 @@
+"""Decides when a client may lead again after Redis lost data: by a restart, a failover, a flush or a restore.
+
+The server has forgotten sessions whose holders may still be leading. So the client waits for the longest lease that it
+knew of, and then makes the server continue above the highest token that it has seen. Raising the incarnation ends the wait.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from incumbent.engines.history import History, Position
+from incumbent.engines.redis.pool import RedisHeader
+from incumbent.errors import IncarnationChanged
+from incumbent.system.clock import BoottimeClock
+from incumbent.text import get_logger
+
+logger: Final = get_logger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class DataLoss:
+    reason: str
+    incarnation: int  # the highest one before the loss
+    wait_s: float
+    until_ns: int
+
+
+class Recovery:
+    """Sees every answer that one engine gets."""
+
+    def __init__(self, shown_url: str) -> None:
+        self.history = History()  # of the data since the last loss
+        self.loss: DataLoss | None = None  # set until this client may lead again
+        self.highest_token = 0
+        self._shown_url = shown_url
+        self._lost_token = 0  # the highest token before the last loss
+        self._own_ms = 0  # the longest session that this client has opened
+        self._others_ms = 0  # the longest one on the server, as of its last answer
+        self._now_ns = BoottimeClock().now_ns
+
+    @property
+    def revision(self) -> int:
+        return (self.history.position.rest or (0,))[0]
+
+    @property
+    def has_waited(self) -> bool:
+        return self.loss is not None and self._now_ns() >= self.loss.until_ns
+
+    def saw_session(self, lasts_ms: int) -> None:
+        self._own_ms = max(self._own_ms, lasts_ms)
+
+    def saw_token(self, token: int) -> None:
+        self.highest_token = max(self.highest_token, token)
+
+    def see(self, history: History, floor: Position, head: RedisHeader) -> None:
+        """`history` and its position `floor` were taken before the request was sent."""
+        if history is not self.history:
+            return  # the answer may be from before the loss
+        here = Position(head.incarnation, (head.revision,))
+        history.look(floor, head.uuid, here)
+        if history.refused:
+            self._begin_wait(history)
+        self.history.learn(head.uuid, here, used=head.revision > 0)
+        self._others_ms = head.longest_ms
+        if self.loss is not None and head.incarnation > self.loss.incarnation:
+            self.resumed(self.loss)
+
+    def resumed(self, loss: DataLoss) -> None:
+        if self.loss is loss:
+            self.loss = None
+            logger.info("%s: this process may lead again after the loss of data", self._shown_url)
+
+    def check(self) -> None:
+        """Raises IncarnationChanged while this client may not lead."""
+        if self.loss is not None:
+            raise IncarnationChanged(
+                f"{self.loss.reason}. This process waits {self.loss.wait_s:g} s for earlier leases to expire. "
+                f"If nobody is leading, incumbent engine bump '{self._shown_url}' ends the wait"
+            )
+
+    def check_token(self, token: int) -> None:
+        """Raises IncarnationChanged for a member from before the loss, or one that joined while the server's clock was behind."""
+        if token <= self._lost_token:
+            raise IncarnationChanged(
+                f"token {token} is not above {self._lost_token}, from before Redis lost data"
+            )
+
+    def _begin_wait(self, lost: History) -> None:
+        wait_ms = max(self._own_ms, self._others_ms)
+        incarnation, until_ns = lost.position.incarnation, self._now_ns() + wait_ms * 1_000_000
+        if self.loss is not None:
+            incarnation, until_ns = max(incarnation, self.loss.incarnation), max(until_ns, self.loss.until_ns)
+        self.loss = DataLoss(lost.reason, incarnation, wait_ms / 1000, until_ns)
+        self.history, self._lost_token = History(), self.highest_token
+        logger.warning("%s: %s; not leading for %g s", self._shown_url, lost.reason, self.loss.wait_s)

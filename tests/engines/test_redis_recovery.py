@@ -1,0 +1,110 @@
+"""The Redis engine recovers without an operator from lost data and from a rotated password."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from incumbent.engines import registry
+from incumbent.engines.api import Claimed
+from incumbent.engines.redis.engine import RedisEngine
+from incumbent.errors import IncarnationChanged, InvalidInput, NotAllowed
+from tests.engines.leading import lead, opened, until_reached
+from tests.servers.redis import Redis, redis
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Redis]:
+    with redis(tmp_path_factory.mktemp("redis"), persistent=False) as server:
+        yield server
+
+
+@pytest.fixture
+def url(server: Redis) -> str:
+    server.ask("FLUSHALL")
+    return f"{server.url()}?accept=advisory&timeout=30"
+
+
+def set_time(engine: RedisEngine, seconds: float) -> None:
+    engine._recovery._now_ns = lambda: int(seconds * 1e9)
+
+
+async def expect_waiting(engine: RedisEngine) -> None:
+    session = await engine.open_session(60.0, secrets.token_hex(16))
+    with pytest.raises(IncarnationChanged, match="for earlier leases to expire"):
+        await engine.stand(session, "g", "r", b"")
+    await engine.end_session(session.ref)
+
+
+async def test_the_wait_outlasts_the_longest_lease_of_any_process(
+    server: Redis, engine: RedisEngine, url: str
+) -> None:
+    """P31, P46: and it starts again if the data is lost again."""
+    async with opened(url) as other:
+        await other.open_session(200.0, secrets.token_hex(16), release_delay=100.0)
+    _, before = await lead(engine)
+    server.ask("FLUSHALL")
+    for seconds in (0, 299):
+        set_time(engine, seconds)
+        await expect_waiting(engine)
+    server.ask("FLUSHALL")
+    for seconds in (299, 358):
+        set_time(engine, seconds)
+        await expect_waiting(engine)
+    set_time(engine, 359)
+    _, after = await lead(engine)
+    assert after.token > before.token
+
+
+@pytest.mark.parametrize("ahead", ["clock", "incarnation"])
+async def test_tokens_rise_although_the_lost_data_was_ahead(
+    ahead: str, server: Redis, engine: RedisEngine, url: str
+) -> None:
+    """P31, P46: a member that joined with a lower token during the wait never leads."""
+    if ahead == "clock":
+        server.ask("HSET", "{incumbent}g:g", "last", str(2**55))
+    else:
+        await registry.bump(url)
+    _, before = await lead(engine)
+    server.ask("FLUSHALL")
+    set_time(engine, 0)
+    session = await engine.open_session(60.0, secrets.token_hex(16))
+    early = await engine.join(session, "g", "r", b"")
+    set_time(engine, 60)
+    with pytest.raises(IncarnationChanged):
+        await engine.claim(early)
+    await engine.end_session(session.ref)
+    _, after = await lead(engine)
+    assert after.token > before.token
+
+
+async def test_a_rotated_password_is_read_on_reconnection(server: Redis, url: str, tmp_path: Path) -> None:
+    file, ender = tmp_path / "password", registry.ender("redis")
+    url += f"&username=app&password_file={file}"
+
+    def rotate(password: str) -> None:
+        server.ask("ACL", "SETUSER", "app", "on", "resetpass", f">{password}", "~*", "&*", "+@all")
+        server.ask("CLIENT", "KILL", "USER", "app")
+
+    with pytest.raises(InvalidInput, match="password_file"):
+        await registry.connect(url)
+    rotate("one")
+    file.write_text("one\n")
+    async with opened(url) as engine:
+        session, claimed = await lead(engine)
+        await ender.prepare(session.ref)
+        try:
+            rotate("two")
+            with pytest.raises(NotAllowed, match="WRONGPASS"):
+                await until_reached(lambda: engine.renew(session))
+            file.write_text("two\r\n", encoding="utf-8-sig")
+            await engine.renew(session)
+            assert isinstance(await until_reached(lambda: engine.claim(claimed.member)), Claimed)
+            assert await ender.end(session.ref) is True
+        finally:
+            await ender.close()
