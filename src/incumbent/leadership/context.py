@@ -42,7 +42,7 @@ class ClientContext:
     def fix_of_reset(self) -> str:
         """The remedy that is added to the text of an IncarnationChanged."""
         url = self.url or "URL"
-        return f". No process that saw this leads until an operator runs `incumbent engine bump {url}`"
+        return f". To let the processes that saw this lead now, run `incumbent engine bump {url}`"
 
     async def ask(self, act: Callable[[], Awaitable[T]]) -> T:
         """Make an engine call until it is answered; see `until_answered`."""
