@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
+from weakref import WeakValueDictionary
 
 from incumbent.errors import EngineError, WatchLost
 from incumbent.text import get_logger
@@ -27,7 +28,7 @@ class Wakeups:
     def __init__(self, listen: Listen | None, *, poll_s: float) -> None:
         self._listen = listen
         self._poll_s = poll_s
-        self._news: dict[str, asyncio.Event] = {}
+        self._news = WeakValueDictionary[str, asyncio.Event]()  # an entry goes with its last watch
         self._listener: asyncio.Task[None] | None = None
         self._ready: asyncio.Future[None] | None = None
         self._losses = 0  # lost connections: a watch that began before one is lost too
