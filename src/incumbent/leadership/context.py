@@ -14,6 +14,8 @@ from incumbent.leadership.session.pool import SessionPool
 from incumbent.leadership.session.seen_tokens import SeenTokens
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import Environment, Tasks, until_answered
+from incumbent.leadership.support.queue_lock import QueueLock
+from incumbent.leadership.support.turns import Lane, Turns
 from incumbent.leadership.view.election_state import ElectionState, read_election
 from incumbent.leadership.view.history_writer import HistoryWriter
 
@@ -36,7 +38,12 @@ class ClientContext:
     url: str  # without its secrets; "" if an engine object was given
     closed: bool = False
     _watchdog: asyncio.Task[WatchdogClient] | None = None
-    queue_locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
+    queue_locks: WeakValueDictionary[str, QueueLock] = field(default_factory=WeakValueDictionary)
+
+    def __post_init__(self) -> None:
+        # Separate, so that a burst of locks does not delay an election.
+        self.election_turns = Turns(self.environment.clock, self.ttl)
+        self.lock_turns = Turns(self.environment.clock, self.ttl)
 
     @property
     def fix_of_reset(self) -> str:
@@ -48,17 +55,22 @@ class ClientContext:
         """Make an engine call until it is answered; see `until_answered`."""
         return await until_answered(act, self.environment.rng, self.engine_status)
 
+    async def ask_in(self, lane: Lane, act: Callable[[], Awaitable[T]]) -> T:
+        """Like `ask`, after waiting for a turn in `lane`."""
+        with await lane.turn():
+            return await until_answered(act, self.environment.rng, self.engine_status)
+
     async def read_election(self, election: str, *, history: bool = False) -> ElectionState:
         """Read the election once, and remember its token."""
         state = await read_election(self.engine, election, history=history)
         self.tokens.saw(election, state.roster)
         return state
 
-    def queue_lock(self, election: str) -> asyncio.Lock:
+    def queue_lock(self, election: str) -> QueueLock:
         """The lock that one candidate of this cluster object holds while it is in that election's queue."""
         queue_lock = self.queue_locks.get(election)
         if queue_lock is None:
-            queue_lock = self.queue_locks[election] = asyncio.Lock()
+            queue_lock = self.queue_locks[election] = QueueLock()
         return queue_lock
 
     async def watchdog(self) -> WatchdogClient:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from typing import Final, TypeVar
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines.inputs import check_name, check_value
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.campaign.campaign import Campaign
-from incumbent.leadership.campaign.enter_within import try_campaign
+from incumbent.leadership.campaign.enter_within import campaign_at_once, try_enter
 from incumbent.leadership.campaign.run import run
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.events import Listener
@@ -89,7 +90,7 @@ class Election:
         )
 
     def try_campaign(
-        self, timeout: Duration, value: bytes | str = b""
+        self, timeout: Duration, value: bytes | str = b"", *, raise_on_outage: bool = False
     ) -> AbstractAsyncContextManager[Term | None]:
         """As `campaign`, but ``async with election.try_campaign(2) as term:`` gives None if this candidate is not elected within
         2 s. The block runs in both cases. A candidate that was not elected leaves the queue in the background and never leads.
@@ -99,11 +100,18 @@ class Election:
         If the engine was failing when the wait ended, its error is logged and is in `Cluster.last_error`.
 
         A timeout of 0 waits for the engine, but not for another candidate. If the engine fails for a whole TTL, it raises
-        EngineUnavailable. A paused election gives None after a TTL.
+        EngineUnavailable. A paused election gives None after a TTL. With `raise_on_outage`, a longer timeout ends with one such
+        attempt, so None never stands for an outage.
 
         Raises InvalidInput for a negative timeout.
         """
-        return try_campaign(self._context, self.campaign(value), timeout)
+        campaign = partial(self.campaign, check_value(value))
+        return try_enter(
+            campaign,
+            lambda: campaign_at_once(self._context, campaign()),
+            timeout,
+            raise_on_outage=raise_on_outage,
+        )
 
     async def run(
         self,

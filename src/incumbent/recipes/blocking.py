@@ -76,13 +76,18 @@ class Lock(BlockingRecipe[lock.Lock]):
         """
         return BlockingContext(self.portal, self.inner.hold)
 
-    def try_hold(self, timeout: Duration) -> AbstractContextManager[Term | None]:
+    def try_hold(
+        self, timeout: Duration, *, raise_on_outage: bool = False
+    ) -> AbstractContextManager[Term | None]:
         """Like `hold`, but the term is None if the lock is not free within `timeout`. The block runs in both cases.
 
-        A timeout of 0 acquires the lock unless it is taken, and raises EngineUnavailable during an outage. A dead holder can
-        extend the wait: see `incumbent.Election.try_campaign`. Raises InvalidInput for a negative timeout.
+        A timeout of 0 acquires the lock unless it is taken, and raises EngineUnavailable during an outage. With
+        `raise_on_outage` a longer timeout does so too, instead of giving None. A dead holder can extend the wait: see
+        `incumbent.Election.try_campaign`. Raises InvalidInput for a negative timeout.
         """
-        return BlockingContext(self.portal, lambda: self.inner.try_hold(timeout))
+        return BlockingContext(
+            self.portal, lambda: self.inner.try_hold(timeout, raise_on_outage=raise_on_outage)
+        )
 
     def holder(self) -> Sighting:
         """Return the current holder: a Leader, None (free) or UNKNOWN. Use it for display only, as it can change at any time."""
@@ -121,13 +126,16 @@ class Semaphore(BlockingRecipe[semaphore.Semaphore]):
         """
         return BlockingContext(self.portal, self.inner.hold)
 
-    def try_hold(self, timeout: Duration) -> AbstractContextManager[Slot | None]:
+    def try_hold(
+        self, timeout: Duration, *, raise_on_outage: bool = False
+    ) -> AbstractContextManager[Slot | None]:
         """Like `hold`, but the slot is None if none is free within `timeout`. The block runs in both cases.
 
-        Raises InvalidInput unless the timeout is positive. A dead holder can extend the wait: see
-        `incumbent.Election.try_campaign`.
+        A timeout of 0 and `raise_on_outage` work as in `Lock.try_hold`.
         """
-        return BlockingContext(self.portal, lambda: self.inner.try_hold(timeout))
+        return BlockingContext(
+            self.portal, lambda: self.inner.try_hold(timeout, raise_on_outage=raise_on_outage)
+        )
 
     def holders(self) -> tuple[Sighting, ...]:
         """Return the holder of each slot: a Leader, None (free) or UNKNOWN. Use it for display only: it is not a snapshot."""

@@ -47,13 +47,16 @@ class Lock:
         """
         return self._election.campaign()
 
-    def try_hold(self, timeout: Duration) -> AbstractAsyncContextManager[Term | None]:
+    def try_hold(
+        self, timeout: Duration, *, raise_on_outage: bool = False
+    ) -> AbstractAsyncContextManager[Term | None]:
         """Like `hold`, but the term is None if the lock is not free within `timeout`. The block runs in both cases.
 
-        A timeout of 0 acquires the lock unless it is taken, and raises EngineUnavailable during an outage. A dead holder can
-        extend the wait: see `Election.try_campaign`. Raises InvalidInput for a negative timeout.
+        A timeout of 0 acquires the lock unless it is taken, and raises EngineUnavailable during an outage. With
+        `raise_on_outage` a longer timeout does so too, instead of giving None. A dead holder can extend the wait: see
+        `Election.try_campaign`. Raises InvalidInput for a negative timeout.
         """
-        return self._election.try_campaign(timeout)
+        return self._election.try_campaign(timeout, raise_on_outage=raise_on_outage)
 
     async def holder(self) -> Sighting:
         """Return who holds the lock now: a Leader, None (free) or UNKNOWN. For people: the answer may be outdated at once."""

@@ -18,7 +18,7 @@ from typing import Final
 from incumbent.durations import Duration
 from incumbent.engines.api import Cell, CellWrite, Roster
 from incumbent.errors import InvalidInput, LeadershipLost, VersionConflict
-from incumbent.leadership.campaign.enter_within import enter_within
+from incumbent.leadership.campaign.enter_within import enter_within, no_answer, try_enter
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.election import as_lock
@@ -99,14 +99,55 @@ class Semaphore:
                 slot = await self._enter(held)
             yield slot
 
-    def try_hold(self, timeout: Duration) -> AbstractAsyncContextManager[Slot | None]:
-        """As `hold`, but gives None if there is no free slot within `timeout`. The block runs in both cases. Raises InvalidInput
-        for a timeout that is not above 0. A dead holder can extend the wait: see `Election.try_campaign`."""
-        return enter_within(self.hold(), timeout)
+    def try_hold(
+        self, timeout: Duration, *, raise_on_outage: bool = False
+    ) -> AbstractAsyncContextManager[Slot | None]:
+        """As `hold`, but gives None if there is no free slot within `timeout`. The block runs in both cases.
+
+        A timeout of 0 and `raise_on_outage` work as in `Lock.try_hold`.
+        """
+        return try_enter(self.hold, self._hold_at_once, timeout, raise_on_outage=raise_on_outage)
 
     async def holders(self) -> tuple[Sighting, ...]:
         """Return who holds each slot: a Leader, None (free) or UNKNOWN. For people: the slots are read one by one."""
         return tuple(await asyncio.gather(*(slot.leader() for slot in self._slots)))
+
+    @asynccontextmanager
+    async def _hold_at_once(self) -> AsyncGenerator[Slot | None, None]:
+        """Take a slot that no waiting process needs. This bypasses the queue, where others may only be passing through."""
+        context = self._context
+        async with enter_within(self._spare_slots(), context.ttl, context.lock_turns.patience_s) as numbers:
+            if numbers is None:
+                raise no_answer(context, f"semaphore/{self.name}")
+        for number in numbers:
+            async with self._slots[number].try_campaign(0) as term:
+                if term is not None:
+                    yield Slot(number, term, self._fence(number))
+                    return
+        yield None
+
+    @asynccontextmanager
+    async def _spare_slots(self) -> AsyncGenerator[list[int], None]:
+        """Give the slots that are free or whose holder may be dead, minus one for each process in the queue."""
+        context = self._context
+        context.check_open()
+        await self._agree()
+        for election in (self._queue, *self._slots):
+            await context.queue_lock(election.name).is_busy()  # let our own former members leave first
+        lane = context.lock_turns.claims
+        queue = await context.ask_in(lane, lambda: context.engine.roster(self._queue.name))
+        rosters = await context.ask_in(lane, self._look)
+        waiting = sum(member.expires_in is None for member in queue.members)
+        free = [number for number, roster in enumerate(rosters) if not roster.members]
+        dying = [
+            number
+            for number, roster in enumerate(rosters)
+            if roster.members and all_expire_in(roster.members) is not None
+        ]
+        yield [*free, *dying][waiting:]
+
+    def _fence(self, number: int) -> str:
+        return f"{self.name}#{number}"
 
     async def _agree(self) -> None:
         """Check that all processes use the same number of slots."""
@@ -124,7 +165,7 @@ class Semaphore:
                 logger.info("semaphore %s: the number of slots was recorded before", self.name)
             return await engine.read_cell(group, CELL)
 
-        cell = await self._context.ask(ask)
+        cell = await self._context.ask_in(self._context.lock_turns.claims, ask)
         if cell.value != mine:
             there = (cell.value or b"nothing").decode(errors="replace")[:40]
             raise InvalidInput(
@@ -159,7 +200,7 @@ class Semaphore:
                 term = await trial.enter_async_context(election.try_campaign(self._context.ttl))
                 if term is not None:
                     await held.enter_async_context(trial.pop_all())
-                    return Slot(number, term, f"{self.name}#{number}")
+                    return Slot(number, term, self._fence(number))
             start = number + 1
 
     async def _free(self, start: int) -> int:
@@ -167,7 +208,7 @@ class Semaphore:
         context = self._context
         backoff = Backoff(context.environment.rng)
         while True:
-            rosters = await context.ask(self._look)
+            rosters = await context.ask_in(context.lock_turns.claims, self._look)
             for number in sorted(range(len(rosters)), key=lambda number: number < start):
                 if not rosters[number].members:
                     return number

@@ -221,10 +221,18 @@ class Election:
         return _Led(BlockingContext(self._portal, lambda: self._election.campaign(value)))
 
     def try_campaign(
-        self, timeout: Duration, value: bytes | str = b""
+        self, timeout: Duration, value: bytes | str = b"", *, raise_on_outage: bool = False
     ) -> AbstractContextManager[Term | None]:
-        """As `campaign`, but gives None if this candidate is not elected within `timeout` seconds."""
-        return _Led(BlockingContext(self._portal, lambda: self._election.try_campaign(timeout, value)))
+        """As `campaign`, but gives None if this candidate is not elected within `timeout` seconds.
+
+        See `incumbent.Election.try_campaign` for a timeout of 0 and for `raise_on_outage`.
+        """
+        return _Led(
+            BlockingContext(
+                self._portal,
+                lambda: self._election.try_campaign(timeout, value, raise_on_outage=raise_on_outage),
+            )
+        )
 
     def run(
         self,

@@ -89,6 +89,7 @@ class Campaign:
         self._loop = asyncio.get_running_loop()
         self._pid = os.getpid()
         self._queue_lock = context.queue_lock(election)
+        self.turns = context.lock_turns if is_lock else context.election_turns
         self._phase = Phase.NEW
         self._task: asyncio.Task[object] | None = None
         self._cancelling_before = 0
@@ -103,6 +104,8 @@ class Campaign:
             release_delay=release_delay,
             grace_ns=round(supervision.grace * NS_PER_S) if supervision.uses_force else None,
             is_lock=is_lock,
+            turns=self.turns,
+            on_waiting=self._queue_lock.notify,
         )
         self._term_state: TermState | None = None
         self._notice = Notice()
@@ -113,6 +116,7 @@ class Campaign:
         self._forced_end: ForcedEnd | None = None
         self._monitor: TermMonitor | None = None
         self._leaving: asyncio.Task[None] | None = None
+        self._left: asyncio.Future[None] | None = None  # cheaper than `asyncio.wait` on `_leaving`
         self._ended = asyncio.Event()
         self._gone = asyncio.Event()
 
@@ -120,20 +124,22 @@ class Campaign:
         """Do not wait behind another candidate: then entering the block raises BehindAnother. Call it before entering."""
         self._queued_candidate.only_as_first = True
 
-    def _is_behind_own(self) -> bool:
-        """Whether this cluster object already leads or waits here. A campaign that is only leaving does not count."""
-        return self._queue_lock.locked() and any(
-            other.election == self.election and (other._phase is Phase.ENTERING or other.body_runs)  # noqa: SLF001
-            for other in self._open_campaigns
-        )
+    def blocks_others(self) -> bool:
+        """Whether its body runs, or it is known to wait in the engine's queue."""
+        return self.body_runs or (self._phase is Phase.ENTERING and self._queued_candidate.is_waiting)
+
+    async def _take_queue_lock(self) -> None:
+        with self._context.engine_status.waiting(self.election):
+            if self._queued_candidate.only_as_first and await self._queue_lock.is_busy():
+                raise BehindAnother
+            await self._queue_lock.acquire()
+        self._queue_lock.blocks_others = self.blocks_others
 
     # --- the block ------------------------------------------------------------------------------------------------
 
     async def __aenter__(self) -> Term:
         invariant(self._phase is Phase.NEW, "a campaign is used once", election=self.election)
         self._context.check_open()
-        if self._queued_candidate.only_as_first and self._is_behind_own():
-            raise BehindAnother
         self._task = asyncio.current_task()
         assert self._task is not None
         self._cancelling_before = self._task.cancelling()
@@ -144,8 +150,7 @@ class Campaign:
             watchdog = self._supervision.ender
             if self._supervision.on_stuck is OnStuck.KILL:
                 watchdog = await self._context.watchdog()
-            with self._context.engine_status.waiting(self.election):
-                await self._queue_lock.acquire()
+            await self._take_queue_lock()
             try:
                 term = await self._win(watchdog)
             except BaseException:
@@ -161,6 +166,7 @@ class Campaign:
                 raise EngineUnavailable("this cluster object was closed") from error
             raise
         self._phase = Phase.BODY
+        self._queue_lock.notify()
         self._task.add_done_callback(self._on_task_done)
         return term
 
@@ -180,10 +186,10 @@ class Campaign:
         ended_here = term_state.end(Reason.BODY_DIED if isinstance(exc, BodyDied) else ended)
         self._tell_end()
         body_raised_nothing = self._withdrew_cancel(exc) or exc is None
-        leaving = self._start_leaving()
+        self._start_leaving()
         # After a release the caller waits, so that the successor begins at once. After a loss the engine may be unreachable.
         if term_state.ended_for in RELEASED:
-            await asyncio.wait({leaving}, timeout=self._context.ttl / LEAVE_WAIT_PARTS)
+            await self.wait_left()
         if body_raised_nothing and not ended_here:
             raise LeadershipLost(term_state.ended_for, self._cause) from exc
 
@@ -260,6 +266,21 @@ class Campaign:
         itself."""
         if self._task is not asyncio.current_task():
             await self._gone.wait()
+
+    async def wait_left(self) -> None:
+        """Once the campaign has ended, wait until the member has left, for at most TTL/3."""
+        if self._leaving is None or self._leaving.done():
+            return
+        self._left = left = self._loop.create_future()
+        timer = self._loop.call_later(self._context.ttl / LEAVE_WAIT_PARTS, self._stop_waiting)
+        try:
+            await left
+        finally:
+            timer.cancel()
+
+    def _stop_waiting(self) -> None:
+        if self._left is not None and not self._left.done():
+            self._left.set_result(None)
 
     def _on_body_ended(self) -> None:
         if self._task is not None:
@@ -340,6 +361,7 @@ class Campaign:
             won.claimed,
             self._queued_candidate.policy.preference,
             self,
+            lane=self.turns.checks,
         )
         self._monitor = TermMonitor(
             self._context,
@@ -350,6 +372,7 @@ class Campaign:
             supervision=self._supervision,
             probe=self._probe,
             end=self.end,
+            lane=self.turns.checks,
         )
         return Term(
             term_state,
@@ -401,6 +424,8 @@ class Campaign:
 
     def on_renewed(self) -> None:
         if self._term_state is None:
+            if self._queued_candidate.is_waiting:
+                self._queue_lock.notify()
             return
         moved = self._term_state.renewed()
         if self._forced_end is not None:
@@ -479,6 +504,7 @@ class Campaign:
     def _when_gone(self) -> None:
         self._open_campaigns.discard(self)
         self._gone.set()
+        self._stop_waiting()
         if self._report is not None:
             self._report.close()
 

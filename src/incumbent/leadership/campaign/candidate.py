@@ -47,6 +47,7 @@ from incumbent.leadership.session.keepalive import SessionKeepalive, SessionObse
 from incumbent.leadership.session.seen_tokens import TokenFell
 from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.support.environment import log
+from incumbent.leadership.support.turns import LaneTurn, Turns
 from incumbent.leadership.view.dead_members import all_expire_in, log_wait, poll_interval
 from incumbent.leadership.view.election_state import ElectionState
 from incumbent.leadership.watch import GroupWatch, renewed_watch
@@ -117,6 +118,8 @@ class QueuedCandidate:
         release_delay: float,
         grace_ns: int | None,
         is_lock: bool,
+        turns: Turns,
+        on_waiting: Callable[[], None],
     ) -> None:
         self.election = election
         self.only_as_first = False  # set before `win`: do not wait behind another candidate
@@ -124,10 +127,15 @@ class QueuedCandidate:
         self.term_lease: TermLease | None = None  # of this attempt
         self._context = context
         self._observer = observer
-        self.policy = CandidatePolicy(context, election, candidate, value, preference, self.wake)
+        self.policy = CandidatePolicy(
+            context, election, candidate, value, preference, self.wake, lane=turns.claims
+        )
         self._release_delay = release_delay
         self._grace_ns = grace_ns
         self._is_lock = is_lock
+        self._turns = turns
+        self._on_waiting = on_waiting
+        self._waits = False  # this attempt has found another candidate or an operator in its way
         self._refusals = RetryReport(context.engine_status)  # to join
         self._refused = Backoff(context.environment.rng, min_s=REFUSED_PAUSE_S_MIN, max_s=REFUSED_PAUSE_S_MAX)
         self._resets = RetryReport(context.engine_status)  # to join at an engine that was restored
@@ -141,6 +149,13 @@ class QueuedCandidate:
         self._watched = ""  # the id of the member that is watched, or GROUP
 
     # --- in the queue ---------------------------------------------------------------------------------------------
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether this candidate had to wait, and its lease shows that it is still in the queue."""
+        if not self._waits or self.keepalive is None or self.keepalive.over is not None:
+            return False
+        return self._context.environment.clock.now_ns() < self.keepalive.lease.deadline_ns
 
     async def win(self) -> WonElection:
         """Wait in the queue until elected. If the session or the member is lost, begin a new attempt (P1).
@@ -212,9 +227,10 @@ class QueuedCandidate:
             raise NoRoomForGrace(
                 "this engine learns of renewals so late that the TTL has no room for a grace; use a longer TTL"
             )
-        asked_ns = clock.now_ns()
+        turn = await self._turns.joins.turn()
+        asked_ns = turn.began_ns  # the wait for the turn does not age the claim
         self._seen_at_join = self._seen_at_claim = self._context.tokens.count
-        member, answer = await self._join(keepalive)
+        member, answer = await self._join(keepalive, turn)
         from_join: TimedAnswer | None = TimedAnswer(answer, asked_ns)
         self.term_lease.joined()
         self.policy.joined(member)
@@ -233,12 +249,21 @@ class QueuedCandidate:
                 raise CannotBegin("first, but renewals or claims take longer than TTL/3")
             from_join = None  # the claim may be outdated now; claim again on the fresh lease
 
-    async def _join(self, keepalive: SessionKeepalive) -> tuple[Member, Claimed | Waiting]:
+    async def _join(self, keepalive: SessionKeepalive, turn: LaneTurn) -> tuple[Member, Claimed | Waiting]:
+        """Join and claim. The turn ends with the request, even if the caller is cancelled before."""
         request_id = self._context.environment.rng.randbytes(16).hex()
-        engine, value = self._context.engine, self.policy.joining()
+        try:
+            keepalive.check()
+            engine, value = self._context.engine, self.policy.joining()
+        except BaseException:
+            turn.end(answered=False)
+            raise
 
-        async def ask() -> tuple[Member, Claimed | Waiting]:
-            return await engine.stand(keepalive.session, self.election, request_id, value, CONTROL_CELL)
+        async def stand() -> tuple[Member, Claimed | Waiting]:
+            with turn:
+                return await self._context.ask(
+                    partial(engine.stand, keepalive.session, self.election, request_id, value, CONTROL_CELL)
+                )
 
         async def leave() -> None:
             await engine.leave(await engine.join(keepalive.session, self.election, request_id, value))
@@ -246,7 +271,7 @@ class QueuedCandidate:
         self._leave_unknown = leave
 
         def begin() -> asyncio.Task[tuple[Member, Claimed | Waiting]]:
-            return self._context.tasks.spawn(self._context.ask(ask), f"incumbent-stand-{self.election}")
+            return self._context.tasks.spawn(stand(), f"incumbent-stand-{self.election}")
 
         # Shielded: a join that was sent must run to its end, so that `leave` knows which member to remove.
         self._send_join, self._join_request = begin, begin()
@@ -321,8 +346,9 @@ class QueuedCandidate:
             known = await engine.succeed(member, CONTROL_CELL)
             if known is not None:
                 return TimedAnswer(known, asked_ns)
-        asked_ns, self._seen_at_claim = self._context.environment.clock.now_ns(), tokens.count
-        return TimedAnswer(await self._context.ask(lambda: engine.claim(member, CONTROL_CELL)), asked_ns)
+        with await self._turns.claims.turn() as turn:
+            asked_ns, self._seen_at_claim = turn.began_ns, tokens.count
+            return TimedAnswer(await self._context.ask(lambda: engine.claim(member, CONTROL_CELL)), asked_ns)
 
     # --- decide ---------------------------------------------------------------------------------------------------
 
@@ -387,6 +413,8 @@ class QueuedCandidate:
         # It could join and read all that it needs.
         self._context.engine_status.accepted(self.election, is_lock=self._is_lock)
         self._refused.reset()
+        self._waits = True
+        self._on_waiting()
         limits = [self.policy.look_again_s]
         if isinstance(answer, Waiting):
             limits.append(answer.retry_after)
@@ -424,6 +452,7 @@ class QueuedCandidate:
     async def leave(self) -> None:
         """Remove every member of this attempt, unless the session is over anyway (P2). If the member becomes first meanwhile, it
         does not claim, so it never leads."""
+        self._waits = False
         self._close_watch()
         self.policy.close()
         keepalive = self.keepalive
@@ -441,7 +470,9 @@ class QueuedCandidate:
         while (request := self._join_request) is not None and keepalive.over is None:
             try:
                 member, _ = await asyncio.shield(request)
-                await self._context.ask(partial(self._context.engine.leave, member))
+                with await self._turns.releases.turn():
+                    if keepalive.over is None:
+                        await self._context.ask(partial(self._context.engine.leave, member))
                 self._join_request = None
             except (SessionGone, MemberGone, *NOT_DONE):
                 self._join_request = None

@@ -24,6 +24,7 @@ from incumbent.leadership.rules.preference import (
     decide_as_waiting,
 )
 from incumbent.leadership.support.environment import log
+from incumbent.leadership.support.turns import Lane
 from incumbent.leadership.view.election_state import ElectionState
 
 ATTENTIVE_MAX: Final = 8
@@ -52,12 +53,15 @@ class CandidatePolicy:
         value: bytes,
         preference: Preference,
         wake: Callable[[], None],
+        *,
+        lane: Lane,
     ) -> None:
         self.preference = preference
         self.trusted = True
         """Whether the engine's last answer could be trusted. While it cannot, the others are told that this candidate is not
         eligible."""
         self._wake = wake
+        self._lane = lane
         self._context = context
         self._election = election
         self._candidate = candidate
@@ -109,7 +113,7 @@ class CandidatePolicy:
     ) -> tuple[Lead | KeepPlace | Yield, ElectionState]:
         """Return what to do after that answer to a claim, and the election as it is. The control cell is read after the claim.
         Raises MemberGone."""
-        state = await self._context.ask(lambda: self._context.read_election(self._election))
+        state = await self._context.ask_in(self._lane, lambda: self._context.read_election(self._election))
         found = state.find(member)
         if found is None:
             raise MemberGone("no longer in the queue")
@@ -137,7 +141,7 @@ class CandidatePolicy:
         """Tell the others what this candidate says of itself. Raises MemberGone."""
         info = self._info
         value = member_value(self._candidate, self._value, info)
-        await self._context.ask(lambda: self._context.engine.update(member, value))
+        await self._context.ask_in(self._lane, lambda: self._context.engine.update(member, value))
         self._said = info
 
     @property

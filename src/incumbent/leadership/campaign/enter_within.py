@@ -1,9 +1,9 @@
-"""Enters an async context manager, or gives up after a timeout."""
+"""Enters an async context manager, or gives up: after a timeout, or as soon as somebody else is in the way."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import TypeVar
 
@@ -20,19 +20,15 @@ T = TypeVar("T")
 
 @asynccontextmanager
 async def enter_within(
-    block: AbstractAsyncContextManager[T], timeout: Duration
+    block: AbstractAsyncContextManager[T], timeout_s: float, more_s: Callable[[], float] | None = None
 ) -> AsyncGenerator[T | None, None]:
-    """Enter `block` and give its value, or None if it was not entered within `timeout`. See `WaitLimit`.
-
-    Raises InvalidInput for a timeout that is not above 0.
-    """
-    timeout_s = seconds("timeout", timeout)
+    """Enter `block` and give its value, or None if it was not entered in time. See `WaitLimit`."""
     async with AsyncExitStack() as stack:
         begun: T | None = None
         limit = asyncio.timeout(None)
         try:
             async with limit:
-                with WaitLimit(timeout_s, lambda: limit.reschedule(0)):
+                with WaitLimit(timeout_s, lambda: limit.reschedule(0), more_s):
                     begun = await stack.enter_async_context(block)
         except TimeoutError:
             if not limit.expired():
@@ -41,23 +37,50 @@ async def enter_within(
 
 
 @asynccontextmanager
-async def try_campaign(
-    context: ClientContext, campaign: Campaign, timeout: Duration
-) -> AsyncGenerator[Term | None, None]:
-    """See `Election.try_campaign`."""
+async def try_enter(
+    waiting: Callable[[], AbstractAsyncContextManager[T]],
+    at_once: Callable[[], AbstractAsyncContextManager[T | None]],
+    timeout: Duration,
+    *,
+    raise_on_outage: bool,
+) -> AsyncGenerator[T | None, None]:
+    """Try `waiting` for `timeout`. `at_once` decides if the timeout is 0, or if a None has to be confirmed."""
     timeout_s = seconds("timeout", timeout, least=0)
-    if not timeout_s:
-        campaign.only_as_first()
+    if timeout_s:
+        async with enter_within(waiting(), timeout_s) as value:
+            if value is not None or not raise_on_outage:
+                yield value
+                return
+    async with at_once() as value:
+        yield value
+
+
+@asynccontextmanager
+async def campaign_at_once(context: ClientContext, campaign: Campaign) -> AsyncGenerator[Term | None, None]:
+    """Give the term, or None if another candidate or an operator is in the way. Raises EngineUnavailable."""
+    campaign.only_as_first()
+    held_back = False
+
+    def more_s() -> float:
+        nonlocal held_back
+        held_back = campaign.blocks_others()
+        return 0.0 if held_back else campaign.turns.patience_s()
+
     async with AsyncExitStack() as stack:
         try:
-            # Without a timeout the engine still needs time to respond. After a TTL its response would be useless.
-            term = await stack.enter_async_context(enter_within(campaign, timeout_s or context.ttl))
+            term = await stack.enter_async_context(enter_within(campaign, context.ttl, more_s))
         except BehindAnother:
             term = None
+            await campaign.wait_left()  # or its member would turn away the next process that tries
         else:
-            error = None if term is not None or timeout_s else context.engine_status.last_error
-            if error is not None:
-                raise EngineUnavailable(
-                    f"{campaign.election}: cannot tell whether it is free: {error}"
-                ) from error
+            if term is None and not held_back:
+                raise no_answer(context, campaign.election)
         yield term
+
+
+def no_answer(context: ClientContext, name: str) -> EngineUnavailable:
+    """The error for an attempt that the engine has not decided within a TTL."""
+    cause = context.engine_status.last_error
+    error = EngineUnavailable(f"{name}: cannot tell whether it is free: {cause or 'no response in time'}")
+    error.__cause__ = cause
+    return error

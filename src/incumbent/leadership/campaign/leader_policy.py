@@ -28,6 +28,7 @@ from incumbent.leadership.rules.preference import (
     named,
 )
 from incumbent.leadership.support.environment import log
+from incumbent.leadership.support.turns import Lane
 from incumbent.leadership.view.election_state import ElectionState, change_control
 
 ROOM_S: Final = 1.0
@@ -45,12 +46,15 @@ class LeaderPolicy:
         claimed: Claimed,
         preference: Preference,
         campaign: LeadingCampaign,
+        *,
+        lane: Lane,
     ) -> None:
         self._context = context
         self._election = election
         self._claimed = claimed
         self._preference = preference
         self._campaign = campaign
+        self._lane = lane
         self._elected_ns = context.environment.clock.now_ns()
         self._room_since_ns: int | None = None
         self._obeyed = ""  # the last hand-over request that this leader accepted
@@ -61,7 +65,7 @@ class LeaderPolicy:
     async def look(self) -> Reason | float | None:
         """Called at each change of the queue. Returns a reason to end the term, the seconds after which to look again, or None."""
         environment = self._context.environment
-        state = await self._context.ask(lambda: self._context.read_election(self._election))
+        state = await self._context.ask_in(self._lane, lambda: self._context.read_election(self._election))
         me = state.find(self._claimed.member)
         if me is None:
             return None  # the next claim's answer says why

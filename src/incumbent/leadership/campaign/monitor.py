@@ -22,6 +22,7 @@ from incumbent.leadership.supervision.health_probe import HealthProbe
 from incumbent.leadership.supervision.options import SupervisionOptions
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import log, log_aside
+from incumbent.leadership.support.turns import Lane
 from incumbent.leadership.term import TermState
 from incumbent.leadership.watch import GroupWatch, renewed_watch
 from incumbent.system.backoff import BACKOFF_MAX_S, Backoff
@@ -48,6 +49,7 @@ class TermMonitor:
         supervision: SupervisionOptions,
         probe: HealthProbe | None,
         end: Callable[[Reason], object],
+        lane: Lane,
     ) -> None:
         self.cause = ""  # what the engine said when it ended the term, for people
         self._context = context
@@ -56,17 +58,30 @@ class TermMonitor:
         self._term_state = term_state
         self._supervision = supervision
         self._end = end
-        spawn, name = context.tasks.spawn, f"incumbent-monitor-{election}"
-        self._tasks = [spawn(self._ask_engine(claimed, leader_policy), name)]
+        self._lane = lane
+        self._tasks: list[asyncio.Task[None]] = []
+        # Many terms are over by then, and never need the task.
+        self._start = asyncio.get_running_loop().call_later(
+            LOOK_AGAIN_S_MIN, self._begin, claimed, leader_policy
+        )
         if probe is not None:
-            self._tasks.append(spawn(self._ask_program(probe), f"{name}-health"))
+            self._tasks.append(
+                context.tasks.spawn(self._ask_program(probe), f"incumbent-monitor-{election}-health")
+            )
         if supervision.progress_timeout is not None:
             self._expect_progress()
 
+    def _begin(self, claimed: Claimed, leader_policy: LeaderPolicy) -> None:
+        if not self._term_state.over:
+            name = f"incumbent-monitor-{self._election}"
+            self._tasks.append(self._context.tasks.spawn(self._ask_engine(claimed, leader_policy), name))
+
     def stop(self) -> None:
+        self._start.cancel()
         for task in self._tasks:
             task.cancel()
-        self._deadlines.clear(self)
+        if self._supervision.progress_timeout is not None:
+            self._deadlines.clear(self)
 
     async def _ask_engine(self, claimed: Claimed, leader_policy: LeaderPolicy) -> None:
         reason = await self._until_ousted(claimed, leader_policy)
@@ -85,12 +100,14 @@ class TermMonitor:
         backoff, watch = Backoff(rng), None
         unclear: Backoff | None = None
         unclear_until_ns = 0
-        await asyncio.sleep(LOOK_AGAIN_S_MIN)  # many terms are over by then
         try:
             while not self._term_state.over:
                 try:
                     watch = await self._working_watch(watch, backoff)
-                    if await context.ask(lambda: context.engine.claim(claimed.member)) != claimed:
+                    if (
+                        await context.ask_in(self._lane, lambda: context.engine.claim(claimed.member))
+                        != claimed
+                    ):
                         return Reason.SUPERSEDED
                     unclear = None
                     due = await leader_policy.look()
@@ -133,7 +150,7 @@ class TermMonitor:
     async def _working_watch(self, watch: GroupWatch | None, backoff: Backoff) -> GroupWatch:
         if watch is not None and not watch.lost:
             return watch
-        roster = await self._context.ask(lambda: self._context.engine.roster(self._election))
+        roster = await self._context.ask_in(self._lane, lambda: self._context.engine.roster(self._election))
         return await renewed_watch(watch, self._context, self._election, roster.cursor, backoff)
 
     async def _ask_program(self, probe: HealthProbe) -> None:

@@ -12,6 +12,7 @@ from incumbent.leadership.view.dead_members import SLACK_S
 
 EXPIRIES_MAX: Final = 2
 """Consecutive expiries that one limit allows for. A semaphore may need two: in its queue and in a slot."""
+POSTPONE_S_MIN: Final = 0.01
 
 _limits: ContextVar[tuple[WaitLimit, ...]] = ContextVar("incumbent_wait_limits", default=())
 
@@ -19,10 +20,14 @@ _limits: ContextVar[tuple[WaitLimit, ...]] = ContextVar("incumbent_wait_limits",
 class WaitLimit:
     """Calls `on_expired` once after `seconds`, unless the ``with`` block has ended.
 
-    Campaigns in the block, or in tasks created there, can postpone the call with `extend_waits`.
+    Campaigns in the block, or in tasks created there, can postpone the call with `extend_waits`. So can `more_s`,
+    which is called whenever the time is up, by returning a positive number of seconds.
     """
 
-    def __init__(self, seconds: float, on_expired: Callable[[], object]) -> None:
+    def __init__(
+        self, seconds: float, on_expired: Callable[[], object], more_s: Callable[[], float] | None = None
+    ) -> None:
+        self._more_s = more_s
         self._loop = asyncio.get_running_loop()
         self._deadline = self._latest = self._loop.time() + seconds
         self._on_expired = on_expired
@@ -52,6 +57,10 @@ class WaitLimit:
             self._timer = self._loop.call_at(when, self._expire)
 
     def _expire(self) -> None:
+        if self._more_s is not None and (more_s := self._more_s()) > 0:
+            self._deadline = self._latest = self._loop.time() + max(more_s, POSTPONE_S_MIN)
+            self._timer = self._loop.call_at(self._deadline, self._expire)
+            return
         self._timer = None
         self._on_expired()
 

@@ -168,13 +168,17 @@ class RetryReport:
         self._met: dict[str, None] = {}  # the errors since the last success
         self.error: BaseException | None = None  # the latest of them
         self.sent_s: float | None = None  # when the request in progress began
+        self._entered = False
 
     def __enter__(self) -> Self:
-        if self._engine_status is not None:
+        self._entered = True
+        # Listed only once it has something to report: thousands of campaigns may be waiting for a turn.
+        if self._engine_status is not None and (self.sent_s is not None or self.error is not None):
             self._engine_status.began(self)
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._entered = False
         if self._engine_status is not None:
             self._engine_status.ended(self)
 
@@ -198,6 +202,8 @@ class RetryReport:
         """Remember the error without logging it. A bare timeout does not replace a more specific error."""
         if self.error is None or not isinstance(error, TimeoutError):
             self.error = error
+        if self._entered and self._engine_status is not None:
+            self._engine_status.began(self)
 
     def failed(
         self, error: BaseException, *, lasting_s: float = LASTING_S, about: str = "", fix: str = ""

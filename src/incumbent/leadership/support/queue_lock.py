@@ -1,0 +1,53 @@
+"""Admits one member of a cluster object at a time to a group, and knows whether that member is in others' way."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+
+class QueueLock:
+    """First come, first served. Its owner sets `blocks_others`, and calls `notify` when that may have become true."""
+
+    def __init__(self) -> None:
+        self.blocks_others: Callable[[], bool] = bool
+        self._lock = asyncio.Lock()
+        self._users = 0  # the owner and those that wait
+        self._times_busy = 0
+        self._news: asyncio.Event | None = None
+
+    async def acquire(self) -> None:
+        self._users += 1
+        try:
+            await self._lock.acquire()
+        except asyncio.CancelledError:
+            self._leave()
+            raise
+
+    def release(self) -> None:
+        self.blocks_others = bool
+        self._lock.release()
+        self._leave()
+
+    async def is_busy(self) -> bool:
+        """Return True if the owner leads or waits in the engine's queue, and False once nobody uses this lock.
+
+        Waits while the owner is still joining or already leaving, because then only the engine can tell.
+        """
+        times_busy = self._times_busy
+        while self._times_busy == times_busy and not self.blocks_others():
+            if not self._users:
+                return False
+            self._news = self._news or asyncio.Event()
+            await self._news.wait()
+        return True
+
+    def notify(self) -> None:
+        if self._news is not None:
+            self._times_busy += self.blocks_others()  # a short term can be over before the waiters run
+            self._news.set()
+            self._news = None
+
+    def _leave(self) -> None:
+        self._users -= 1
+        self.notify()

@@ -1,0 +1,115 @@
+"""Limits the engine calls in flight, so that a burst of campaigns waits in this process.
+
+Inside the engine's client, the wait would age every claim until none is fresh enough to lead on, and would delay
+everything else. Each kind of call has its own lane, so a release never waits behind a join. Renewals need no turn.
+
+The right limit depends on the engine and its distance. It grows while responses are quick, and halves when they are slow.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from typing import Final
+
+from incumbent.leadership.rules.lease import NS_PER_S
+from incumbent.ports import Clock
+
+IN_FLIGHT_MIN: Final = 4
+IN_FLIGHT_START: Final = 16
+IN_FLIGHT_MAX: Final = 256
+"""Calls in flight in one lane."""
+RELEASE_SHARE: Final = 2
+"""Releases get this many times the limit, so that they keep up with joins."""
+SLOW_PARTS: Final = 10
+SLOW_S_MAX: Final = 0.5
+"""A response is slow after TTL/10 or this time, whichever is less. A claim is useless after TTL/3."""
+
+
+class Turns:
+    """The lanes for either the locks or the elections of one cluster object. Use it on the event loop."""
+
+    def __init__(self, clock: Clock, ttl: float) -> None:
+        self.now_ns = clock.now_ns
+        self.limit = IN_FLIGHT_START
+        self.joins = Lane(self)
+        self.claims = Lane(self)  # of candidates that are already in a queue
+        self.checks = Lane(self)  # of leaders
+        self.releases = Lane(self, RELEASE_SHARE)
+        self._ttl = ttl
+        self._slow_ns = round(min(ttl / SLOW_PARTS, SLOW_S_MAX) * NS_PER_S)
+        self._halved_ns: int | None = None
+
+    def patience_s(self) -> float:
+        """Return how much longer to wait before assuming an outage: until a TTL after a burst last advanced."""
+        times = [lane.advanced_ns for lane in (self.joins, self.claims) if lane.advanced_ns is not None]
+        return self._ttl - (self.now_ns() - max(times)) / NS_PER_S if times else 0.0
+
+    def adjust(self, began_ns: int, now_ns: int) -> None:
+        """Adapt the limit to a response that other calls were waiting for."""
+        if self._halved_ns is not None and began_ns < self._halved_ns:
+            return  # sent under the previous limit
+        if now_ns - began_ns > self._slow_ns:
+            self.limit, self._halved_ns = max(IN_FLIGHT_MIN, self.limit // 2), now_ns
+        elif now_ns - began_ns < self._slow_ns // 2:
+            self.limit = min(IN_FLIGHT_MAX, self.limit + 1)
+
+
+class Lane:
+    """Hands out turns in order: ``with await lane.turn():`` around one call and its retries."""
+
+    def __init__(self, turns: Turns, share: int = 1) -> None:
+        self.advanced_ns: int | None = None  # the last response while others waited
+        self._turns = turns
+        self._share = share
+        self._in_flight = 0
+        self._waiting = OrderedDict[asyncio.Future[None], None]()
+
+    async def turn(self) -> LaneTurn:
+        if not self._waiting and self._in_flight < self._share * self._turns.limit:
+            self._in_flight += 1
+        else:
+            granted = asyncio.get_running_loop().create_future()
+            self._waiting[granted] = None
+            try:
+                await granted
+            except asyncio.CancelledError:
+                self._waiting.pop(granted, None)
+                if granted.done() and not granted.cancelled():
+                    self.give_back(None)
+                raise
+        return LaneTurn(self, self._turns.now_ns())
+
+    def give_back(self, began_ns: int | None) -> None:
+        """End a turn. `began_ns` is None unless the engine has responded."""
+        self._in_flight -= 1
+        if self._waiting and began_ns is not None:
+            self.advanced_ns = self._turns.now_ns()
+            self._turns.adjust(began_ns, self.advanced_ns)
+        while self._waiting and self._in_flight < self._share * self._turns.limit:
+            granted, _ = self._waiting.popitem(last=False)
+            if not granted.done():
+                self._in_flight += 1
+                granted.set_result(None)
+
+
+class LaneTurn:
+    """Ends with its ``with`` block, or when `end` is called."""
+
+    __slots__ = ("_lane", "began_ns")
+
+    def __init__(self, lane: Lane, began_ns: int) -> None:
+        self._lane: Lane | None = lane
+        self.began_ns = began_ns
+
+    def __enter__(self) -> LaneTurn:
+        return self
+
+    def __exit__(self, error: type[BaseException] | None, *_: object) -> None:
+        if error is not GeneratorExit:  # an abandoned coroutine is closed after its event loop
+            self.end(answered=error is None)
+
+    def end(self, *, answered: bool) -> None:
+        lane, self._lane = self._lane, None
+        if lane is not None:
+            lane.give_back(self.began_ns if answered else None)

@@ -1,0 +1,157 @@
+"""A burst of locks waits in the client. The simulated engine is 50 ms away and serves few calls at a time."""
+
+import asyncio
+from collections import Counter
+
+import pytest
+
+from incumbent.errors import EngineUnavailable
+from incumbent.leadership.connect import context_of
+from incumbent.leadership.support.turns import IN_FLIGHT_MAX, IN_FLIGHT_START, Turns
+from incumbent.recipes import Lock, Semaphore
+from incumbent.sim.loop import simulate
+from tests.leadership.lab import TTL_S, Lab, cut, mend
+
+
+class Distant:
+    """Renewals have their own connection, as in the real engines."""
+
+    def __init__(self, lab, connections):
+        self.engine = lab.engine()
+        self.engine.on_request = self._delay
+        self.calls = Counter()
+        self.in_flight = self.in_flight_max = 0
+        self._connections = asyncio.Semaphore(connections)
+
+    async def _delay(self, method):
+        self.calls[method] += 1
+        if method == "renew":
+            return
+        self.in_flight += method == "stand"
+        self.in_flight_max = max(self.in_flight_max, self.in_flight)
+        try:
+            async with self._connections:
+                await asyncio.sleep(0.05)
+        finally:
+            self.in_flight -= method == "stand"
+
+
+async def enter(block, hold_s=0):
+    async with block as value:
+        if hold_s:
+            await asyncio.sleep(hold_s)
+        return value
+
+
+def start(blocks):
+    return [asyncio.create_task(enter(block)) for block in blocks]
+
+
+def test_a_burst_keeps_the_engine_busy_without_wasting_calls():
+    async def story(sim):
+        lab = Lab(sim)
+        far = Distant(lab, 2)
+        async with lab.connect(far.engine) as cluster:
+            began = lab.now_s
+            terms = await asyncio.gather(*start(Lock(cluster, str(n)).hold() for n in range(300)))
+            assert all(terms)
+            assert far.calls["stand"] == far.calls["leave"] == 300
+            assert lab.now_s - began < 300 * 0.05 / 0.9  # two calls for each lock, on two connections
+            assert far.in_flight_max <= 2 * IN_FLIGHT_START
+
+    simulate(story, seed=1)
+
+
+@pytest.mark.slow
+def test_the_limit_grows_on_an_engine_that_keeps_up():
+    async def story(sim):
+        lab = Lab(sim)
+        far = Distant(lab, 10_000)
+        async with lab.connect(far.engine) as cluster:
+            await asyncio.gather(*start(Lock(cluster, str(n)).hold() for n in range(1000)))
+            assert far.in_flight_max == IN_FLIGHT_MAX
+
+    simulate(story, seed=1)
+
+
+def test_releases_and_elections_go_ahead_of_a_burst():
+    async def story(sim):
+        lab = Lab(sim)
+        async with lab.connect(Distant(lab, 2).engine) as cluster:
+            async with Lock(cluster, "held").hold():
+                burst = start(Lock(cluster, str(n)).hold() for n in range(200))
+                await asyncio.sleep(1)
+            assert lab.members("lock/held") == []
+            assert await enter(cluster.election("e").campaign())
+            assert sum(task.done() for task in burst) < 100
+            await asyncio.gather(*burst)
+
+    simulate(story, seed=1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("make", [Lock, lambda cluster, name: Semaphore(cluster, name, 1)])
+def test_a_timeout_of_zero_outlasts_a_burst(make):
+    async def story(sim):
+        lab = Lab(sim)
+        async with lab.connect(Distant(lab, 1).engine) as cluster:
+            began = lab.now_s
+            assert all(await asyncio.gather(*start(make(cluster, str(n)).try_hold(0) for n in range(150))))
+            assert lab.now_s - began > 2 * TTL_S
+
+    simulate(story, seed=1)
+
+
+def test_a_request_that_gives_up_before_its_turn_sends_nothing():
+    async def story(sim):
+        lab = Lab(sim)
+        far = Distant(lab, 1)
+        async with lab.connect(far.engine) as cluster:
+            began = lab.now_s
+            terms = await asyncio.gather(*start(Lock(cluster, str(n)).try_hold(0.5) for n in range(100)))
+            assert terms[0] is not None
+            assert terms[-1] is None
+            assert lab.now_s - began < 0.5 + TTL_S / 3
+            await asyncio.sleep(TTL_S)
+            assert far.calls["stand"] < 50
+            assert not any(lab.members(f"lock/{n}") for n in range(100))
+            assert await enter(Lock(cluster, "99").try_hold(0.5))
+
+    simulate(story, seed=1)
+
+
+def test_an_outage_fails_a_whole_burst_after_one_ttl():
+    async def story(sim):
+        lab = Lab(sim)
+        engine = lab.engine()
+        async with lab.connect(engine) as cluster:
+            await enter(Lock(cluster, "first").hold())
+            cut(engine)
+            began = lab.now_s
+            burst = start(Lock(cluster, str(n)).try_hold(0) for n in range(50))
+            errors = await asyncio.gather(*burst, return_exceptions=True)
+            assert {type(error) for error in errors} == {EngineUnavailable}
+            assert all("cut off" in str(error) for error in errors)
+            assert lab.now_s - began == pytest.approx(TTL_S, abs=0.1)
+            mend(engine)
+            assert all(await asyncio.gather(*start(Lock(cluster, str(n)).hold() for n in range(50))))
+
+    simulate(story, seed=1)
+
+
+@pytest.mark.parametrize("granted", [False, True])
+def test_a_cancelled_wait_does_not_use_up_a_turn(granted):
+    async def story(sim):
+        async with Lab(sim).connect() as cluster:
+            lane = Turns(context_of(cluster).environment.clock, TTL_S).joins
+            turns = [await lane.turn() for _ in range(IN_FLIGHT_START)]
+            first, second = asyncio.create_task(lane.turn()), asyncio.create_task(lane.turn())
+            await asyncio.sleep(1)
+            assert not first.done()
+            if granted:
+                turns[0].end(answered=False)
+            first.cancel()
+            turns[0].end(answered=False)
+            assert await asyncio.wait_for(second, 1)
+
+    simulate(story, seed=1)
