@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import assert_type
 
 import incumbent
-from incumbent.recipes import Lock, Semaphore, Slot, blocking
+from incumbent.recipes import Lock, Semaphore, Slot, blocking, held_term, locked
 
 
 def _types(cluster: incumbent.Cluster) -> None:
@@ -49,3 +49,23 @@ async def _recipes(cluster: incumbent.Cluster, for_threads: incumbent.blocking.C
     with blocking.Lock(for_threads, "l").try_hold(1) as tried:
         assert_type(tried, incumbent.Term | None)
     assert_type(blocking.Lock(for_threads, "l").holder(), incumbent.Sighting)
+
+
+async def _decorated(cluster: incumbent.Cluster, for_threads: incumbent.blocking.Cluster) -> None:
+    @locked(for_threads, "{number}")
+    def waits(number: int) -> int:
+        return held_term().token + number
+
+    @locked(for_threads, "{number}", if_taken="skip")
+    def skips(number: int) -> int:
+        return number
+
+    class Shop:
+        @locked(lambda: cluster, "{number}", if_taken="skip")
+        async def skips(self, number: int) -> int:
+            return number
+
+    assert_type(waits(1), int)
+    assert_type(skips(number=1), int | None)
+    assert_type(await Shop().skips(1), int | None)
+    skips("one")  # type: ignore[arg-type]

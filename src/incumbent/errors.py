@@ -21,6 +21,7 @@
     │   └── StateDiverged           the state of a node differs from the majority, or there is no majority
     ├── LeadershipLost          the term is over; `reason` says why
     ├── LeaseTooShort           this process leads, but not for as long as the section needs: nothing was done
+    ├── LockTaken               somebody else holds the lock: the decorated function was not called
     ├── StaleToken              a resource refused a write, because it has seen a newer leader
     ├── NotOwner                this node does not serve the key or partition
     ├── OutcomeUnknown          it may have been done or not: never treat it as failed
@@ -141,6 +142,17 @@ class LeaseTooShort(IncumbentError):
         super().__init__(f"{remaining:.3f} s of leadership are left, {min_remaining:.3f} s are needed")
         self.remaining = remaining
         self.min_remaining = min_remaining
+
+
+class LockTaken(IncumbentError):
+    """A function with ``@locked(if_taken="raise")`` was not called, because the lock `name` is taken."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)  # only the name, so that task queues can pickle it
+        self.name = name
+
+    def __str__(self) -> str:
+        return f"the lock {self.name!r} is taken"
 
 
 class StaleToken(IncumbentError):

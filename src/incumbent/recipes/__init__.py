@@ -2,7 +2,7 @@
 
     from incumbent.recipes import Lock
 
-- `Lock` and `Semaphore`: one holder at a time, or at most n.
+- `Lock` and `Semaphore`: one holder at a time, or at most n. `locked` puts a function under a lock.
 - `Membership`: the live members of a group.
 - `Schedule`: periodic work that runs on one machine.
 - `Ring`: assigns keys to nodes. `CacheRing` also ensures that a key never has two owners; its client is `KeyRouter`.
@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from incumbent.recipes.cache_ring import CacheRing, KeyRouter, ServedSlot
     from incumbent.recipes.cache_ring.slots import SlotNode, SlotOwner, SlotView
+    from incumbent.recipes.decorator import held_term, locked
     from incumbent.recipes.lock import Lock
     from incumbent.recipes.log.insync import InSyncSet
     from incumbent.recipes.membership import Membership, News, Peer
@@ -103,6 +104,8 @@ __all__ = [
     "Ticks",
     "View",
     "check_state_machine",
+    "held_term",
+    "locked",
 ]
 
 # Each name is imported on first use, so a program that takes a lock does not load the replicated systems.
@@ -150,6 +153,8 @@ _HOMES = {
     "Ticks": "ticks",
     "View": "view",
     "check_state_machine": "standby.check",
+    "held_term": "decorator",
+    "locked": "decorator",
 }
 
 
