@@ -80,7 +80,7 @@ class UnusedLease:
 
 
 @dataclass(eq=False, slots=True)
-class _Watch:
+class _KeyWatch:
     changed_at: int
     woken: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -103,7 +103,7 @@ class Informer:
         self._changed: dict[str, int] = {}
         self._free: dict[str, None] = {}  # known elections without a holder, oldest first
         self._unused: dict[str, UnusedLease] = {}
-        self._watches: dict[str, set[_Watch]] = {}
+        self._watches: dict[str, set[_KeyWatch]] = {}
         self._readers: dict[object, tuple[str, set[str | None]]] = {}  # of `watch_groups`: prefix and names
         self._floor = 0  # revision up to which any Lease may have changed unseen
         self.position = 0
@@ -131,7 +131,7 @@ class Informer:
     async def watch(self, keys: Iterable[str], after: int) -> AsyncGenerator[None, None]:
         """Wakes for changes after that revision to Leases with one of these keys. Raises WatchLost."""
         wanted, seen, lost = set(keys), after, self._lost
-        watch = _Watch(max(self._floor, *(self._changed.get(key, 0) for key in wanted)))
+        watch = _KeyWatch(max(self._floor, *(self._changed.get(key, 0) for key in wanted)))
         for key in wanted:
             self._watches.setdefault(key, set()).add(watch)
         try:
