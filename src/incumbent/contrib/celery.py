@@ -13,13 +13,13 @@ import math
 import os
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import Any, Final
 
 from celery import beat
 from celery.exceptions import OperationalError
-from celery.schedules import crontab
+from celery.schedules import crontab, schedule
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 from celery.utils.time import maybe_make_aware
 
@@ -101,6 +101,7 @@ class _LeaderBeat(beat.Scheduler):
                 self._take_over()
             since, until = self._asleep
             if since <= (now := time.time()) < until:
+                self._leader.caught_up(now)
                 return min(until - now, LOOK_S_MAX)
             self._reserved = {}
             try:
@@ -113,6 +114,7 @@ class _LeaderBeat(beat.Scheduler):
                 self._reserved = None
             if sleep_s > 0:
                 self._asleep, self._own_delay_s = (now, now + sleep_s), 0.0
+                self._leader.caught_up(now)
             return min(sleep_s, LOOK_S_MAX)
 
     def populate_heap(self, *args: Any, **options: Any) -> None:
@@ -207,7 +209,9 @@ class _LeaderBeat(beat.Scheduler):
         if not self._broker.check():
             raise _StaysDue
         _ = self.producer  # connecting can block or fail, which must not lose a recorded run
-        begun = self._leader.begin_all({entry.name: self._run_time(entry)}, {entry.name: self._zone})
+        begun = self._leader.begin_all(
+            {entry.name: self._run_time(entry)}, {entry.name: self._zone}, {entry.name: _next_run(entry)}
+        )
         if begun is None:
             raise _StaysDue
         self._own_delay_s += time.monotonic() - started_s
@@ -254,6 +258,15 @@ class _DatabaseBeat(_LeaderBeat):
     def _run_time(self, entry: Any) -> float:
         # A clocked task that is not one-off is due forever. A fixed time makes the record reject repeats.
         return (not entry.model.one_off and _clocked_time(entry)) or super()._run_time(entry)
+
+
+def _next_run(entry: Any) -> float | None:
+    """Return when a task that is sent now will be due again, for intervals and crontabs."""
+    if isinstance(entry.schedule, schedule | crontab):
+        with suppress(Exception):  # a subclass may implement only `is_due`, and must still be sent
+            now = entry.schedule.now()
+            return _timestamp(now) + float(entry.schedule.remaining_estimate(now).total_seconds())
+    return None
 
 
 class _StaysDue(Exception):

@@ -45,6 +45,8 @@ STEP_S_MAX: Final = 60.0
 """A scheduler that makes no progress in an `acting` block for this long is considered stuck."""
 SAVE_FAILURES_MAX: Final = 3
 """The leader resigns after this many failed writes in a row."""
+CAUGHT_UP_S: Final = 10.0
+"""A tick that an idle scheduler has not begun this long after it was expected is no longer scheduled."""
 TASKS_SHOWN_MAX: Final = 16
 NAME_SHOWN_MAX: Final = 64
 
@@ -92,6 +94,7 @@ class JobLeader:
         self._cell: TickCell | None = None
         self._finished = deque[str]()
         self._save_failures = 0
+        self._catch_up_at = 0.0
 
         self._step_lock = threading.RLock()
         self._step: tuple[int, float] | None = None  # the thread in `acting`, and when it last made progress
@@ -174,19 +177,29 @@ class JobLeader:
         return tick.at
 
     def begin_all(
-        self, ticks: Mapping[str, float], schedules: Mapping[str, str] | None = None
+        self,
+        ticks: Mapping[str, float],
+        schedules: Mapping[str, str] | None = None,
+        next_ticks: Mapping[str, float | None] | None = None,
     ) -> set[str] | None:
         """Record a tick for each job in one write, and return the jobs to run. The others have begun before.
 
         Returns None if this process may run nothing now. The ticks then stay due, and can be passed again.
+        `next_ticks` says when each job is due again, so that listings can show overdue jobs.
         """
         with self.acting() as leads:
-            if not leads:
+            term = self.term
+            if not leads or term is None:
                 return None
             digests = {text: digest(text) for text in set((schedules or {}).values())}
             with self._record_lock:
                 new = {
-                    job: LastTick(at, digests[schedules[job]] if schedules and job in schedules else "")
+                    job: LastTick(
+                        at,
+                        digests[schedules[job]] if schedules and job in schedules else "",
+                        term.candidate,
+                        (next_ticks or {}).get(job),
+                    )
                     for job, at in ticks.items()
                     if at > (self.last(job) or 0.0)
                 }
@@ -205,6 +218,16 @@ class JobLeader:
     def begin(self, job: str, at: float) -> bool:
         """Record one tick, and return whether to run it."""
         return bool(self.begin_all({job: at}))
+
+    def caught_up(self, now: float) -> None:
+        """Say that nothing is due at this time, so that paused and removed jobs do not become overdue."""
+        # The lock is held during writes, which must not delay the scheduler. The next call catches up.
+        if now >= self._catch_up_at and self._record_lock.acquire(blocking=False):
+            try:
+                self._catch_up_at = now + CAUGHT_UP_S
+                self._record.forget_next(now - CAUGHT_UP_S)
+            finally:
+                self._record_lock.release()
 
     def recorded(self) -> dict[str, float]:
         """Return the time of every job's entry."""

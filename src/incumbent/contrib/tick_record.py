@@ -6,6 +6,8 @@ The cell is a JSON object:
 - `open`: the jobs whose last tick has not been reported as finished.
 - `schedules`: for each entry of `last`, in order, a digest of the schedule that produced it, or "".
 - `writer`: a random id of the process that wrote the cell.
+- `hosts`, `by` and `next`, for listings: for each entry of `last`, the index in `hosts` of the candidate that
+  began it, and when its next tick is due. Either may be null.
 
 Version 0.2.0 reads the first two keys and drops the others when it writes, so those are optional.
 """
@@ -22,12 +24,13 @@ from typing import Final, NamedTuple
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import VersionConflict
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.rules.scheduled import SCHEDULER_CELL
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
-CELL: Final = "last-ticks"
+CELL: Final = SCHEDULER_CELL
 JOBS_MAX: Final = 2000
 """Above this many entries, the oldest entries of jobs that are no longer scheduled are dropped."""
 
@@ -40,6 +43,8 @@ def digest(text: str) -> str:
 class LastTick(NamedTuple):
     at: float
     schedule: str = ""
+    host: str | None = None
+    next: float | None = None
 
 
 class TickRecord:
@@ -63,9 +68,14 @@ class TickRecord:
         # If this process wrote last, its copy is better: it knows which unconfirmed ticks never began.
         if content.get("writer") != self._writer:
             schedules = content.get("schedules") or [""] * len(content["last"])
+            unknown = [None] * len(schedules)
+            hosts = [
+                None if index is None else content["hosts"][index] for index in content.get("by", unknown)
+            ]
+            details = zip(schedules, hosts, content.get("next", unknown), strict=True)
             self.last = {
-                job: LastTick(at, schedule)
-                for (job, at), schedule in zip(content["last"].items(), schedules, strict=True)
+                job: LastTick(at, *detail)
+                for (job, at), detail in zip(content["last"].items(), details, strict=True)
             }
             self._open = set(content["open"])
             self._previous.clear()
@@ -85,9 +95,21 @@ class TickRecord:
         self.unsaved = True
 
     def amend(self, job: str, tick: LastTick) -> None:
-        if self.last.get(job) != tick:
+        before = self.last.get(job)
+        if before is not None:
+            tick = tick._replace(
+                host=before.host, next=before.next if before.schedule == tick.schedule else None
+            )
+        if before != tick:
             self.last[job] = tick
             self.unsaved = True
+
+    def forget_next(self, before: float) -> None:
+        """Stop expecting the ticks that were due before that time."""
+        for job, tick in self.last.items():
+            if tick.next is not None and tick.next < before:
+                self.last[job] = tick._replace(next=None)
+                self.unsaved = True
 
     def undo(self, job: str) -> None:
         """Take back the job's tick, if it is from the latest `begin`."""
@@ -105,12 +127,14 @@ class TickRecord:
 
     def dump(self, bytes_max: int) -> bytes:
         """Return the value to store, dropping the least useful entries if the record is too large."""
-        if len(self.last) <= JOBS_MAX and len(value := self._encode()) <= bytes_max:
+        if len(self.last) <= JOBS_MAX and len(value := self._encode(details=True)) <= bytes_max:
             return value
         needed = {*self._scheduled(), *self._previous}
         obsolete = [job for job in self.last if job not in needed]
         self._drop(obsolete, len(self.last) - JOBS_MAX)
-        while len(value := self._encode()) > bytes_max:
+        if len(value := self._encode(details=True)) <= bytes_max:
+            return value
+        while len(value := self._encode(details=False)) > bytes_max:
             count = len(self.last) // 10 + 1
             if obsolete:
                 self._drop(obsolete, count)
@@ -139,13 +163,17 @@ class TickRecord:
                 bytes_max,
             )
 
-    def _encode(self) -> bytes:
-        content = {
+    def _encode(self, *, details: bool) -> bytes:
+        content: dict[str, object] = {
             "last": {job: tick.at for job, tick in self.last.items()},
             "open": sorted(self._open),
             "schedules": [tick.schedule for tick in self.last.values()],
             "writer": self._writer,
         }
+        if details:
+            ticks, hosts = self.last.values(), dict[str, int]()
+            content["by"] = [None if t.host is None else hosts.setdefault(t.host, len(hosts)) for t in ticks]
+            content |= {"hosts": list(hosts), "next": [tick.next for tick in ticks]}
         return json.dumps(content, separators=(",", ":")).encode()
 
 

@@ -218,6 +218,7 @@ class DispatchingScheduler(BaseScheduler):
                 self._leader.resign(errors[0])
             if is_complete and not errors:
                 self._checked_at = now.timestamp()
+                self._leader.caught_up(self._checked_at)
             for event in events:
                 self._leader.progress()
                 self._dispatch_event(event)
@@ -269,6 +270,7 @@ class DispatchingScheduler(BaseScheduler):
         begun = self._leader.begin_all(
             {due.key: due.new_times[-1].timestamp() for due in waiting if due.new_times},
             {due.key: due.schedule for due in waiting},
+            {due.key: _next_run(due, now) for due in waiting},
         )
         if begun is None:
             return False
@@ -366,6 +368,11 @@ class DispatchingScheduler(BaseScheduler):
             else:
                 job.next_run_time = following
                 self._jobstores[alias].update_job(job)
+
+
+def _next_run(due: _Due, now: datetime) -> float | None:
+    following = due.job.trigger.get_next_fire_time(due.times[-1], now)
+    return None if following is None else float(following.timestamp())
 
 
 def _is_still_due(job: Any, due: _Due) -> bool:

@@ -1,0 +1,61 @@
+"""Celery beat and APScheduler record the host and the next run of each job, for `incumbent list`."""
+
+import time
+from datetime import UTC, datetime
+
+import pytest
+from celery.schedules import crontab
+
+import incumbent.blocking
+from incumbent.contrib.apscheduler import BackgroundScheduler
+from incumbent.contrib.pytest import election_engine
+from incumbent.contrib.tick_record import CELL, LastTick, TickRecord
+from incumbent.leadership.rules.scheduled import read_jobs
+from tests.contrib.beats import beats
+from tests.contrib.differential import until
+
+__all__ = ["beats", "election_engine"]
+
+
+def jobs_at(url):
+    with incumbent.blocking.connect(url) as cluster:
+        return {job.name: job for one in cluster.elections() for job in one.jobs}
+
+
+@pytest.mark.slow
+def test_apscheduler(election_engine):
+    scheduler = BackgroundScheduler(election_engine.url, "jobs", ttl=600, timezone=UTC)
+    now = datetime.now(UTC).replace(microsecond=0)
+    scheduler.add_job(time.time, "interval", hours=1, id="a", next_run_time=now, misfire_grace_time=None)
+    scheduler.start()
+    try:
+        until(lambda: jobs_at(election_engine.url))
+        job = jobs_at(election_engine.url)["a"]
+        assert (job.host, job.overdue) == (scheduler.term.candidate, False)
+        assert (job.last_run_ms, job.next_run_ms) == (now.timestamp() * 1000, (now.timestamp() + 3600) * 1000)
+    finally:
+        scheduler.shutdown()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("schedule", [3600, crontab(minute=0)])
+def test_celery(beats, election_engine, schedule):
+    beats.start(beats.app(beat_schedule={"a": {"task": "a", "schedule": schedule}}))
+    assert beats.run() + beats.run(3600) == ["a"]
+    job = jobs_at(election_engine.url)["a"]
+    assert job.host
+    assert 0 < job.next_run_ms - job.last_run_ms < 3700_000
+
+
+def test_the_details_survive_a_failover_and_a_removed_job_is_not_overdue():
+    def jobs(record):
+        return [(job.host, job.overdue) for job in read_jobs({CELL: record.dump(1 << 18)}, (), 10**9)]
+
+    one, two = TickRecord("e", tuple), TickRecord("e", tuple)
+    one.begin({"a": LastTick(1.0, "", "host-1", 50.0), "b": LastTick(1.0, "", "host-1", 150.0)})
+    two.load(one.dump(1 << 18))
+    two.begin({"c": LastTick(2.0, "", "host-2", None)})
+    two.amend("b", LastTick(1.5))
+    assert jobs(two) == [("host-1", True), ("host-1", True), ("host-2", None)]
+    two.forget_next(100.0)
+    assert jobs(two) == [("host-1", None), ("host-1", True), ("host-2", None)]
