@@ -33,7 +33,7 @@ from incumbent.leadership.election import Election
 from incumbent.leadership.results import Outcome, ResultCode
 from incumbent.leadership.rules.control import Control
 from incumbent.leadership.rules.explanation import Statement, StatementCode
-from incumbent.leadership.rules.history import NOT_KNOWN, Record
+from incumbent.leadership.rules.history import WRITTEN_BY_SUCCESSOR, Record
 from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Leader, Sighting
 from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.support.environment import TRANSIENT
@@ -228,7 +228,7 @@ def operate(said: argparse.Namespace) -> int:
 
 async def _ask(url: str, said: argparse.Namespace) -> CommandOutput:
     try:
-        engine = await _open(url, said)
+        engine = await open_engine(url, said.timeout, read_only=said.verb in LOOKS)
         try:
             async with connect(engine=engine, ttl=said.timeout) as cluster:
                 output = await VERBS[said.verb](cluster.election(said.election), said)
@@ -246,19 +246,19 @@ async def _ask(url: str, said: argparse.Namespace) -> CommandOutput:
         return _statements([answered, *more], EXIT_UNKNOWN)
 
 
-async def _open(url: str, said: argparse.Namespace) -> Engine:
+async def open_engine(url: str, timeout_s: float, *, read_only: bool) -> Engine:
     """Open the engine within `--timeout`. Without this limit a client of a cluster looks for a voter for 10 s. Raises EngineUnavailable."""
-    opened = registry.look(url) if said.verb in LOOKS else registry.connect(url)
+    opened = registry.look(url) if read_only else registry.connect(url)
     attempts = RetryReport(None)
     try:
-        async with asyncio.timeout(said.timeout):
+        async with asyncio.timeout(timeout_s):
             with attempts.request():
                 return await opened
     except TimeoutError as error:
         cancelled = error.__cause__
         trouble = attempts.error or (None if cancelled is None else cancelled.__cause__)
         reason = f": {trouble}" if isinstance(trouble, IncumbentError) else ""
-        raise EngineUnavailable(f"the engine was not reached within {said.timeout:g} s{reason}") from error
+        raise EngineUnavailable(f"the engine was not reached within {timeout_s:g} s{reason}") from error
 
 
 def _user() -> str:
@@ -317,7 +317,7 @@ def _said(control: Control) -> list[str]:
     paused = control.paused
     return [
         *(
-            [f"paused by {paused.by or 'an operator'} {_time(paused.at_ms)} {paused.why}".rstrip()]
+            [f"paused by {paused.by or 'an operator'} {format_time(paused.at_ms)} {paused.why}".rstrip()]
             if paused
             else []
         ),
@@ -331,13 +331,13 @@ def _record(record: Record, *, leads: bool) -> str:
     if record.ended_ms is None:
         ended = "now" if leads else "an end that is not written down"
     else:
-        at_the_latest = "at the latest, " if record.reason in (None, NOT_KNOWN) else ""
-        ended = f"{_time(record.ended_ms)}  {at_the_latest}{record.reason or 'why is not written yet'}"
+        at_the_latest = "at the latest, " if record.reason in (None, *WRITTEN_BY_SUCCESSOR) else ""
+        ended = f"{format_time(record.ended_ms)}  {at_the_latest}{record.reason or 'why is not written yet'}"
     gap = "" if record.gap_ms is None else f"  after {record.gap_ms} ms without a leader"
-    return f"{record.token}  {record.candidate}  {_time(record.began_ms)} to {ended}{gap}"
+    return f"{record.token}  {record.candidate}  {format_time(record.began_ms)} to {ended}{gap}"
 
 
-def _time(at_ms: int) -> str:
+def format_time(at_ms: int) -> str:
     return datetime.fromtimestamp(at_ms / 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 

@@ -22,7 +22,7 @@ from incumbent.errors import IncumbentError, InvalidInput, Unsupported
 from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Election
-from incumbent.leadership.events import Listener
+from incumbent.leadership.events import Listener, announce_candidate
 from incumbent.leadership.listing import list_elections
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.rules.preference import Preference
@@ -190,7 +190,7 @@ class Cluster:
             raise InvalidInput(
                 "listener", f"{listener!r} cannot be called", "give a function of one TermEvent"
             )
-        return Election(
+        election = Election(
             self._context,
             self._campaigns,
             name=name,
@@ -208,6 +208,9 @@ class Cluster:
                 grace=grace,
             ),
         )
+        if listener is not None:
+            announce_candidate(listener, election.name, election.candidate)
+        return election
 
 
 def context_of(cluster: Cluster) -> ClientContext:
@@ -251,7 +254,7 @@ async def _connected(
         watches = [watch for watch in (session_file, death_watch) if watch is not None]
         engine_status = EngineStatus(world.clock)
         sessions = SessionPool(engine, world, tasks, engine_status, ttl=ttl, death_watches=watches)
-        history_writer = HistoryWriter(engine, world.rng, world.wall_ms, tasks, ttl)
+        history_writer = HistoryWriter(engine, world.rng, world.wall_ms, tasks, ttl, world.process())
         tokens = SeenTokens() if url is None else seen_at(url.parsed or url.text)
         context = ClientContext(
             engine,
@@ -342,12 +345,13 @@ def _real_environment(stack: AsyncExitStack) -> Environment:
         )
     from incumbent.leadership.support.listeners import ListenerDispatcher
     from incumbent.system.clock import BoottimeClock, Deadlines, wall_ms
+    from incumbent.system.process_state import process_identity
 
     clock, dispatcher = BoottimeClock(), ListenerDispatcher()
     deadlines = Deadlines(clock)
     stack.callback(deadlines.close)
     stack.push_async_callback(dispatcher.close)
-    return Environment(clock, deadlines, Random(os.urandom(16)), dispatcher.tell, wall_ms)
+    return Environment(clock, deadlines, Random(os.urandom(16)), dispatcher.tell, wall_ms, process_identity)
 
 
 class _Guarded:

@@ -34,3 +34,9 @@ class TermEvent:
 
 
 Listener: TypeAlias = Callable[[TermEvent], None]
+
+
+def announce_candidate(listener: Listener, election: str, candidate: str) -> None:
+    """Call the listener's `add_candidate`, if it has one, so that it can report a candidate that has not led yet."""
+    if (add_candidate := getattr(listener, "add_candidate", None)) is not None:
+        add_candidate(election, candidate)

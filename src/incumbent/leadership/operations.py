@@ -164,7 +164,10 @@ class Operations:
             return Outcome(code=ResultCode.NO_CANDIDATE, candidate=candidate)
         for one in found:
             if one != leader or force:
-                await self._context.engine.remove(self.election, one.id, one.order)
+                removed = await self._context.engine.remove(self.election, one.id, one.order)
+                if removed and one == leader and state.roster.token is not None:
+                    # A leader that needs force may never write this itself.
+                    self._context.history_writer.ended(self.election, state.roster.token, Reason.EVICTED)
         if leader is None or leader not in found or force:
             return Outcome(code=ResultCode.DONE, candidate=candidate)
         if leader.info is None:

@@ -2,13 +2,14 @@
 
 Each leader writes its own record, after it began and after it ended (`history_writer`). So the history delays no leader, and it
 is no proof of who leads: only the engine is. A leader that died wrote no end. Its successor closes the record with what it knows:
-the former leader was gone by then.
+the former leader was gone by then. On the same host it can also see whether that process is dead or stopped.
 
 Times are wall clock, in milliseconds since 1970, for people. No decision depends on them.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -26,6 +27,12 @@ SAY_WHY_MS: Final = 1000
 """A leader that ended has this long to write why. Until then its end is shown without a reason, and after that as "unknown"."""
 NOT_KNOWN: Final = "unknown"
 """The reason of an end that its leader did not write."""
+PROCESS_DIED: Final = "process_died"
+"""The successor found that the leader's process had ended without writing a reason."""
+LEASE_EXPIRED: Final = "lease_expired"
+"""The successor found that the leader's process was stopped, so it could neither renew nor leave."""
+WRITTEN_BY_SUCCESSOR: Final = (NOT_KNOWN, PROCESS_DIED, LEASE_EXPIRED)
+"""With these reasons, `ended_ms` is only the latest possible time. The leader's own report replaces them."""
 
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -37,6 +44,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     ended_ms: int | None = None  # None: it leads, or no successor has noticed its end yet
     reason: str | None = None
     gap_ms: int | None = None  # the time without a leader before it; None if the former end is not known
+    process: str | None = None  # identifies the leader's process to a successor, while the record is open
 
 
 _encoder: Final = msgspec.json.Encoder()
@@ -61,9 +69,17 @@ def encode(records: tuple[Record, ...]) -> bytes:
     return encoded
 
 
-def with_start(records: tuple[Record, ...], token: int, candidate: str, now_ms: int) -> tuple[Record, ...]:
+def with_start(
+    records: tuple[Record, ...],
+    token: int,
+    candidate: str,
+    now_ms: int,
+    *,
+    process: str | None = None,
+    why_gone: Callable[[str], str] = lambda _: NOT_KNOWN,
+) -> tuple[Record, ...]:
     """Add the beginning of the leader with `token`. Earlier records that are still open are closed: those leaders are gone, and
-    the time of their end is not known.
+    the time of their end is not known. `why_gone` returns the reason for such a record's `process`.
 
     Later leaders may have written first. A record that is older than a full history is left out.
     """
@@ -73,27 +89,27 @@ def with_start(records: tuple[Record, ...], token: int, candidate: str, now_ms: 
         # The usual case: all earlier records are closed.
         before, after = (records, ())
     else:
-        before = tuple(_closed(record, now_ms) for record in records if record.token < token)
+        before = tuple(_closed(record, now_ms, why_gone) for record in records if record.token < token)
         after = records[len(before) :]
     if any(record.token == token for record in after) or (not before and len(records) >= RECORDS_MAX):
         return records
     gap_ms = _gap_ms(before[-1], now_ms) if before else None
     mine = Record(token, candidate, now_ms, gap_ms=gap_ms)
     if not after:
-        return (*before, mine)
-    return (*before, _closed(mine, after[0].began_ms), replace(after[0], gap_ms=None), *after[1:])
+        return (*before, replace(mine, process=process))
+    return (*before, _closed(mine, after[0].began_ms, why_gone), replace(after[0], gap_ms=None), *after[1:])
 
 
 def with_end(records: tuple[Record, ...], token: int, reason: str, now_ms: int) -> tuple[Record, ...]:
     """Add the end of the leader with `token`, as that leader reports it. This replaces what its successor had guessed."""
-    if records and records[-1].token == token and records[-1].reason in (None, NOT_KNOWN):
+    if records and records[-1].token == token and records[-1].reason in (None, *WRITTEN_BY_SUCCESSOR):
         # The usual case: there is no successor yet.
-        return (*records[:-1], replace(records[-1], ended_ms=now_ms, reason=reason))
+        return (*records[:-1], replace(records[-1], ended_ms=now_ms, reason=reason, process=None))
     ended: list[Record] = []
     for record in records:
         before = ended[-1] if ended else None
-        if record.token == token and record.reason in (None, NOT_KNOWN):
-            ended.append(replace(record, ended_ms=now_ms, reason=reason))
+        if record.token == token and record.reason in (None, *WRITTEN_BY_SUCCESSOR):
+            ended.append(replace(record, ended_ms=now_ms, reason=reason, process=None))
         elif before is not None and before.token == token and record.gap_ms is None:
             ended.append(replace(record, gap_ms=_gap_ms(before, record.began_ms)))
         else:
@@ -104,6 +120,7 @@ def with_end(records: tuple[Record, ...], token: int, reason: str, now_ms: int) 
 def as_told(records: tuple[Record, ...], now_ms: int) -> tuple[Record, ...]:
     """Return the records for people. A successor closes its predecessor's record at once, mostly before the predecessor has
     written why it ended."""
+    records = tuple(record if record.process is None else replace(record, process=None) for record in records)
     if len(records) < 2 or now_ms - records[-1].began_ms > SAY_WHY_MS or records[-2].reason != NOT_KNOWN:
         return records
     return (*records[:-2], replace(records[-2], reason=None), records[-1])
@@ -114,13 +131,16 @@ def is_open(records: tuple[Record, ...], token: int) -> bool:
     return any(record.token == token and record.reason is None for record in records)
 
 
-def _closed(record: Record, by_ms: int) -> Record:
+def _closed(record: Record, by_ms: int, why_gone: Callable[[str], str]) -> Record:
     """Close a record that is still open."""
-    return record if record.reason is not None else replace(record, ended_ms=by_ms, reason=NOT_KNOWN)
+    if record.reason is not None:
+        return record
+    reason = NOT_KNOWN if record.process is None else why_gone(record.process)
+    return replace(record, ended_ms=by_ms, reason=reason, process=None)
 
 
 def _gap_ms(before: Record, began_ms: int) -> int | None:
     """The difference of two hosts' wall clocks, so it is cut off at 0, and only for people."""
-    if before.reason in (None, NOT_KNOWN) or before.ended_ms is None:
+    if before.reason in (None, *WRITTEN_BY_SUCCESSOR) or before.ended_ms is None:
         return None
     return max(0, began_ms - before.ended_ms)

@@ -71,6 +71,8 @@ class Environment:
     tell: Callable[[Listener, TermEvent], None] = tell_here
     wall_ms: Callable[[], int] = lambda: 0
     """Milliseconds since 1970, for people; 0 = not known. No decision depends on it."""
+    process: Callable[[], str | None] = lambda: None
+    """Identifies this process in histories. None: its successors cannot tell that it died."""
 
 
 async def until_answered(

@@ -15,9 +15,18 @@ from typing import Final, TypeAlias
 
 from incumbent.engines.api import Engine
 from incumbent.errors import EngineError
-from incumbent.leadership.rules.history import RECORDS_MAX, Record, with_end, with_start
+from incumbent.leadership.rules.history import (
+    LEASE_EXPIRED,
+    NOT_KNOWN,
+    PROCESS_DIED,
+    RECORDS_MAX,
+    Record,
+    with_end,
+    with_start,
+)
 from incumbent.leadership.support.environment import Tasks, log, until_answered
 from incumbent.leadership.view.election_state import change_history
+from incumbent.system.process_state import ProcessState, state_of
 
 Alteration: TypeAlias = Callable[[tuple[Record, ...]], tuple[Record, ...]]
 GATHER_S: Final = 0.02
@@ -37,20 +46,35 @@ class HistoryWriter:
     """For all elections of one cluster object. Call `close` at the end."""
 
     def __init__(
-        self, engine: Engine, rng: Random, wall_ms: Callable[[], int], tasks: Tasks, ttl: float
+        self,
+        engine: Engine,
+        rng: Random,
+        wall_ms: Callable[[], int],
+        tasks: Tasks,
+        ttl: float,
+        process: str | None = None,
     ) -> None:
         self._engine = engine
         self._rng = rng
         self._wall_ms = wall_ms
         self._tasks = tasks
         self._ttl = ttl
+        self._process = process
         self._pending: dict[str, deque[Alteration]] = {}  # by election; one task for each
         self._writing = set[asyncio.Task[None]]()
         self._closing = asyncio.Event()
 
     def began(self, election: str, token: int, candidate: str) -> None:
         now_ms = self._wall_ms()
-        self._note(election, lambda records: with_start(records, token, candidate, now_ms), GATHER_S)
+        start = partial(
+            with_start,
+            token=token,
+            candidate=candidate,
+            now_ms=now_ms,
+            process=self._process,
+            why_gone=_why_gone,
+        )
+        self._note(election, start, GATHER_S)
 
     def ended(self, election: str, token: int, reason: str) -> None:
         """The member has left."""
@@ -91,6 +115,13 @@ class HistoryWriter:
                 )
             within_s = BUSY_GATHER_S
         del self._pending[election]
+
+
+def _why_gone(process: str) -> str:
+    """A process that runs writes its own reason when it reaches the engine again."""
+    return {ProcessState.DEAD: PROCESS_DIED, ProcessState.STOPPED: LEASE_EXPIRED}.get(
+        state_of(process), NOT_KNOWN
+    )
 
 
 def all_of(alterations: Sequence[Alteration]) -> Alteration:
