@@ -176,7 +176,7 @@ def test_importing_one_recipe_loads_no_other() -> None:
 @pytest.mark.parametrize(
     ("owner", "names"),
     [
-        (incumbent.Cluster, ["election", "engine", "guarantees", "last_error"]),
+        (incumbent.Cluster, ["election", "elections", "engine", "guarantees", "last_error"]),
         (
             incumbent.Election,
             [
@@ -193,7 +193,7 @@ def test_importing_one_recipe_loads_no_other() -> None:
                 "try_campaign",
             ],
         ),
-        (incumbent.blocking.Cluster, ["close", "election", "guarantees", "last_error"]),
+        (incumbent.blocking.Cluster, ["close", "election", "elections", "guarantees", "last_error"]),
         (
             incumbent.blocking.Election,
             [

@@ -321,17 +321,62 @@ def _election(verb: str, more: Callable[[argparse.ArgumentParser], None]) -> Cal
         _add_url(parser)
         parser.add_argument("election", metavar="ELECTION", help="the election's name")
         more(parser)
-        parser.add_argument(
-            "--timeout",
-            type=_seconds,
-            default=ELECTION_TIMEOUT_S,
-            metavar="S",
-            help=f"give up when the engine does not answer for so many seconds (default: {ELECTION_TIMEOUT_S:g})",
-        )
+        _add_timeout(parser, "give up when the engine does not answer for so many seconds")
         _add_json(parser)
         parser.set_defaults(verb=verb)
 
     return add
+
+
+def _add_timeout(parser: argparse.ArgumentParser, text: str) -> None:
+    parser.add_argument(
+        "--timeout",
+        type=_seconds,
+        default=ELECTION_TIMEOUT_S,
+        metavar="S",
+        help=f"{text} (default: {ELECTION_TIMEOUT_S:g})",
+    )
+
+
+def _all_elections(parser: argparse.ArgumentParser) -> None:
+    _add_url(parser)
+    parser.add_argument(
+        "--prefix", default="", metavar="TEXT", help="only names that start with this, such as lock/"
+    )
+    _add_timeout(parser, "give up if connecting takes longer than this")
+    _add_json(parser)
+
+
+def _list(parser: argparse.ArgumentParser) -> None:
+    _all_elections(parser)
+    parser.add_argument(
+        "--watch", action="store_true", help="keep running, and print the list when it changes"
+    )
+    parser.add_argument(
+        "--interval", default="2s", metavar="DURATION", help="time between reads with --watch (default: 2s)"
+    )
+
+
+def _prune(parser: argparse.ArgumentParser) -> None:
+    _all_elections(parser)
+    parser.add_argument(
+        "--older-than",
+        default="7d",
+        metavar="DURATION",
+        help="keep elections that were used more recently; 0 ignores their age (default: 7d)",
+    )
+    parser.add_argument(
+        "--dry-run", action="store_true", help="print what would be removed, and change nothing"
+    )
+    parser.add_argument(
+        "--include-settings", action="store_true", help="also remove pauses and drains of unused elections"
+    )
+    parser.add_argument(
+        "--include-data",
+        action="store_true",
+        help="also delete the data of unused schedules, semaphores, rings, caches, partitions and standbys, "
+        "and the application's own cells; needs --prefix",
+    )
 
 
 # --- all --------------------------------------------------------------------------------------------------------------
@@ -395,6 +440,22 @@ GROUPS: Final[Mapping[str, Sequence[CliCommand]]] = {
             "incumbent run etcd://10.0.0.1 scheduler -- python scheduler.py",
             "incumbent.cli.run:run",
             _run,
+        ),
+    ),
+    "All elections": (
+        CliCommand(
+            "list",
+            "list elections, locks and schedules, with their leaders and problems",
+            "incumbent list redis://localhost --watch",
+            "incumbent.cli.listing:list_command",
+            _list,
+        ),
+        CliCommand(
+            "prune",
+            "remove elections and locks that are no longer used",
+            "incumbent prune redis://localhost --older-than 30d --dry-run",
+            "incumbent.cli.listing:prune_command",
+            _prune,
         ),
     ),
     "Look at an election": LOOK,

@@ -9,13 +9,14 @@ from typing import Final, TypeVar
 
 from incumbent.engines.api import Engine, ListingEngine, StoredGroup
 from incumbent.engines.inputs import check_name
-from incumbent.errors import NotAllowed, Unsupported
+from incumbent.errors import NotAllowed, OutcomeUnknown, Unsupported
 from incumbent.leadership.rules.summary import KIND_BY_CELL, SUMMARY_CELLS, ElectionSummary, summary_of
 
 T = TypeVar("T")
 
 READERS_MAX: Final = 16
 """How many elections are read at the same time."""
+REQUEST_S_MAX: Final = 30.0
 
 
 def as_listing(engine: Engine) -> ListingEngine:
@@ -28,9 +29,24 @@ def as_listing(engine: Engine) -> ListingEngine:
     return engine
 
 
+async def answered(request: Awaitable[T]) -> T:
+    """Await a request to the engine. Raises OutcomeUnknown if it takes longer than REQUEST_S_MAX."""
+    try:
+        async with asyncio.timeout(REQUEST_S_MAX):
+            return await request
+    except TimeoutError as error:
+        raise OutcomeUnknown(f"the engine did not respond within {REQUEST_S_MAX:g} s") from error
+
+
 def stored_groups(engine: Engine, prefix: str) -> aclosing[AsyncGenerator[Sequence[StoredGroup], None]]:
     """The engine's pages of groups, for ``async with``. Raises Unsupported and InvalidInput."""
-    return aclosing(as_listing(engine).list_groups(prefix and check_name("prefix", prefix)))
+
+    async def in_time() -> AsyncGenerator[Sequence[StoredGroup], None]:
+        async with aclosing(as_listing(engine).list_groups(prefix and check_name("prefix", prefix))) as pages:
+            while (page := await answered(anext(pages, None))) is not None:
+                yield page
+
+    return aclosing(in_time())
 
 
 async def read_summary(
@@ -54,7 +70,9 @@ async def summary_pages(
     """Yield the summaries of all elections whose names start with `prefix`, in pages and in no order."""
     async with stored_groups(engine, prefix) as pages:
         async for page in pages:
-            yield await for_each_group(page, lambda one: read_summary(engine, one.name, wall_ms(), one.cells))
+            yield await for_each_group(
+                page, lambda one: answered(read_summary(engine, one.name, wall_ms(), one.cells))
+            )
 
 
 async def list_elections(

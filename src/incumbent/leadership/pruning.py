@@ -1,0 +1,119 @@
+"""Removes elections that nobody uses any more.
+
+The engine removes a group only if it has no member and its cells are unchanged, so pruning cannot end a term.
+A pruned cell starts again at version 0. That is harmless for the history and the operators' settings, which are
+read again before each write. Recipes keep versions in memory or use them as epochs, so their cells are kept
+unless the caller asks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable
+from dataclasses import dataclass
+from enum import StrEnum
+
+from incumbent.engines.api import Cell, Engine, StoredGroup
+from incumbent.errors import EngineError
+from incumbent.leadership.listing import answered, as_listing, for_each_group, stored_groups
+from incumbent.leadership.rules import control as controls
+from incumbent.leadership.rules import history as histories
+from incumbent.leadership.rules.control import CONTROL_CELL, Control
+from incumbent.leadership.rules.history import HISTORY_CELL, Record
+from incumbent.leadership.rules.scheduled import read_jobs
+from incumbent.leadership.rules.summary import ElectionKind, kind_of
+from incumbent.leadership.view.dead_members import all_expire_in, read_without_dead
+
+_ABSENT = Cell(None, 0)
+
+
+class KeptFor(StrEnum):
+    """Why an election is not removed. The values are stable."""
+
+    IN_USE = "in_use"  # it has a candidate, or changed while it was examined
+    RECENT = "recent"  # it was used too recently, or it is unknown when it was last used
+    SETTINGS = "settings"  # it is paused, or a candidate is drained
+    DATA = "data"  # it has cells of a recipe or of the application
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PruneOptions:
+    older_than_s: float
+    prefix: str = ""
+    dry_run: bool = False
+    include_settings: bool = False
+    include_data: bool = False
+
+
+async def prune(
+    engine: Engine, options: PruneOptions, wall_ms: Callable[[], int]
+) -> AsyncGenerator[tuple[str, KeptFor | None], None]:
+    """Yield each election's name, and why it was kept or None if it was removed. Safe to repeat after an error."""
+
+    async def examine(group: StoredGroup) -> tuple[str, KeptFor | None]:
+        return group.name, await _prune_one(engine, group, options, wall_ms())
+
+    async with stored_groups(engine, options.prefix) as pages:
+        async for page in pages:
+            for result in await for_each_group(page, examine):
+                yield result
+
+
+async def _prune_one(
+    engine: Engine, group: StoredGroup, options: PruneOptions, now_ms: int
+) -> KeptFor | None:
+    has_data = bool(set(group.cells) - {CONTROL_CELL, HISTORY_CELL})
+    if await _has_members(engine, group.name, wait=not options.dry_run):
+        return KeptFor.IN_USE
+    if has_data and not options.include_data:
+        return KeptFor.DATA
+    # The nodes of partitions and caches are members there, even while none of them is a candidate.
+    if has_data and await _has_members(engine, f"membership/{group.name}", wait=not options.dry_run):
+        return KeptFor.IN_USE
+    cells = {name: await answered(engine.read_cell(group.name, name)) for name in group.cells}
+    try:
+        control = controls.read(cells.get(CONTROL_CELL, _ABSENT))
+        records = histories.read(cells.get(HISTORY_CELL, _ABSENT))
+    except EngineError:  # perhaps written by a later release, so it may hold anything
+        return KeptFor.DATA
+    if (control.paused or control.drained) and not options.include_settings:
+        return KeptFor.SETTINGS
+    if options.older_than_s > 0:
+        used_ms = _last_used_ms(group, cells, control, records, has_data=has_data)
+        if used_ms is None or used_ms > now_ms - options.older_than_s * 1000:
+            return KeptFor.RECENT
+    versions = {name: cell.version for name, cell in cells.items()}
+    if options.dry_run or await answered(as_listing(engine).prune_group(group.name, versions)):
+        return None
+    return KeptFor.IN_USE
+
+
+async def _has_members(engine: Engine, group: str, *, wait: bool) -> bool:
+    """On some engines a dead process's members stay until a client has watched them for a TTL."""
+    roster = await answered(engine.roster(group))
+    if all_expire_in(roster.members) is None:
+        return bool(roster.members)
+    if not wait:
+        return False
+    roster = await read_without_dead(group, lambda: answered(engine.roster(group)), lambda one: one.members)
+    return bool(roster.members)
+
+
+def _last_used_ms(
+    group: StoredGroup,
+    cells: dict[str, Cell],
+    control: Control,
+    records: tuple[Record, ...],
+    *,
+    has_data: bool,
+) -> int | None:
+    """None if it is unknown, and 0 if the group holds nothing that could be missed."""
+    is_brief = kind_of(group.name, ()) in (ElectionKind.LOCK, ElectionKind.SEMAPHORE)
+    if records and records[-1].ended_ms is None and not is_brief:
+        return None  # a leader that was elected months ago may have died a minute ago
+    values = {name: cell.value for name, cell in cells.items() if cell.value is not None}
+    times = [record.ended_ms or record.began_ms for record in records]
+    for job in read_jobs(values, records, 0):
+        times += [at for at in (job.last_run_ms, job.next_run_ms) if at is not None]
+    if control.paused is not None:
+        times.append(control.paused.at_ms)
+    return max(times, default=None if has_data or control.drained else 0)

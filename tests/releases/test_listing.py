@@ -1,0 +1,66 @@
+"""What earlier releases stored is listed and pruned on every engine, also next to their running processes."""
+
+import asyncio
+
+import pytest
+
+from incumbent.leadership.pruning import PruneOptions, prune
+from incumbent.system.clock import wall_ms
+from tests.releases import workloads
+from tests.releases.processes import worker
+from tests.releases.stores import STORES
+from tests.releases.trees import released_env, releases, unpack
+
+pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
+ENGINES = [store for store in STORES if store not in ("paxos", "zab")]
+
+
+async def pruned(cluster, **options):
+    results = prune(cluster.engine, PruneOptions(older_than_s=0, **options), wall_ms)
+    return {name async for name, kept in results if kept is None}
+
+
+@pytest.mark.parametrize("store", ENGINES)
+@pytest.mark.parametrize("version", releases())
+async def test_stored_data_is_listed_and_pruned(store, version, tmp_path):
+    expected = unpack(version, store, tmp_path)
+    async with STORES[store](tmp_path) as url, workloads.connect(url) as cluster:
+        found = {one.name: one for one in await cluster.elections()}
+        kept = {
+            workloads.ELECTION: "election",
+            "paused": "election",
+            "cells": "election",
+            "schedule/report": "schedule",
+            "semaphore/workers/queue": "semaphore",
+            "ring": "ring",
+        }
+        assert {name: found[name].kind for name in kept} == kept
+        assert found["paused"].paused.why == "upgrade"
+        assert found["schedule/report"].jobs[0].last_run_ms == round(expected["last tick"] * 1000)
+        assert await pruned(cluster) >= {"semaphore/workers/0"}
+        assert {one.name for one in await cluster.elections()} == set(kept)
+        assert await workloads.read_state(url) == expected
+        assert await pruned(cluster, include_settings=True, include_data=True) == set(kept)
+        assert await cluster.elections() == ()
+        assert await workloads.lead_once(url, "new") > expected["history"][-1][0]
+
+
+@pytest.mark.parametrize("version", releases())
+async def test_tokens_rise_while_two_releases_campaign_and_one_prunes(version, tmp_path):
+    url, tokens = f"local://{tmp_path}", []
+    async with worker(released_env(version)) as old:
+        tokens.append(await old(workloads.lead_once, url, "old"))
+        async with workloads.connect(url) as cluster:
+
+            async def lead():
+                for _ in range(5):
+                    tokens.append(await workloads.lead_once(url, "new"))
+                    tokens.append(await old(workloads.lead_once, url, "old"))
+
+            assert await pruned(cluster) == {workloads.ELECTION}
+            leading = asyncio.create_task(lead())
+            while not leading.done():
+                await pruned(cluster)
+                await asyncio.sleep(0.005)
+            await leading
+    assert tokens == sorted(set(tokens))
