@@ -10,7 +10,7 @@ import struct
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ from incumbent.leadership.rules.lease import Reason
 from incumbent.server import voter
 from incumbent.server.board import Board
 from incumbent.server.http import CONNECTIONS_MAX, StatusServer, warn_if_open
+from incumbent.server.labels import NAMES_MAX
 from incumbent.server.terms import METRICS, pages
 
 S = 1_000_000_000
@@ -108,6 +109,32 @@ def test_metrics_count_terms_renewals_and_reasons(server: StatusServer, board: B
     assert f"incumbent_renewals_total{{{who}}} 1" in lines
     assert f'incumbent_terms_ended_total{{{who},reason="expired"}} 1' in lines
     assert all(f"# TYPE {name} {kind}" in lines for name, (kind, _) in METRICS.items())
+
+
+async def test_a_candidate_that_has_never_led_is_exported(server, board, tmp_path):
+    async with incumbent.connect(tmp_path) as cluster:
+        cluster.election("jobs", candidate="a", listener=board)
+    assert 'incumbent_leads{election="jobs",candidate="a"} 0' in get(server, "/metrics")[1].splitlines()
+    assert get(server, "/leader/jobs")[0] == 503
+
+
+def test_large_counters_are_exact(server, board):
+    board(event(EventKind.ELECTED, deadline_s=5))
+    board._totals["e/1", 'a"b'].events[EventKind.EXTENDED] = 12_345_678
+    assert '"} 12345678\n' in get(server, "/metrics")[1]
+
+
+def test_many_names_are_merged_in_the_metrics_but_not_in_the_health_checks(server, board):
+    for number in range(NAMES_MAX + 50):
+        for name in (f"lock/{number}", f"order-{number}"):
+            board(replace(event(EventKind.ELECTED, deadline_s=5), election=name))
+            board(replace(event(EventKind.RELEASED, deadline_s=5, reason=Reason.BODY_ENDED), election=name))
+    board(event(EventKind.ELECTED, deadline_s=5))
+    assert (len(board.standings()), len(board._terms)) == (NAMES_MAX + 2, 1)
+    lines = get(server, "/metrics")[1].splitlines()
+    assert f'incumbent_terms_total{{election="lock/*",candidate=""}} {NAMES_MAX + 50}' in lines
+    assert 'incumbent_terms_total{election="(other)",candidate=""} 51' in lines
+    assert get(server, "/leader/e%2F1")[0] == 200
 
 
 def test_an_unknown_page_names_the_known_ones(server: StatusServer) -> None:

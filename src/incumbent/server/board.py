@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import threading
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.ports import Clock
+from incumbent.server.labels import ElectionLabels
 from incumbent.system.clock import BoottimeClock
 
 HOLDING = (EventKind.ELECTED, EventKind.EXTENDED, EventKind.JEOPARDY)
@@ -21,12 +22,19 @@ class CandidateStatus:
     election: str
     candidate: str
     leads: bool  # by the clock: False from the deadline on, even if no event reported the loss
-    token: int  # of the present or the last term of leadership
+    token: int  # of the present or the last term of leadership; 0 before the first
     remaining_s: float  # until the lease ends if no renewal succeeds; 0 if it does not lead
     jeopardy: bool
     terms: int  # terms of leadership so far
     renewals: int  # renewals during these terms
     ended: tuple[tuple[str, int], ...]  # reason → number of terms that ended for it, sorted
+
+
+@dataclass(slots=True)
+class _Totals:
+    token: int = 0
+    events: Counter[EventKind] = field(default_factory=Counter)
+    ended: Counter[str] = field(default_factory=Counter)
 
 
 class Board:
@@ -35,37 +43,53 @@ class Board:
     def __init__(self, clock: Clock | None = None) -> None:
         self._clock = clock or BoottimeClock()
         self._lock = threading.Lock()
-        self._last: dict[tuple[str, str], TermEvent] = {}
-        self._counts: Counter[tuple[str, str, EventKind]] = Counter()
-        self._ended: Counter[tuple[str, str, str]] = Counter()
+        self._labels = ElectionLabels()
+        self._totals = defaultdict[tuple[str, str], _Totals](_Totals)  # by labels, which are bounded
+        self._terms: dict[tuple[str, str], TermEvent] = {}  # the last event of each term that has not ended
+
+    def add_candidate(self, election: str, candidate: str) -> None:
+        """Report this candidate before its first term. `Cluster.election` calls this."""
+        with self._lock:
+            self._totals.setdefault(self._labels.of(election, candidate), _Totals())
 
     def __call__(self, event: TermEvent) -> None:
         """Handle an event of an election."""
         key = (event.election, event.candidate)
         with self._lock:
-            self._last[key] = event
-            self._counts[*key, event.kind] += 1
-            if event.kind not in HOLDING:
-                self._ended[*key, str(event.reason)] += 1
+            totals = self._totals[self._labels.of(*key)]
+            totals.token = event.token
+            totals.events[event.kind] += 1
+            if event.kind in HOLDING:
+                self._terms[key] = event
+            else:
+                self._terms.pop(key, None)
+                totals.ended[str(event.reason)] += 1
 
     def standings(self) -> Sequence[CandidateStatus]:
-        """Every candidate that has led at least once, sorted by election and candidate."""
+        """Every candidate, sorted by election and candidate. `ElectionLabels` merges some of them into one."""
         now_ns = self._clock.now_ns()
         with self._lock:
-            return [self._standing(key, event, now_ns) for key, event in sorted(self._last.items())]
+            terms = {self._labels.of(*key): event for key, event in self._valid_terms(now_ns)}
+            return [self._standing(key, terms.get(key), now_ns) for key in sorted(self._totals)]
 
-    def _standing(self, key: tuple[str, str], event: TermEvent, now_ns: int) -> CandidateStatus:
-        leads = event.kind in HOLDING and now_ns < event.deadline_ns
-        ended = tuple(
-            sorted((reason, n) for (*whose, reason), n in self._ended.items() if tuple(whose) == key)
-        )
+    def leading(self) -> Sequence[CandidateStatus]:
+        """Every candidate that leads now, under its own name."""
+        now_ns = self._clock.now_ns()
+        with self._lock:
+            return [self._standing(key, event, now_ns) for key, event in self._valid_terms(now_ns)]
+
+    def _valid_terms(self, now_ns: int) -> list[tuple[tuple[str, str], TermEvent]]:
+        return sorted((key, event) for key, event in self._terms.items() if now_ns < event.deadline_ns)
+
+    def _standing(self, key: tuple[str, str], term: TermEvent | None, now_ns: int) -> CandidateStatus:
+        totals = self._totals.get(key) or _Totals()
         return CandidateStatus(
             *key,
-            leads=leads,
-            token=event.token,
-            remaining_s=max(0, event.deadline_ns - now_ns) / 1e9 if leads else 0.0,
-            jeopardy=leads and event.kind is EventKind.JEOPARDY,
-            terms=self._counts[*key, EventKind.ELECTED],
-            renewals=self._counts[*key, EventKind.EXTENDED],
-            ended=ended,
+            leads=term is not None,
+            token=totals.token if term is None else term.token,
+            remaining_s=0.0 if term is None else (term.deadline_ns - now_ns) / 1e9,
+            jeopardy=term is not None and term.kind is EventKind.JEOPARDY,
+            terms=totals.events[EventKind.ELECTED],
+            renewals=totals.events[EventKind.EXTENDED],
+            ended=tuple(sorted(totals.ended.items())),
         )

@@ -32,14 +32,13 @@ def pages(board: Board) -> Pages:
     """The pages for `StatusServer`."""
     return {
         "/livez": lambda _: (HTTPStatus.OK, TEXT, "ok\n"),
-        "/leader": lambda _: _leader(board.standings()),
-        "/leader/": lambda election: _leader([s for s in board.standings() if s.election == election]),
+        "/leader": lambda _: _leader(board.leading()),
+        "/leader/": lambda election: _leader([s for s in board.leading() if s.election == election]),
         "/metrics": lambda _: _metrics(board.standings()),
     }
 
 
-def _leader(standings: Sequence[CandidateStatus]) -> PageAnswer:
-    leads = [standing for standing in standings if standing.leads]
+def _leader(leads: Sequence[CandidateStatus]) -> PageAnswer:
     body = {
         # Tokens are sent as text too: JSON readers that use doubles lose bits above 2**53.
         "leads": [
@@ -77,7 +76,7 @@ def _exposition(standings: Sequence[CandidateStatus]) -> Iterator[str]:
             labels = (
                 f'election="{_escaped(standing.election)}",candidate="{_escaped(standing.candidate)}"{more}'
             )
-            yield f"{name}{{{labels}}} {value:g}"
+            yield f"{name}{{{labels}}} {int(value) if value.is_integer() else value}"
 
 
 def _escaped(label: str) -> str:
