@@ -1,0 +1,63 @@
+# Prometheus alert rules for incumbent. Add this file to `rule_files` in prometheus.yml.
+#
+# If several deployments use the same election names, add the label that tells them apart to each `by (...)`.
+groups:
+  - name: incumbent-elections
+    rules:
+      - alert: IncumbentNoLeader
+        expr: sum by (election) (incumbent_leads{election!~"lock/.*|semaphore/.*|[(]other[)]"}) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Nobody leads {{ $labels.election }}
+          description: Run `incumbent why URL {{ $labels.election }}`.
+
+      # Targets are scraped at different times, so a failover can briefly show two leaders.
+      - alert: IncumbentSeveralLeaders
+        expr: sum by (election) (incumbent_leads{election!~"lock/.*|semaphore/.*|[(]other[)]"}) > 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Several processes report that they lead {{ $labels.election }}
+          description: Check that all candidates use the same engine URL.
+
+      - alert: IncumbentLeadershipLostRepeatedly
+        expr: >-
+          sum by (election) (increase(incumbent_terms_ended_total{
+            reason!~"resigned|body_ended|closed|handed_over|preempted|drained|maintenance"}[15m])) >= 3
+        labels:
+          severity: warning
+        annotations:
+          summary: Leaders of {{ $labels.election }} keep losing their term
+          description: Run `incumbent history URL {{ $labels.election }}` for the reasons.
+
+      - alert: IncumbentRenewalsLate
+        expr: max by (election) (avg_over_time(incumbent_jeopardy[10m])) > 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Lease renewals of {{ $labels.election }} are often late
+          description: Run `incumbent doctor URL` on the leader's host, and consider a longer TTL.
+
+  - name: incumbent-voters
+    rules:
+      - alert: IncumbentVoterWithoutLeader
+        expr: incumbent_voter_has_leader == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The voter {{ $labels.instance }} knows no leader
+          description: It cannot reach a majority. Run `incumbent cluster status`.
+
+      - alert: IncumbentVoterSlowDisk
+        expr: histogram_quantile(0.99, rate(incumbent_voter_fsync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of the voter {{ $labels.instance }} is slow
+          description: Writes that approach the election timeout cause elections. Use a faster disk.

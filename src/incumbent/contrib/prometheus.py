@@ -1,0 +1,190 @@
+"""Adds the metrics of this process's elections, locks and schedules to a `prometheus_client` registry.
+
+from incumbent.contrib.prometheus import instrument
+
+instrument()  # at start-up, before the first campaign
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from incumbent.errors import Unsupported
+from incumbent.leadership.events import EventKind, TermEvent
+from incumbent.leadership.rules.lease import NS_PER_S
+from incumbent.leadership.support.instruments import INSTRUMENTS, CampaignReport
+from incumbent.server.board import HOLDING
+from incumbent.server.labels import ElectionLabels
+from incumbent.server.terms import METRICS
+from incumbent.system.clock import BoottimeClock
+from incumbent.system.process_state import ProcessState, process_state
+
+try:
+    from prometheus_client import REGISTRY, CollectorRegistry, Counter, Gauge, Histogram, Metric
+    from prometheus_client.multiprocess import mark_process_dead
+except ImportError as error:
+    raise Unsupported("metrics need prometheus_client: pip install 'incumbent[prometheus]'") from error
+
+__all__ = ["ElectionCollector", "instrument"]
+
+BUCKETS_S: Final = (0.001, 0.005, 0.025, 0.1, 0.5, 1, 2.5, 5, 10, 60, 600, 3600, 86400)
+"""From an uncontended lock to a term of a day."""
+
+_clock: Final = BoottimeClock()
+_collectors: Final = dict[CollectorRegistry, "ElectionCollector"]()
+_collectors_lock: Final = threading.Lock()
+
+
+def instrument(registry: CollectorRegistry = REGISTRY) -> ElectionCollector:
+    """Record every campaign that begins from now on, on any cluster object and in any framework adapter.
+
+    Calling it again with the same registry returns the same collector.
+    """
+    with _collectors_lock:
+        if registry not in _collectors:
+            _collectors[registry] = ElectionCollector(registry)
+        return _collectors[registry]
+
+
+class ElectionCollector:
+    """The collector that `instrument` registers.
+
+    It is made of ordinary metric objects, because only those work in `prometheus_client`'s multiprocess mode.
+    """
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        def gauge(name: str, text: str) -> Gauge:
+            return Gauge(name, text, ["election"], registry=None, multiprocess_mode="livesum")
+
+        def counter(name: str, *labels: str) -> Counter:
+            return Counter(name, METRICS[name][1], ["election", *labels], registry=None)
+
+        def histogram(name: str, text: str) -> Histogram:
+            return Histogram(name, text, ["election"], registry=None, buckets=BUCKETS_S)
+
+        self._registry = registry
+        self._labels = ElectionLabels()
+        self._lock = threading.Lock()
+        self._series = dict[str, _Series]()
+        self._families = _Families(
+            leads=gauge("incumbent_leads", "terms that are held now"),
+            jeopardy=gauge("incumbent_jeopardy", "terms with an overdue renewal"),
+            campaigns=gauge("incumbent_campaigns", "campaigns that wait or lead"),
+            begun=counter("incumbent_terms_total"),
+            renewals=counter("incumbent_renewals_total"),
+            ended=counter("incumbent_terms_ended_total", "reason"),
+            waits=histogram("incumbent_campaign_duration_seconds", "time until a campaign was won"),
+            lengths=histogram("incumbent_term_duration_seconds", "length of the terms that have ended"),
+        )
+        registry.register(self)
+        INSTRUMENTS.append(self._begin)
+
+    def collect(self) -> Iterator[Metric]:
+        for family in self._families:
+            yield from family.collect()
+
+    describe = collect  # lets every registry detect a clash of names
+
+    def close(self) -> None:
+        """Stop recording, and remove the metrics from the registry."""
+        with _collectors_lock:
+            if _collectors.get(self._registry) is self:
+                del _collectors[self._registry]
+                INSTRUMENTS.remove(self._begin)
+                self._registry.unregister(self)
+
+    def _begin(self, election: str, _candidate: str) -> CampaignReport:
+        # There is no candidate label, because its default value changes with every start of a worker.
+        label, _ = self._labels.of(election)
+        with self._lock:
+            if label not in self._series:
+                self._series[label] = _Series(self._families, label, is_shared=label != election)
+        return _CampaignMetrics(self._series[label])
+
+
+class _Families(NamedTuple):
+    leads: Gauge
+    jeopardy: Gauge
+    campaigns: Gauge
+    begun: Counter
+    renewals: Counter
+    ended: Counter
+    waits: Histogram
+    lengths: Histogram
+
+
+class _Series:
+    """The metrics with one value of the label `election`. They start at 0, so "nobody leads" is not missing data."""
+
+    def __init__(self, families: _Families, label: str, *, is_shared: bool) -> None:
+        self.leads = families.leads.labels(label)
+        self.jeopardy = families.jeopardy.labels(label)
+        self.campaigns = families.campaigns.labels(label)
+        self.begun = families.begun.labels(label)
+        self.renewals = families.renewals.labels(label)
+        self.ended = partial(families.ended.labels, label)
+        self.waits = families.waits.labels(label)
+        self.lengths = families.lengths.labels(label)
+        self.terms = dict[object, TermEvent]()  # the last event of each term that has not ended
+        self._is_shared = is_shared
+        self._directory = os.environ.get("PROMETHEUS_MULTIPROC_DIR")
+        if self._directory is None:
+            self.leads.set_function(self._count_valid_terms)
+
+    def _count_valid_terms(self) -> int:
+        """Reads the clock, so the gauge falls at the deadline even if the event loop is blocked."""
+        now_ns = _clock.now_ns()
+        return sum(now_ns < event.deadline_ns for event in self.terms.copy().values())
+
+    def forget_dead_workers(self) -> None:
+        """A killed leader would count as leading forever, and Uvicorn has no hook for `mark_process_dead`."""
+        if self._directory is None or self._is_shared:  # too slow for every lock
+            return
+        for path in Path(self._directory).glob("gauge_livesum_*.db"):
+            pid = path.stem.rpartition("_")[2]
+            if pid.isdecimal() and process_state(int(pid)) is ProcessState.DEAD:
+                with suppress(FileNotFoundError):  # another worker was faster
+                    mark_process_dead(pid, self._directory)  # type: ignore[no-untyped-call]
+
+
+class _CampaignMetrics:
+    def __init__(self, series: _Series) -> None:
+        self._series = series
+        self._since_ns = _clock.now_ns()
+        series.campaigns.inc()
+        series.forget_dead_workers()
+
+    def tell(self, event: TermEvent) -> None:
+        series = self._series
+        before = series.terms.get(self)
+        elapsed_s = max(0, event.time_ns - self._since_ns) / NS_PER_S
+        if event.kind is EventKind.ELECTED:
+            self._since_ns = event.time_ns
+            series.forget_dead_workers()
+            series.leads.inc()
+            series.begun.inc()
+            series.waits.observe(elapsed_s)
+        elif before is None:
+            return
+        elif before.kind is EventKind.JEOPARDY:
+            series.jeopardy.dec()
+        if event.kind is EventKind.EXTENDED:
+            series.renewals.inc()
+        elif event.kind is EventKind.JEOPARDY:
+            series.jeopardy.inc()
+        if event.kind in HOLDING:
+            series.terms[self] = event
+        else:
+            del series.terms[self]
+            series.leads.dec()
+            series.ended(str(event.reason)).inc()
+            series.lengths.observe(elapsed_s)
+
+    def close(self) -> None:
+        self._series.campaigns.dec()

@@ -1,0 +1,123 @@
+"""The alert rules and the Grafana dashboard in examples/monitoring work with a real Prometheus."""
+
+import asyncio
+import json
+import subprocess
+from contextlib import AsyncExitStack, closing
+from http import HTTPStatus
+from pathlib import Path
+
+import pytest
+import yaml
+from prometheus_client import CollectorRegistry, generate_latest
+
+import incumbent
+from incumbent.contrib.prometheus import instrument
+from incumbent.recipes import Lock
+from incumbent.server import terms, voter
+from incumbent.server.board import Board
+from incumbent.server.http import TEXT, StatusServer
+from tests.engines.cluster_service import steady_cluster
+from tests.servers.prometheus import program, prometheus
+
+pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
+
+FILES = Path(__file__).parents[2] / "examples" / "monitoring"
+RULES = [
+    rule for group in yaml.safe_load((FILES / "alerts.yml").read_text())["groups"] for rule in group["rules"]
+]
+FSYNC = "incumbent_voter_fsync_duration_seconds_bucket"
+
+# For each alert: series with one sample a minute. After 20 minutes it must fire for "bad" and nothing else.
+CASES = {
+    "IncumbentNoLeader": {
+        'incumbent_leads{election="bad",instance="a"}': "1x10 0x10",
+        'incumbent_leads{election="bad",instance="b"}': "0x20",
+        'incumbent_leads{election="failover",instance="a"}': "1x19 0",
+        'incumbent_leads{election="led",instance="a"}': "1x20",
+        'incumbent_leads{election="led",instance="b"}': "0x20",
+        'incumbent_leads{election="lock/*"}': "0x20",
+        'incumbent_leads{election="(other)"}': "0x20",
+    },
+    "IncumbentSeveralLeaders": {
+        'incumbent_leads{election="bad",instance="a"}': "1x20",
+        'incumbent_leads{election="bad",instance="b"}': "1x20",
+        'incumbent_leads{election="failover",instance="a"}': "1x20",
+        'incumbent_leads{election="failover",instance="b"}': "0x19 1",
+        'incumbent_leads{election="semaphore/*"}': "3x20",
+    },
+    "IncumbentLeadershipLostRepeatedly": {
+        'incumbent_terms_ended_total{election="bad",reason="loop_stall"}': "0+1x20",
+        'incumbent_terms_ended_total{election="deployed",reason="closed"}': "0+1x20",
+        'incumbent_terms_ended_total{election="once",reason="expired"}': "0x10 1x10",
+    },
+    "IncumbentRenewalsLate": {
+        'incumbent_jeopardy{election="bad"}': "0 1 " * 11,
+        'incumbent_jeopardy{election="once"}': "0x19 1",
+    },
+    "IncumbentVoterWithoutLeader": {
+        'incumbent_voter_has_leader{instance="bad"}': "1x10 0x10",
+        'incumbent_voter_has_leader{instance="electing"}': "1x19 0",
+    },
+    "IncumbentVoterSlowDisk": {
+        f'{FSYNC}{{instance="{instance}",le="{le}"}}': f"0+{count}x20"
+        for instance, fast in (("bad", 50), ("good", 100))
+        for le, count in (("0.05", fast), ("0.3", 100), ("+Inf", 100))
+    },
+}
+
+
+def test_each_alert_fires_for_its_fault_only(tmp_path):
+    def case(alert):
+        label = "instance" if "Voter" in alert else "election"
+        firing = f'count by ({label}) (ALERTS{{alertname="{alert}",alertstate="firing"}})'
+        expected = [{"labels": f'{{{label}="bad"}}', "value": 1}]
+        return {
+            "interval": "1m",
+            "input_series": [
+                {"series": name, "values": values.strip()} for name, values in CASES[alert].items()
+            ],
+            "promql_expr_test": [{"expr": firing, "eval_time": "20m", "exp_samples": expected}],
+        }
+
+    tests = {"rule_files": [str(FILES / "alerts.yml")], "tests": [case(rule["alert"]) for rule in RULES]}
+    (tmp_path / "tests.yml").write_text(json.dumps(tests))
+    for words in (["check", "rules", FILES / "alerts.yml"], ["test", "rules", tmp_path / "tests.yml"]):
+        done = subprocess.run([program("promtool"), *words], capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+
+async def test_every_query_of_the_dashboard_returns_data(tmp_path):
+    panels = json.loads((FILES / "grafana.json").read_text())["panels"]
+    queries = [
+        target["expr"].replace("$election", ".*").replace("$__rate_interval", "5m")
+        for panel in panels
+        for target in panel.get("targets", ())
+    ]
+    assert len(queries) > 10
+    registry, board = CollectorRegistry(), Board()
+    async with AsyncExitStack() as stack:
+        voters = await stack.enter_async_context(steady_cluster(tmp_path))
+        cluster = await stack.enter_async_context(incumbent.connect(tmp_path / "engine", ttl=600))
+        stack.enter_context(closing(instrument(registry)))
+        await stack.enter_async_context(cluster.election("led").campaign())
+        async with Lock(cluster, "order-1").hold():
+            pass
+        cluster.election("never-led", listener=board)
+        pages = [
+            {"/metrics": lambda _: (HTTPStatus.OK, TEXT, generate_latest(registry).decode())},
+            terms.pages(board),
+            voter.pages(voters.voters["a"], asyncio.get_running_loop()),
+        ]
+        targets = [stack.enter_context(StatusServer(each, ("127.0.0.1", 0))).address for each in pages]
+        query = await asyncio.to_thread(stack.enter_context, prometheus(tmp_path, targets))
+
+        async def result(expression):
+            async with asyncio.timeout(90):
+                while not (found := await asyncio.to_thread(query, expression)):
+                    await asyncio.sleep(0.2)
+            return found
+
+        for expression in queries:
+            await result(expression)
+        assert [one["metric"] for one in await result(RULES[0]["expr"])] == [{"election": "never-led"}]
