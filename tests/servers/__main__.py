@@ -4,7 +4,7 @@ from functools import partial
 
 from bench.rivals import etcd as etcd_baseline
 
-from tests.servers import apiservers, browser, etcd, pgbouncer, postgres, redis, zookeeper
+from tests.servers import apiservers, browser, etcd, pgbouncer, postgres, prometheus, redis, zookeeper
 from tests.servers.packages import debian, fetch_all, tool
 from tests.surroundings import programs
 
@@ -18,6 +18,7 @@ NEEDED = {
     "gevent, uvloop and others": partial(programs.installed, programs.PACKAGES),
     "Chromium": browser.chromium,
     "axe-core": browser.axe,
+    "Prometheus": prometheus.program,
     "grpcio": etcd_baseline._grpc,
     "h2load": partial(debian, *etcd_baseline.H2LOAD_PACKAGES),
     **{f"etcd {version}": partial(etcd.program, "etcd", version) for version in etcd.VERSIONS},
