@@ -6,16 +6,19 @@ import asyncio
 import re
 import urllib.request
 from collections.abc import Sequence
+from contextlib import aclosing
 from pathlib import Path
 
 import pytest
 
 import incumbent
 from incumbent.engines import registry
+from incumbent.engines.api import CellWrite
+from incumbent.engines.etcd import gateway, watches
 from incumbent.engines.etcd.engine import EtcdEngine
 from incumbent.engines.etcd.login import Login
 from incumbent.engines.etcd.settings import EtcdSettings
-from incumbent.errors import EngineUnavailable, NotAllowed, SessionGone
+from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, SessionGone, WatchLost
 from tests.engines.etcd_engines import (
     PATIENCE_S,
     enable_logins,
@@ -90,6 +93,55 @@ async def test_the_least_rights_are_enough_and_each_is_needed(tmp_path: Path) ->
         async with engine_on(service.url().replace("etcd://", "etcd://root:root@")) as operator:
             left = await operator._gateway.ask("/v3/lease/leases", {}, timeout_s=5.0)
             assert left.get("leases", []) == []
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+async def test_a_user_with_few_rights_lists_and_watches_its_own_groups(
+    tmp_path: Path, version: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watches, "OWN_STREAMS_MAX", 0)
+    monkeypatch.setattr(gateway, "ATTEMPT_S", gateway.ATTEMPT_S_MAX)
+    with serving(tmp_path, 1, *CHEAP, version=version) as service:
+        add_user(service, "few", [*RIGHTS, ("READ", "/t/%incumbent/cells/e"), ("WRITE", "/t/other/")])
+        enable_logins(service, "hush")
+        url = service.url(path="/t?timeout=30")
+        async with (
+            engine_on(url.replace("//", "//app:hush@")) as app,
+            engine_on(url.replace("//", "//few:hush@")) as few,
+        ):
+            cursor = (await few.roster("e")).cursor
+            for group in ("e", "other"):
+                await joined(app, group)
+                await app.write_cells(group, [CellWrite("c", b"", None)], None)
+            found = [(each.name, each.cells) async for page in few.list_groups() for each in page]
+            assert found == [("e", ("c",))]
+            with pytest.raises(WatchLost, match="permission denied"):  # for the shared stream, only once
+                await anext(few.watch("e", cursor))
+            async with aclosing(few.watch("e", cursor)) as watch:  # type: ignore[type-var]
+                await anext(watch)
+
+
+async def test_a_password_file_is_read_for_every_login(tmp_path: Path) -> None:
+    file = tmp_path / "password"
+    with serving(tmp_path, 1, *CHEAP) as service:
+        enable_logins(service, "first")
+        url = service.url(path=f"/t?timeout=30&password_file={file}").replace("//", "//app@")
+        with pytest.raises(InvalidInput, match="password_file"):
+            await registry.connect(url)
+        file.write_text("first\n")
+        async with engine_on(url) as engine, engine_on(service.url().replace("//", "//root:root@")) as root:
+            session, _ = await joined(engine, "g")
+            await root._gateway.ask(
+                "/v3/auth/user/changepw", {"name": "app", "password": "second"}, timeout_s=30
+            )
+            for call in (engine.renew(session), engine.roster("g")):
+                with pytest.raises(NotAllowed, match="refuses the login"):
+                    await call
+            file.write_text("second\n")
+            await engine.renew(session)
+            ender = registry.ender("etcd")
+            assert await ender.end(session.ref)
+            await ender.close()
 
 
 async def test_many_log_in_at_once_and_each_once(tmp_path: Path) -> None:

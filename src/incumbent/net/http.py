@@ -145,7 +145,15 @@ LOST: Final = (
 class HttpClient:
     """A pool of connections to one server. Bound to the event loop that uses it first."""
 
-    def __init__(self, host: str, port: int, tls: ssl.SSLContext | None, server_name: str = "") -> None:
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        tls: ssl.SSLContext | None,
+        server_name: str = "",
+        *,
+        idle_max: int = IDLE_MAX,
+    ) -> None:
         self._host = host
         self._port = port
         self._tls = tls
@@ -154,7 +162,7 @@ class HttpClient:
             self._connect,
             is_usable=lambda connection: not connection.is_stale,
             close=HttpConnection.close,
-            idle_max=IDLE_MAX,
+            idle_max=idle_max,
             idle_s=IDLE_S_MAX,
         )
         bracketed = f"[{host}]" if ":" in host else host

@@ -59,6 +59,14 @@ ETCD: Final[tuple[Mutant, ...]] = (
         promises=("P2",),
     ),
     Mutant(
+        "a delayed join on etcd passes once its mark was replaced",
+        MEMBERS,
+        "                Condition(self.layout.left_any_key(lease), Compare.MOD, Is.LESS, since + 1),\n",
+        "",
+        (on_etcd("load.py::test_a_delayed_join_stays_void_after_its_mark_was_replaced"),),
+        promises=("P2",),
+    ),
+    Mutant(
         "who stands in an etcd's group overlooks who is there",
         MEMBERS,
         " if alone else None\n",
@@ -111,7 +119,7 @@ ETCD: Final[tuple[Mutant, ...]] = (
     Mutant(
         "who leads on a full etcd cannot resign",
         ENGINE,
-        "            free=self._groups.remove(group, id, revision, marked=False),\n",
+        "                    free=self._groups.remove(group, id, revision, marked=False),\n",
         "",
         (on_etcd("engine.py::test_who_leads_on_a_full_etcd_can_resign"),),
     ),

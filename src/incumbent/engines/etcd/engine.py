@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing
 from typing import Final
 
 from incumbent.engines.api import (
@@ -23,12 +24,14 @@ from incumbent.engines.api import (
     StoredGroup,
     Waiting,
 )
+from incumbent.engines.call_queue import CallQueue
 from incumbent.engines.checked import checked
 from incumbent.engines.etcd import listing
-from incumbent.engines.etcd.gateway import Gateway
+from incumbent.engines.etcd.gateway import CALLS_MAX, Gateway
 from incumbent.engines.etcd.guarantees import GUARANTEES
 from incumbent.engines.etcd.history import EtcdHistory, HistoryMark
 from incumbent.engines.etcd.layout import EtcdLayout, lease_for, lease_of
+from incumbent.engines.etcd.marks import LeftMarks
 from incumbent.engines.etcd.members import Groups, incarnation_of, raised_since
 from incumbent.engines.etcd.reference import EtcdReference
 from incumbent.engines.etcd.settings import EtcdSettings
@@ -53,6 +56,7 @@ from incumbent.errors import (
 )
 from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import (
+    NO_LEASE,
     Compare,
     Condition,
     DeleteRange,
@@ -86,7 +90,9 @@ class EtcdEngine:
         self._store = EtcdStore(gateway)
         self._layout = layout
         self._groups = Groups(layout)
-        self._watches = EtcdWatches(gateway, Range(layout.incarnation_key))
+        self._watches = EtcdWatches(gateway, Range(layout.incarnation_key), Range(*layout.everything))
+        self._calls = CallQueue(CALLS_MAX)  # calls for sessions bypass it
+        self._marks = LeftMarks()
         self._call_timeout_s = call_timeout_s
         self._owner = OwningProcess()
 
@@ -196,6 +202,7 @@ class EtcdEngine:
         result = await self._store.renew(lease, ttl_s, proof, self._idle(lease), timeout=self._call_timeout_s)
         found, incarnation, *_ = result.results
         if not found.kvs:
+            self._marks.forget(lease)
             raise SessionGone("the session has ended")
         return found.kvs[0].create_revision, incarnation
 
@@ -218,6 +225,7 @@ class EtcdEngine:
         ended, asked_before = await until_known(
             lambda left_s: self._store.revoke(lease, timeout=left_s), self._call_timeout_s
         )
+        self._marks.forget(lease)
         return ended or asked_before
 
     # --- members --------------------------------------------------------------------------------------------------
@@ -258,19 +266,22 @@ class EtcdEngine:
 
     async def _join(self, lease: LeaseId, group: str, command: Callable[[int], Txn]) -> tuple[Member, Result]:
         """`command` makes the transaction for a revision. A leave after that revision makes the join void."""
-        since = self._history.revision  # at least that of each leave of this client that was answered
-        for _ in range(JOINS_MAX):
-            asked = command(since)
-            result, _ = await self._submit(asked, free=_look(asked))
-            member = self._groups.joined(lease, group, result)
-            if member is not None:
-                return member, result
-            since = result.revision
+        self._marks.joining(lease)
+        async with self._turn():
+            since = self._history.revision  # at least that of each leave of this client that was answered
+            for _ in range(JOINS_MAX):
+                asked = command(since)
+                result, _ = await self._submit(asked, free=_look(asked))
+                member = self._groups.joined(lease, group, result)
+                if member is not None:
+                    return member, result
+                since = result.revision
         raise EngineUnavailable("the session left the group during each attempt to join")
 
     async def update(self, member: Member, value: bytes) -> None:
         lease = _lease_of(member)
-        result, _ = await self._submit(self._groups.update(lease, member, value))
+        async with self._turn():
+            result, _ = await self._submit(self._groups.update(lease, member, value))
         updated(member, result)
 
     async def leave(self, member: Member) -> None:
@@ -283,10 +294,22 @@ class EtcdEngine:
         """
         if not id or "/" in id or revision <= 0:
             return False
-        result, asked_before = await self._submit(
-            self._groups.remove(group, id, revision),
-            free=self._groups.remove(group, id, revision, marked=False),
-        )
+        lease = lease_of(id) or NO_LEASE
+        async with self._turn():
+            marks = self._marks.take_due(lease, self._calls.in_flight)
+            if marks:
+                command = self._groups.leave_and_sweep(lease, Member(group, id, revision))
+            else:
+                command = self._groups.remove(group, id, revision)
+            try:
+                result, asked_before = await self._submit(
+                    command,
+                    free=self._groups.remove(group, id, revision, marked=False),
+                )
+                if marks and result.succeeded:
+                    marks = 0
+            finally:
+                self._marks.add(lease, marks + 1)
         return result.succeeded or asked_before
 
     async def roster(self, group: str) -> Roster:
@@ -326,13 +349,15 @@ class EtcdEngine:
         step = CellStep(self._groups, group, writes, claimed, secrets.token_bytes(WRITER_BYTES))
         unproven = claimed is not None and claimed.member not in self._groups.proven
         try:
-            return await settle(step, self._store, self._call_timeout_s)
+            async with self._turn():
+                return await settle(step, self._store, self._call_timeout_s)
         except VersionConflict:
             if not unproven or claimed is None or claimed.member not in self._groups.proven:
                 raise
         # The versions may have been right, and the comparison over the group's range false because of older keys of groups below it.
         # The answer has shown that the member is first, so the second attempt leaves that comparison out.
-        return await settle(step, self._store, self._call_timeout_s)
+        async with self._turn():
+            return await settle(step, self._store, self._call_timeout_s)
 
     def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
         self._check_open()
@@ -344,8 +369,22 @@ class EtcdEngine:
         check_name("group", group)
         for name in cells:
             check_name("cells", name)
-        self._check_open()
-        return await listing.prune_group(self._store, self._groups, group, cells, self._call_timeout_s)
+        async with self._turn():
+            return await listing.prune_group(self._store, self._groups, group, cells, self._call_timeout_s)
+
+    async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
+        """Needs the right to read everything below the root."""
+        now = await self._read(Txn(then=(Range(self._layout.incarnation_key),)))
+        yield None
+        layout = self._layout
+        async with aclosing(self._watches.events([Range(*layout.everything)], now.revision)) as batches:
+            async for batch in batches:
+                keys = dict.fromkeys(event.key for event in batch)
+                if layout.incarnation_key in keys:
+                    yield None
+                for group in dict.fromkeys(map(layout.group_of, keys)):
+                    if group is not None and group.startswith(prefix):
+                        yield group
 
     async def close(self) -> None:
         if self._gateway.closed or not self._owner.is_current:
@@ -364,8 +403,12 @@ class EtcdEngine:
         )
 
     async def _read(self, query: Txn) -> Result:
+        async with self._turn():
+            return await self._store.read(query, timeout=self._call_timeout_s)
+
+    def _turn(self) -> AbstractAsyncContextManager[None]:
         self._check_open()
-        return await self._store.read(query, timeout=self._call_timeout_s)
+        return self._calls.turn()
 
     def _check_since(self, member: Member) -> None:
         if self._history.is_over(member.revision):

@@ -43,8 +43,13 @@ SUSPECT_S: Final = 0.2
 """When a caller cancels after waiting this long, the next request goes to another endpoint."""
 PAUSE_S: Final = 0.05
 """Pause before the endpoints are tried again, when none could be reached."""
-CONNECTIONS_MAX: Final = 16
-"""Requests at one time for each endpoint. Further ones wait. Watches have their own connections."""
+CALLS_MAX: Final = 64
+"""Calls for members and cells that an engine has in flight."""
+CONNECTIONS_MAX: Final = CALLS_MAX + 32
+"""Requests at one time for each endpoint. The surplus is for sessions and logins, so that a renewal never waits for
+other calls. Watches have their own connections."""
+OPENINGS_MAX: Final = 16
+"""Streams that are being opened at one time."""
 
 
 class Gateway:
@@ -61,6 +66,7 @@ class Gateway:
         self._tls = self._context()
         self._clients = self._connect()
         self._places = {each: asyncio.Semaphore(CONNECTIONS_MAX) for each in settings.endpoints}
+        self._openings = asyncio.Semaphore(OPENINGS_MAX)
         self._at = 0  # index of the endpoint that is asked first
         self._silences = 0  # requests in a row that were sent and not answered in time
         self.login = Login(
@@ -174,7 +180,7 @@ class Gateway:
         headers = {**_headers(token), "Grpc-Metadata-hasleader": "true"}
         connection: HttpConnection | None = None
         try:
-            async with asyncio.timeout(ATTEMPT_S):
+            async with self._openings, asyncio.timeout(self.attempt_s):
                 (host, port), tls = endpoint, self._context()
                 name = None if tls is None else host
                 reader, writer = await connect_by_name(
@@ -322,7 +328,9 @@ class Gateway:
         return None if self._files is None else self._files.context()
 
     def _connect(self) -> dict[Address, HttpClient]:
-        return {each: HttpClient(*each, self._tls) for each in self.settings.endpoints}
+        return {
+            each: HttpClient(*each, self._tls, idle_max=CONNECTIONS_MAX) for each in self.settings.endpoints
+        }
 
 
 def _headers(token: str) -> dict[str, str]:

@@ -4,6 +4,7 @@
     <root>%incumbent/cells/<group>/<cell>                 a cell, attached to nothing
     <root>%incumbent/sessions/<lease>                     the session itself, attached to its lease
     <root>%incumbent/left/<lease>/<group>                 when that session left that group last, attached to its lease
+    <root>%incumbent/left/<lease>                         replaces those marks from time to time (see `marks`)
     <root>%incumbent/incarnation                          decimal; absent = 0
 
 The root is the URL's path with a slash behind it, or nothing. In names, "%" and "/" are written %25 and %2F, so that two names never
@@ -59,6 +60,17 @@ class EtcdLayout:
     def left_key(self, lease: LeaseId, group: str) -> bytes:
         return self._own(f"left/{member_id(lease)}/{escaped(group)}")
 
+    def left_keys(self, lease: LeaseId) -> KeyRange:
+        return KeyRange.below(self.left_key(lease, ""))
+
+    def left_any_key(self, lease: LeaseId) -> bytes:
+        return self._own(f"left/{member_id(lease)}")
+
+    @property
+    def everything(self) -> KeyRange:
+        root = self.root.encode()
+        return KeyRange(root or b"\0", root + KEY_LAST)
+
     def cells(self, group: str) -> KeyRange:
         return KeyRange.below(self._own(f"cells/{escaped(group)}/"))
 
@@ -83,6 +95,11 @@ class EtcdLayout:
         if not _MEMBER_ID.fullmatch(member) or OWN in f"{group}/":
             return None
         return _name(group) if self.plain else _unescaped(group)
+
+    def group_of(self, key: bytes) -> str | None:
+        """The group of a member's or a cell's key."""
+        cell = self.cell_of(key)
+        return self.group_of_member(key) if cell is None else cell[0]
 
     def cell_of(self, key: bytes) -> tuple[str, str] | None:
         """The group and the name of a cell's key. None for other keys."""

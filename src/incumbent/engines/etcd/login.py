@@ -9,6 +9,7 @@ from typing import Final
 
 from incumbent.engines.etcd.refusals import EtcdRefusal, Json, RefusalReason, reason_of
 from incumbent.engines.etcd.settings import EtcdSettings
+from incumbent.engines.password import Password
 from incumbent.errors import EngineUnavailable, NotAllowed, OutcomeUnknown
 from incumbent.text import get_logger
 
@@ -26,6 +27,8 @@ class Login:
     def __init__(self, settings: EtcdSettings, post: Callable[[str, Json, float], Awaitable[Json]]) -> None:
         self._settings = settings
         self._post = post
+        given = settings.password
+        self._password = Password(given) if isinstance(given, str) else Password(file=given.path)
         # None: not logged in. Empty: the URL has no login, or this etcd asks for none.
         self._token = None if settings.user else ""
         self._asking: asyncio.Task[str] | None = None
@@ -76,7 +79,7 @@ class Login:
     async def _log_in_once(self) -> str:
         with suppress(EtcdRefusal):  # a refusal shows as well that the member answers
             await self._post("/v3/maintenance/status", {}, ALIVE_S_MAX)
-        body = {"name": self._settings.user, "password": self._settings.password}
+        body = {"name": self._settings.user, "password": self._password.current()}
         try:
             told = await self._post("/v3/auth/authenticate", body, LOGIN_S_MAX)
         except EtcdRefusal as refusal:

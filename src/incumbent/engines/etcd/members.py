@@ -61,6 +61,7 @@ class Groups:
             conditions=(
                 Condition(key, Compare.CREATE, Is.EQUAL, 0),
                 Condition(left, Compare.MOD, Is.LESS, since + 1),
+                Condition(self.layout.left_any_key(lease), Compare.MOD, Is.LESS, since + 1),
             ),
             then=(PutKey(key, value, lease),),
             orelse=(Range(key),),
@@ -100,6 +101,15 @@ class Groups:
             (PutKey(self.layout.left_key(lease, group), b"", lease),) if marked and lease is not None else ()
         )
         return Txn(conditions=(_is_there(key, revision),), then=(DeleteRange(key), *mark))
+
+    def leave_and_sweep(self, lease: LeaseId, member: Member) -> Txn:
+        """Like `remove`, but replaces all of the session's marks with one that makes every delayed join void."""
+        asked = self.remove(member.group, member.id, member.revision, marked=False)
+        sweep = (
+            DeleteRange(*self.layout.left_keys(lease)),
+            PutKey(self.layout.left_any_key(lease), b"", lease),
+        )
+        return Txn(asked.conditions, (*asked.then, *sweep))
 
     def update(self, lease: LeaseId, member: Member, value: bytes) -> Txn:
         """Change the value. The key keeps its lease and its create revision, so the member keeps its place in the queue."""

@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from incumbent.engines.etcd.layout import EtcdLayout
+from incumbent.engines.password import Password
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
@@ -14,7 +15,7 @@ from incumbent.net.address import Address, show_address
 
 __all__ = ["ENDPOINTS_MAX", "OPTIONS", "Address", "EtcdSettings", "parse", "show_address"]
 
-OPTIONS: Final = ("names", *TLS_OPTIONS, "timeout")
+OPTIONS: Final = ("names", "password_file", *TLS_OPTIONS, "timeout")
 EXAMPLE: Final = "etcd://host:2379,host:2379/prefix"
 PORT_DEFAULT: Final = 2379
 ENDPOINTS_MAX: Final = 16
@@ -22,12 +23,18 @@ CALL_TIMEOUT_S: Final = 5.0
 """How long one call may take, with all its attempts."""
 
 
+class PasswordFile(msgspec.Struct, frozen=True, array_like=True):
+    """Read for every login, also by the guardian."""
+
+    path: str
+
+
 class EtcdSettings(msgspec.Struct, frozen=True, array_like=True):
     """Part of a session's reference, so it can be serialised. Holds the password: `repr` leaves it out."""
 
     endpoints: tuple[Address, ...]
     user: str = ""  # empty: no login
-    password: str = ""
+    password: str | PasswordFile = ""
     tls: tuple[str, str, str] | None = None
     """PEM files: authorities, certificate, key; empty = the system's authorities, no certificate. None: no TLS."""
 
@@ -46,16 +53,17 @@ def parse(url: str | EngineUrl) -> tuple[EtcdSettings, EtcdLayout, float]:
         raise InvalidInput("url", "names no host", f"write {EXAMPLE}")
     if len(parsed.hosts) > ENDPOINTS_MAX:
         raise InvalidInput("url", f"names {len(parsed.hosts)} hosts", f"name at most {ENDPOINTS_MAX}")
-    if (parsed.user is None) != (parsed.password is None):
+    password = Password.from_url(parsed, parsed.password)
+    if (parsed.user is None) != (password.text is None and password.file is None):
         raise InvalidInput(
             "url",
             "gives a user or a password without the other",
-            "write etcd://user:password@host, or neither",
+            "write etcd://user:password@host or etcd://user@host?password_file=FILE, or neither",
         )
     settings = EtcdSettings(
         endpoints=tuple((host.name, host.port or PORT_DEFAULT) for host in parsed.hosts),
         user=parsed.user or "",
-        password=parsed.password or "",
+        password=PasswordFile(password.file) if password.file else password.text or "",
         tls=_tls(parsed),
     )
     return (

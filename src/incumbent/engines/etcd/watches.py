@@ -1,4 +1,4 @@
-"""Watch an etcd: one stream for each watch, and for each endpoint a regular read that shows whether it still serves.
+"""Watch an etcd: a stream for each of the first watches, one that further watches share, and for each endpoint a regular read that shows whether it still serves.
 
 A stream is silent while nothing changes, so silence does not tell whether the member behind it is stopped or cut off. As long as an
 endpoint has streams, it is asked for a linearizable read every PULSE_S. When that fails, its streams end.
@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import aclosing
 from typing import Final
 
 import msgspec
@@ -18,15 +19,18 @@ from incumbent.engines.etcd.gateway import Gateway
 from incumbent.engines.etcd.login import LOGIN_S_MAX
 from incumbent.engines.etcd.refusals import EtcdRefusal, Json, RefusalReason, reason_of, refusal_of
 from incumbent.engines.etcd.settings import Address, show_address
+from incumbent.engines.etcd.shared_watch import SharedWatch
 from incumbent.engines.etcd.store import TXN
-from incumbent.engines.etcd.wire import header_of
+from incumbent.engines.etcd.wire import KeyEvent, events_of, header_of
 from incumbent.errors import EngineError, OutcomeUnknown, WatchLost
 from incumbent.ids import Revision
 from incumbent.kv.api import Range, Txn
 from incumbent.net.http import LOST, HttpConnection, ResponseHead
 
+OWN_STREAMS_MAX: Final = 64
+"""Watches with a connection of their own. Further ones share a stream, if the user may read everything below the root."""
 STREAMS_MAX: Final = 1000
-"""Each has its own connection. A further watch ends at once with WatchLost, and its caller looks at intervals instead."""
+"""The limit for other users. A further watch ends at once with WatchLost, and its caller looks at intervals instead."""
 PULSE_S: Final = 1.0
 PULSE_TIMEOUT_S: Final = 2.0
 """A watch at a member that has stopped serving ends after at most PULSE_S + PULSE_TIMEOUT_S (P38)."""
@@ -38,16 +42,21 @@ class _Stream:
     def __init__(self) -> None:
         self.connection: HttpConnection | None = None
         self.why = "etcd ended it"
+        self.lost = False
 
     def lose(self, why: str) -> None:
-        self.why = why
+        self.why, self.lost = why, True
         if self.connection is not None:
             self.connection.close()
 
 
 class EtcdWatches:
-    def __init__(self, gateway: Gateway, probe: Range) -> None:
+    def __init__(self, gateway: Gateway, probe: Range, everything: Range) -> None:
         self._gateway = gateway
+        self._everything = everything
+        self._may_share = True
+        self._shared: SharedWatch | None = None
+        self._sharing = set[asyncio.Task[None]]()
         self._probe = wire.transaction(Txn(then=(probe,)))
         self._streams: defaultdict[Address, set[_Stream]] = defaultdict(set)
         self._pulses: dict[Address, asyncio.Task[None]] = {}
@@ -56,9 +65,43 @@ class EtcdWatches:
         self, ranges: Sequence[Range], after: Revision, *, only_deletions: bool = False
     ) -> AsyncIterator[None]:
         """Wake-ups for changes in any of `ranges` after a revision. Raises WatchLost."""
+        wakes: AsyncGenerator[object, None]
+        if self._may_share and self._stream_count >= OWN_STREAMS_MAX and not self._gateway.closed:
+            wakes = self._shared_watch(after).watch([wanted.key for wanted in ranges], after)
+        else:
+            wakes = self.events(ranges, after, only_deletions=only_deletions)
+        async with aclosing(wakes):
+            async for _ in wakes:
+                yield
+
+    @property
+    def _stream_count(self) -> int:
+        return sum(map(len, self._streams.values()))
+
+    def _shared_watch(self, after: Revision) -> SharedWatch:
+        if self._shared is None or self._shared.lost is not None:
+            self._shared = SharedWatch(self._all_events(after), after)
+            self._sharing.add(self._shared.task)
+            self._shared.task.add_done_callback(self._sharing.discard)
+        return self._shared
+
+    async def _all_events(self, after: Revision) -> AsyncGenerator[list[KeyEvent], None]:
+        try:
+            async with aclosing(self.events([self._everything], after)) as batches:
+                async for batch in batches:
+                    yield batch
+        except WatchLost as error:
+            if reason_of(EtcdRefusal(0, str(error))) is RefusalReason.DENIED:
+                self._may_share = False
+            raise
+
+    async def events(
+        self, ranges: Sequence[Range], after: Revision, *, only_deletions: bool = False
+    ) -> AsyncGenerator[list[KeyEvent], None]:
+        """The changes after a revision, over a stream of their own. Raises WatchLost."""
         if self._gateway.closed:
             raise WatchLost("this engine is closed")
-        if sum(map(len, self._streams.values())) >= STREAMS_MAX:
+        if self._stream_count >= STREAMS_MAX:
             raise WatchLost(f"{STREAMS_MAX} watches are open, and no more are kept")
         endpoint, stream = self._gateway.endpoint, _Stream()
         body = wire.watch(list(ranges), after, only_deletions=only_deletions)
@@ -66,12 +109,11 @@ class EtcdWatches:
         self._keep_pulse(endpoint)
         try:
             async with self._gateway.stream(endpoint, "/v3/watch", body) as (stream.connection, head):
+                if stream.lost:  # while it was being opened
+                    stream.connection.close()
                 async for answers in _lines(stream.connection, head):
-                    news = [
-                        self._has_news(told) for told in answers
-                    ]  # read all: the last one may say that the watch has ended
-                    if any(news):
-                        yield
+                    if news := [event for told in answers for event in self._events_in(told)]:
+                        yield news
         except (*LOST, OutcomeUnknown, EngineError) as error:
             if isinstance(error, WatchLost):
                 raise
@@ -81,13 +123,15 @@ class EtcdWatches:
         raise WatchLost(f"{show_address(endpoint)}: {stream.why}")
 
     async def close(self) -> None:
-        for pulse in self._pulses.values():
-            pulse.cancel()
-        await asyncio.gather(*self._pulses.values(), return_exceptions=True)
         for endpoint in self._streams:
             self._lose(endpoint, "this engine is closed")
+        if self._shared is not None:
+            self._shared.close("this engine is closed")
+        for pulse in self._pulses.values():
+            pulse.cancel()
+        await asyncio.gather(*self._pulses.values(), *self._sharing, return_exceptions=True)
 
-    def _has_news(self, told: Json) -> bool:
+    def _events_in(self, told: Json) -> list[KeyEvent]:
         """Raises WatchLost when etcd says that this watch has ended."""
         if "error" in told:
             self._over(refusal_of(told))
@@ -101,7 +145,7 @@ class EtcdWatches:
             if compacted is not None:
                 raise WatchLost(f"changes up to revision {compacted} are compacted")
             self._over(EtcdRefusal(0, str(result.get("cancel_reason", "cancelled"))))
-        return bool(result.get("events"))
+        return events_of(result)
 
     def _over(self, refusal: EtcdRefusal) -> None:
         if reason_of(refusal) is RefusalReason.TOKEN_BAD:
@@ -116,7 +160,7 @@ class EtcdWatches:
             self._pulses[endpoint] = asyncio.create_task(self._pulse(endpoint), name="incumbent-etcd-pulse")
 
     async def _pulse(self, endpoint: Address) -> None:
-        while self._streams[endpoint]:
+        while self._streams[endpoint] and not self._gateway.closed:
             await asyncio.sleep(PULSE_S)
             try:
                 await self._gateway.ask_at(

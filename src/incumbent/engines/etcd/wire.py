@@ -8,7 +8,7 @@ from __future__ import annotations
 from base64 import b64decode, b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -41,6 +41,12 @@ _TARGETS: Final = {
     Compare.LEASE: ("LEASE", "lease"),
 }
 _RESULTS: Final = {Is.EQUAL: "EQUAL", Is.NOT_EQUAL: "NOT_EQUAL", Is.GREATER: "GREATER", Is.LESS: "LESS"}
+
+
+class KeyEvent(NamedTuple):
+    key: bytes
+    revision: int
+    deleted: bool
 
 
 def text(data: bytes) -> str:
@@ -126,6 +132,17 @@ def watch(ranges: list[Range], after: Revision, *, only_deletions: bool) -> byte
         )
         for wanted in ranges
     )
+
+
+def events_of(result: Json) -> list[KeyEvent]:
+    """The changes in one message of a watch. Raises ProtocolViolation."""
+    with _as_etcd_says_it():
+        return [
+            KeyEvent(
+                b64decode(each["kv"]["key"]), int(each["kv"]["mod_revision"]), each.get("type") == "DELETE"
+            )
+            for each in result.get("events", ())
+        ]
 
 
 @contextmanager
