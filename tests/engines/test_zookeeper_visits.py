@@ -23,6 +23,7 @@ class Line:
     """Stands for a Visit, and answers everything."""
 
     over = False
+    login = None
 
     def __init__(self, xids: Iterator[int], used: list[int]) -> None:
         self.xids = xids

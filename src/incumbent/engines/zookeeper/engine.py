@@ -96,13 +96,14 @@ class ZooKeeperEngine:
     async def join(self, session: Session, group: str, request_id: str, value: bytes) -> Member:
         self.store.check_open()
         reference = self._reference(session.ref)
-        member, _ = await self._members.stand(reference, group, request_id, value, None)
+        async with self.store.turn():
+            member, _ = await self._members.stand(reference, group, request_id, value, None)
         return member
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
         self._check_member(member)
-        self.store.check_open()
-        return await self._members.claim(member, cell)
+        async with self.store.turn():
+            return await self._members.claim(member, cell)
 
     async def succeed(self, member: Member, cell: str | None = None) -> Claimed | None:
         """One round trip to one server, where a claim needs a commit."""
@@ -113,26 +114,34 @@ class ZooKeeperEngine:
     ) -> tuple[Member, Claimed | Waiting]:
         self.store.check_open()
         reference = self._reference(session.ref)
-        member, answer = await self._members.stand(reference, group, request_id, value, cell)
+        async with self.store.turn():
+            member, answer = await self._members.stand(reference, group, request_id, value, cell)
         return (member, answer) if answer is not None else await claim_joined(self, member, cell)
 
     async def update(self, member: Member, value: bytes) -> None:
         self._check_member(member)
-        await members.update(self.store, member, value)
+        async with self.store.turn():
+            await members.update(self.store, member, value)
 
     async def leave(self, member: Member) -> None:
-        self.store.check_open()
-        if not await self._members.leave(member):
-            await self.remove(member.group, member.id, member.revision)
+        async with self.store.turn():
+            if await self._members.leave(member):
+                return
+        await self.remove(member.group, member.id, member.revision)
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         """Returns True also when an answer was lost and the next attempt found the member gone. Removes candidates of other libraries too."""
         if layout.read_member(self.store.settings.layout, id) is None or "/" in id or revision <= 0:
             return False
-        return await members.remove(self.store, Member(group, id, revision))
+        member = Member(group, id, revision)
+        async with self.store.turn():
+            removed = await members.remove(self.store, member)
+        self._members.forget(member)
+        return removed
 
     async def roster(self, group: str) -> Roster:
-        return await members.roster(self.store, group)
+        async with self.store.turn():
+            return await members.roster(self.store, group)
 
     def watch(self, group: str, after: object) -> AsyncIterator[None]:
         self.store.owner.check()
@@ -147,7 +156,8 @@ class ZooKeeperEngine:
     # --- cells ----------------------------------------------------------------------------------------------------
 
     async def read_cell(self, group: str, name: str) -> Cell:
-        return await cell_steps.read_cell(self.store, group, name)
+        async with self.store.turn():
+            return await cell_steps.read_cell(self.store, group, name)
 
     async def write_cells(
         self, group: str, writes: Sequence[CellWrite], claimed: Claimed | None
@@ -157,9 +167,9 @@ class ZooKeeperEngine:
             raise NotFirst(f"{claimed.member.id[:40]!r} is not a member of this engine")
         if not writes:
             return ()
-        return await ZooKeeperCellStep(
-            self.store, group, writes, claimed, secrets.token_bytes(WRITER_BYTES)
-        ).do()
+        step = ZooKeeperCellStep(self.store, group, writes, claimed, secrets.token_bytes(WRITER_BYTES))
+        async with self.store.turn():
+            return await step.do()
 
     def list_groups(self, prefix: str = "") -> AsyncGenerator[Sequence[StoredGroup], None]:
         if prefix:
@@ -170,7 +180,8 @@ class ZooKeeperEngine:
         check_name("group", group)
         for name in cells:
             check_name("cells", name)
-        return await listing.prune_group(self.store, group, cells)
+        async with self.store.turn():
+            return await listing.prune_group(self.store, group, cells)
 
     async def close(self) -> None:
         if self.store.closed or not self.store.owner.is_current:

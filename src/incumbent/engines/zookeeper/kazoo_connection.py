@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from kazoo import exceptions as kazoo_errors
@@ -37,6 +38,8 @@ SESSION_S: Final = 4.0
 REQUESTS_MAX: Final = 4096
 """Requests under way at one time. Further ones are refused."""
 WATCHES_MAX: Final = 65536
+STALE_WATCHES_MAX: Final = 4096
+"""Watched paths that nobody waits for. kazoo and the server keep them until the node changes or the connection ends."""
 STOP_TIMEOUT_S: Final = 1.0
 
 Start = Callable[[KazooClient], Any]
@@ -77,7 +80,14 @@ class KazooConnection:
         self._in_flight = 0
         self._callbacks: dict[str, WatchCallback] = {}
         self._watchers = set[PathWatcher]()
-        self._client = KazooClient(
+        self._settings = settings
+        self._replacing = False
+        self._login = settings.current_login()
+        self._start()
+
+    def _start(self) -> None:
+        settings = self._settings
+        self._client = client = KazooClient(
             hosts=",".join(
                 f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in settings.hosts
             ),
@@ -85,15 +95,30 @@ class KazooConnection:
             handler=_KazooHandler(SESSION_S / len(settings.hosts)),
             connection_retry=KazooRetry(max_tries=-1, delay=0.05, max_delay=0.5),
             default_acl=CREATOR_ALL_ACL if settings.login is not None else OPEN_ACL_UNSAFE,
-            auth_data=[("digest", settings.login)] if settings.login is not None else None,
+            auth_data=[("digest", self._login)] if self._login is not None else None,
             use_ssl=settings.tls is not None,
             ca=settings.tls.ca if settings.tls is not None else None,
             certfile=settings.tls.certificate if settings.tls is not None else None,
             keyfile=settings.tls.key if settings.tls is not None else None,
             check_hostname=settings.tls is not None,
         )
-        self._client.add_listener(self._on_state)
-        self._client.start_async()
+        client.add_listener(partial(self._on_state, client))
+        client.start_async()
+
+    def _replace_client(self) -> None:
+        """Connect again with a new client, once the requests in flight are answered. All watches are lost."""
+        if self._closed:
+            return
+        self._replacing = True
+        self._up.clear()
+        if self._in_flight:
+            return
+        former, self._replacing = self._client, False
+        self._connection += 1
+        self._on_lost()
+        self._callbacks.clear()
+        self._start()
+        threading.Thread(target=self._stop, args=(former, asyncio.Event()), daemon=True).start()
 
     async def ask(
         self, *starts: Start, writes: bool, timeout: float, denials: bool = False
@@ -107,11 +132,15 @@ class KazooConnection:
         answered; NotAllowed, Overloaded.
         """
         began_s = self._loop.time()
+        if (login := self._settings.current_login()) != self._login:
+            self._login = login
+            self._replace_client()
         if not self._up.is_set():
             report_retry(EngineUnavailable("not connected to any ZooKeeper server"))
         try:
             async with asyncio.timeout(timeout):
-                await self._up.wait()
+                while not self._up.is_set():
+                    await self._up.wait()
         except TimeoutError:
             raise EngineUnavailable(f"ZooKeeper was not reached within {timeout:.1f} s") from None
         timeout = max(0.0, timeout - (self._loop.time() - began_s))
@@ -149,6 +178,8 @@ class KazooConnection:
             self._in_flight -= 1
             if not future.done():
                 future.set_result(result)
+            if self._replacing:
+                self._replace_client()
 
         def on_thread(answer: Any) -> None:
             self._hand(arrived, answer.value if answer.exception is None else answer.exception)
@@ -191,17 +222,30 @@ class KazooConnection:
             callback = self._callbacks.get(path)
             if callback is not None:
                 callback.watchers.discard(watcher)
+        # Scales with the open watches, because all of them have to start again.
+        if len(self._callbacks) > STALE_WATCHES_MAX + 4 * len(self._watchers):
+            self._replace_client()
 
     # --- state ----------------------------------------------------------------------------------------------------
 
-    def _on_state(self, state: str) -> None:
+    def _on_state(self, client: KazooClient, state: str) -> None:
         """Called on kazoo's thread."""
+        if client is not self._client:
+            return
         self._connection += 1
         if state != KazooState.CONNECTED:
             # A server refuses a client that has seen a higher zxid. After a restore from a backup that would be for ever. `history`
             # detects restores, and reads that must be fresh follow a commit, so the check is not needed.
-            self._client.last_zxid = 0
-        self._hand(self._up.set if state == KazooState.CONNECTED else self._on_lost)
+            client.last_zxid = 0
+        self._hand(self._see_state, client, state)
+
+    def _see_state(self, client: KazooClient, state: str) -> None:
+        if client is not self._client:
+            return
+        if state != KazooState.CONNECTED:
+            self._on_lost()
+        elif not self._replacing:
+            self._up.set()
 
     def _on_lost(self) -> None:
         if not self._closed:
@@ -221,18 +265,18 @@ class KazooConnection:
         for watcher in self._watchers:
             watcher.lose()
         stopped = asyncio.Event()
-        threading.Thread(target=self._stop, args=(stopped,), daemon=True).start()
+        threading.Thread(target=self._stop, args=(self._client, stopped), daemon=True).start()
         try:
             async with asyncio.timeout(STOP_TIMEOUT_S):
                 await stopped.wait()
         except TimeoutError:
             log.info("ZooKeeper does not answer; kazoo's session is left to its timeout")
 
-    def _stop(self, stopped: asyncio.Event) -> None:
+    def _stop(self, client: KazooClient, stopped: asyncio.Event) -> None:
         """Runs in a thread, because kazoo waits up to ten seconds for a server that hangs."""
         try:
-            self._client.stop()
-            self._client.close()
+            client.stop()
+            client.close()
         except Exception as error:  # kazoo has no common base class; its connection is given up anyway
             log.info("kazoo did not stop: %r", error)
         self._hand(stopped.set)

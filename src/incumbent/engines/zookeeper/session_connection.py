@@ -46,7 +46,9 @@ class SessionConnection:
         writer: asyncio.StreamWriter,
         attached: wire.SessionGrant,
         xids: Iterator[int],
+        login: str | None = None,
     ) -> None:
+        self.login = login
         self.address = address
         self.attached = attached
         self.xids = xids
@@ -134,6 +136,7 @@ async def attach_over(
     """As `attach`, over a new connection."""
     reader, writer = connection
     try:
+        login = settings.current_login()
         writer.write(wire.framed(wire.connect(timeout_ms, session, password)))
         attached = wire.attached(await _frame(reader))
     except (OSError, EOFError, ProtocolViolation) as error:
@@ -145,9 +148,9 @@ async def attach_over(
     if attached.timeout_ms <= 0:
         writer.close()
         raise SessionGone("the session has ended")
-    if settings.login is not None:  # sent after the attachment: servers on Netty may answer out of order
-        writer.write(wire.framed(wire.login(settings.login)))
-    return SessionConnection(address, reader, writer, attached, fresh_xids() if xids is None else xids)
+    if login is not None:  # sent after the attachment: servers on Netty may answer out of order
+        writer.write(wire.framed(wire.login(login)))
+    return SessionConnection(address, reader, writer, attached, fresh_xids() if xids is None else xids, login)
 
 
 async def dial(
@@ -181,7 +184,7 @@ async def end_session(settings: ZooKeeperSettings, address: Address, reference: 
     reader, writer = await dial(settings, address)
     frames = [wire.connect(reference.timeout_ms, reference.session, reference.password)]
     if settings.login is not None:  # servers may demand a login for every request, also for this
-        frames.append(wire.login(settings.login))
+        frames.append(wire.login(settings.login))  # ending a session needs no right, so any password does
     frames.append(wire.request(wire.XID_OF_CLOSE, wire.Request(wire.CLOSE)))
     try:
         writer.write(b"".join(map(wire.framed, frames)))

@@ -15,6 +15,7 @@ from typing import TypeAlias
 from incumbent.engines.api import Claimed, Member, Waiting
 from incumbent.engines.zookeeper import cell_steps, layout, members, wire
 from incumbent.engines.zookeeper.history import ANY_FIRST, First
+from incumbent.engines.zookeeper.idle_groups import is_removable
 from incumbent.engines.zookeeper.layout import QueueLayout, check_sequence
 from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.session_requests import SessionRequests
@@ -131,14 +132,21 @@ class SessionMembers:
         if requests is None or requests.members.get(member.group) != member:
             return False
         store, asked_after = self._store, self._store.history.newest
+        if (unused := requests.idle_groups.leaving(member.group)) is not None:
+            requests.post(wire.delete(store.paths.group(unused)))  # fails if somebody has joined since
         try:
             (deleted,) = await requests.do(wire.delete(store.paths.member(member.group, member.id)))
         except (SessionGone, OutcomeUnknown):
             return False
         store.history.committed(asked_after, deleted.zxid)
-        if requests.members.get(member.group) == member:
-            del requests.members[member.group]
+        self.forget(member)
         return True
+
+    def forget(self, member: Member) -> None:
+        """To be called once the member is known to be gone."""
+        requests = self._requests_of(member)
+        if requests is not None and requests.members.get(member.group) == member:
+            del requests.members[member.group]
 
     async def close(self) -> None:
         for task in list(self._joins.values()):
@@ -198,17 +206,33 @@ class _Joining:
             store.paths.member(group, prefix), self.value, sequential=True, owned=settings.login is not None
         )
         asked_after, first = store.history.newest, store.history.first(group)
+        if requests.idle_groups.joining(group):
+            requests.post(self._container())
         requests.members[group] = None
         made, *seen = await requests.do(create, *_look(store, group, self.cell))
         if made.error != wire.OK:
             del requests.members[group]
-            await store.make(store.paths.group(group), deadline_s=deadline_s)
+            await self._make_group(requests, deadline_s)
             return None
         store.history.committed(asked_after, made.zxid)
         try:
             return await self._admit(requests, made, first, seen, deadline_s)
         except (EngineUnavailable, Overloaded) as error:
             raise OutcomeUnknown("joined, and then ZooKeeper was lost") from error
+
+    def _container(self) -> wire.Request:
+        return wire.create_container(
+            self.store.paths.group(self.group), owned=self.store.settings.login is not None
+        )
+
+    async def _make_group(self, requests: SessionRequests, deadline_s: float) -> None:
+        if is_removable(self.group):
+            if self.store.now_s() >= deadline_s:
+                raise EngineUnavailable("the group's node was removed during each attempt to join")
+            (made,) = await requests.do(self._container())
+            if made.error != wire.NO_NODE:
+                return
+        await self.store.make(self.store.paths.group(self.group), deadline_s=deadline_s)
 
     async def _admit(
         self,

@@ -1,7 +1,7 @@
 """Send the requests of one session over one connection, those that wait together.
 
 Each renewal attaches over a new connection, to whichever server answers, and so does the first request after a lost answer. Other requests
-use the connection that is there. They do not count as renewals.
+use the connection that is there. They do not count as renewals, and a renewal goes ahead of those that wait.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from incumbent.engines.api import Member
 from incumbent.engines.zookeeper import renewal, session_connection, wire
 from incumbent.engines.zookeeper.hosts import ZooKeeperHosts
+from incumbent.engines.zookeeper.idle_groups import IdleGroups
 from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.session_connection import SessionConnection
@@ -22,8 +23,8 @@ from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown, 
 from incumbent.ports import report_retry
 from incumbent.text import get_logger
 
-BATCH_MAX: Final = 64
-"""Requests that are sent together, about. With the largest member values they make 1 MiB."""
+BATCH_MAX: Final = 256
+"""Requests that are sent together, about. At most 64 of them carry a member's value, which makes 1 MiB."""
 WAITING_MAX: Final = 8192
 """Calls that may wait. Further ones are refused."""
 HOST_TIMEOUT_MAX_S: Final = 2.0
@@ -55,6 +56,7 @@ class SessionRequests:
         """An answer was lost. Its request may still be done, until the session has attached again."""
         self.members: dict[str, Member | None] = {}
         """The session's member in each group that this process joined. None: not known, because the answer is missing."""
+        self.idle_groups = IdleGroups()
         self._settings = settings
         self._hosts = hosts
         self._host_timeout_s = min(HOST_TIMEOUT_MAX_S, reference.timeout_ms / 1000 / HOST_TIMEOUT_PARTS)
@@ -71,19 +73,31 @@ class SessionRequests:
 
         Raises SessionGone, NotAllowed, EngineUnavailable, Overloaded, and OutcomeUnknown when an answer was lost.
         """
-        if self._closed:
-            raise EngineUnavailable("this engine is closed")
-        if len(self._waiting) >= WAITING_MAX:
-            raise Overloaded(f"{WAITING_MAX} calls wait for this session")
-        call = _SessionCall(requests, anew, asyncio.get_running_loop().create_future())
-        self._waiting.append(call)
-        if self._runner is None:
-            self._runner = asyncio.create_task(self._run(), name="incumbent-zookeeper-session")
-        answers = await call.done
+        answers = await self._enqueue(requests, anew=anew)
         refused = refusal(answers[0].error)
         if refused is not None:
             raise refused
         return answers
+
+    def post(self, request: wire.Request) -> None:
+        """Send a request whose outcome doesn't matter, in front of the next `do`. Raises EngineUnavailable, Overloaded."""
+        self._enqueue((request,), anew=False)
+
+    def _enqueue(
+        self, requests: tuple[wire.Request, ...], *, anew: bool
+    ) -> asyncio.Future[list[wire.WireAnswer]]:
+        if self._closed:
+            raise EngineUnavailable("this engine is closed")
+        if len(self._waiting) >= WAITING_MAX and not anew:
+            raise Overloaded(f"{WAITING_MAX} calls wait for this session")
+        call = _SessionCall(requests, anew, asyncio.get_running_loop().create_future())
+        if anew:
+            self._waiting.appendleft(call)
+        else:
+            self._waiting.append(call)
+        if self._runner is None:
+            self._runner = asyncio.create_task(self._run(), name="incumbent-zookeeper-session")
+        return call.done
 
     def keep(self, first: SessionConnection) -> None:
         """Use the connection on which the session was opened."""
@@ -103,9 +117,7 @@ class SessionRequests:
     async def _run(self) -> None:
         try:
             while self._waiting:
-                batch = list[_SessionCall]()
-                while self._waiting and sum(len(call.requests) for call in batch) < BATCH_MAX:
-                    batch.append(self._waiting.popleft())
+                batch = self._next_batch()
                 try:
                     await self._ask(batch)
                 except asyncio.CancelledError:
@@ -119,10 +131,20 @@ class SessionRequests:
         finally:
             self._runner = None
 
+    def _next_batch(self) -> list[_SessionCall]:
+        """Renewals have a batch of their own, so that they don't wait for the answers to other requests."""
+        batch, size, anew = list[_SessionCall](), 0, self._waiting[0].anew
+        while self._waiting and size < BATCH_MAX and self._waiting[0].anew == anew:
+            batch.append(self._waiting.popleft())
+            size += len(batch[-1].requests)
+        return batch
+
     async def _ask(self, batch: list[_SessionCall]) -> None:
         former, now_s = self._connection, asyncio.get_running_loop().time()
         if former is not None and now_s - self._used_s > IDLE_S_MAX:
             former.close()
+        if former is not None and former.login != self._settings.current_login():
+            self.unsettled = True  # attach again, with the new password
         self._used_s = now_s
         if former is None or former.over or self.unsettled or any(call.anew for call in batch):
             self._connection = await self._attach()

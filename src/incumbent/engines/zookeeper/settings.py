@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final
 
+from incumbent.engines.password import Password
 from incumbent.engines.tls import TLS_FILE_OPTIONS, TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.engines.zookeeper.layout import QueueLayout
@@ -16,7 +17,7 @@ from incumbent.net.address import Address
 
 __all__ = ["OPTIONS", "Address", "ZooKeeperSettings", "parse", "parse_text"]
 
-OPTIONS: Final = ("layout", "timeout", *TLS_OPTIONS)
+OPTIONS: Final = ("layout", "password_file", "timeout", *TLS_OPTIONS)
 CALL_TIMEOUT_S: Final = 5.0
 """How long one call may take, with all its attempts."""
 PORT: Final = 2181
@@ -30,12 +31,18 @@ class ZooKeeperSettings:
     hosts: tuple[Address, ...]
     root: str = ROOT  # absolute, without a slash at its end
     layout: QueueLayout = QueueLayout.KAZOO
-    login: str | None = field(default=None, repr=False)  # user:password
+    login: str | None = field(default=None, repr=False)  # user:password; only user: with `password_file`
     tls: ClientTls | None = None
     timeout_s: float = CALL_TIMEOUT_S
+    password_file: Password | None = None
+
+    def current_login(self) -> str | None:
+        """Reads the password file. Raises InvalidInput if it has never been usable."""
+        return self.login if self.password_file is None else f"{self.login}{self.password_file.current()}"
 
     def check_files(self) -> None:
-        """Raises InvalidInput for a TLS file that cannot be used, with which kazoo would retry for ever."""
+        """Raises InvalidInput for a file that cannot be used. With a bad TLS file, kazoo would retry for ever."""
+        self.current_login()
         if self.tls is not None:
             self.tls.context()
 
@@ -53,15 +60,21 @@ def parse_text(url: str | EngineUrl) -> ZooKeeperSettings:
     parsed.allow_options(OPTIONS)
     if not parsed.hosts:
         raise InvalidInput("url", "names no host", f"write {EXAMPLE}")
-    if (parsed.user is None) != (parsed.password is None):
-        raise InvalidInput("url", "names a user or a password without the other", "write user:password@host")
+    password = Password.from_url(parsed, parsed.password)
+    if (parsed.user is None) != (password.text is None and password.file is None):
+        raise InvalidInput(
+            "url",
+            "names a user or a password without the other",
+            "write user:password@host or user@host?password_file=FILE",
+        )
     return ZooKeeperSettings(
         tuple((host.name, host.port or PORT) for host in parsed.hosts),
         _root(parsed.path),
         _layout(parsed.options.get("layout", QueueLayout.KAZOO)),
-        None if parsed.user is None else f"{parsed.user}:{parsed.password}",
+        None if parsed.user is None else f"{parsed.user}:{password.text or ''}",
         _tls(parsed),
         parsed.seconds("timeout", CALL_TIMEOUT_S),
+        None if password.file is None else password,
     )
 
 

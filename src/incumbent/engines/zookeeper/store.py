@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from kazoo import exceptions as kazoo_errors
 from kazoo.client import KazooClient
 
+from incumbent.engines.call_queue import CallQueue
 from incumbent.engines.inputs import NeverUsed
 from incumbent.engines.zookeeper import layout, wire
 from incumbent.engines.zookeeper.history import ZooKeeperHistory
@@ -20,6 +22,9 @@ from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
 from incumbent.system.fork import OwningProcess
+
+CALLS_MAX: Final = 64
+"""Calls for members, cells and watches that an engine has in flight. Calls for sessions don't count."""
 
 Op = Callable[[KazooClient], Any]
 NoNode: Final = kazoo_errors.NoNodeError
@@ -49,6 +54,7 @@ class ZooKeeperStore:
     hosts: ZooKeeperHosts = field(init=False)  # for the connections of sessions; kazoo keeps its own order
     call_timeout_s: float = field(init=False)
     owner: OwningProcess = field(default_factory=OwningProcess)
+    calls: CallQueue = field(default_factory=lambda: CallQueue(CALLS_MAX))
     closed: bool = False
     only_reads: bool = False  # for commands that look: no node is created
 
@@ -60,6 +66,11 @@ class ZooKeeperStore:
         self.owner.check()
         if self.closed:
             raise EngineUnavailable("this engine is closed")
+
+    def turn(self) -> AbstractAsyncContextManager[None]:
+        """Wait until another call may be sent. Take deadlines inside the block."""
+        self.check_open()
+        return self.calls.turn()
 
     def deadline_s(self) -> float:
         return self.now_s() + self.call_timeout_s

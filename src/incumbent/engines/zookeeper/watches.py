@@ -95,7 +95,8 @@ async def _cursor(store: ZooKeeperStore, path: str, change_node: str) -> GroupCu
 async def _read(store: ZooKeeperStore, *ops: Any) -> list[Any]:
     """Raises WatchLost."""
     try:
-        results = await store.read(*ops)
+        async with store.turn():
+            results = await store.read(*ops)
     except EngineUnavailable as error:
         raise WatchLost(f"the watch cannot go on: {error}") from error
     for result in results:

@@ -24,8 +24,8 @@ XID_OF_CLOSE: Final = (1 << 31) - 1
 """First number of a session's requests, at most: see `SessionConnection`."""
 
 DELETE, EXISTS, GET_DATA, SET_DATA, GET_CHILDREN2, CHECK, MULTI, CREATE2 = 2, 3, 4, 5, 12, 13, 14, 15
-AUTH, CLOSE = 100, -11
-EPHEMERAL, SEQUENTIAL = 1, 2
+CREATE_CONTAINER, AUTH, CLOSE = 19, 100, -11
+EPHEMERAL, SEQUENTIAL, CONTAINER = 1, 2, 4
 ALL_PERMISSIONS: Final = 31
 
 OK, NO_NODE, NO_AUTH, BAD_VERSION, NODE_EXISTS, NOT_EMPTY = 0, -101, -102, -103, -110, -111
@@ -121,10 +121,18 @@ def request(xid: int, asked: Request) -> bytes:
 
 def create(path: str, data: bytes, *, sequential: bool, owned: bool) -> Request:
     """Create an ephemeral node. With `owned`, only the user that created it may read or change it."""
+    return Request(CREATE2, _creation(path, data, EPHEMERAL | (SEQUENTIAL if sequential else 0), owned=owned))
+
+
+def create_container(path: str, *, owned: bool) -> Request:
+    """Create a node that the server removes some time after its last child."""
+    return Request(CREATE_CONTAINER, _creation(path, b"", CONTAINER, owned=owned))
+
+
+def _creation(path: str, data: bytes, flags: int, *, owned: bool) -> bytes:
     scheme, who = (b"auth", b"") if owned else (b"world", b"anyone")
     acl = struct.pack(">ii", 1, ALL_PERMISSIONS) + _buffer(scheme) + _buffer(who)
-    flags = EPHEMERAL | (SEQUENTIAL if sequential else 0)
-    return Request(CREATE2, _buffer(path.encode()) + _buffer(data) + acl + struct.pack(">i", flags))
+    return _buffer(path.encode()) + _buffer(data) + acl + struct.pack(">i", flags)
 
 
 def set_data(path: str, data: bytes) -> Request:

@@ -1,0 +1,71 @@
+"""A lock name on etcd and ZooKeeper is shared with earlier releases, although its bookkeeping is now removed."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+
+from incumbent.engines import registry
+from incumbent.engines.api import Claimed, ListingEngine
+from tests.engines.etcd_service import serving
+from tests.engines.zookeeper_service import service
+from tests.releases.trees import released_env
+
+pytestmark = [pytest.mark.slow, pytest.mark.long]
+
+HOLD = """
+import asyncio, sys
+import incumbent
+from incumbent.recipes.lock import Lock
+
+async def main():
+    async with incumbent.connect(sys.argv[1], ttl=30, guardian=False) as cluster:
+        async with Lock(cluster, "order").hold() as term:
+            print(term.token)
+
+asyncio.run(main())
+"""
+OTHER_NAMES = 70
+"""Enough for a session to remove what it kept for the first name."""
+
+
+@pytest.fixture(scope="module", params=["etcd", "zookeeper"])
+def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    directory = tmp_path_factory.mktemp(request.param)
+    with serving(directory) if request.param == "etcd" else service(directory, 1) as running:
+        yield running.url().rstrip("/")
+
+
+@pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
+async def test_tokens_rise_next_to_an_earlier_release(server: str, version: str) -> None:
+    url, environment, tokens = f"{server}/{version}", released_env(version), list[int]()
+
+    async def hold_with_the_old_release() -> None:
+        command = [sys.executable, "-c", HOLD, url]
+        tokens.append(int(await asyncio.to_thread(subprocess.check_output, command, env=environment)))
+
+    await hold_with_the_old_release()
+    engine = await registry.connect(f"{url}?timeout=30")
+    try:
+        assert isinstance(engine, ListingEngine)
+        session = await engine.open_session(600, "current")
+        (left,) = [group async for page in engine.list_groups() for group in page]
+        assert left.name == "lock/order"
+        assert left.cells
+        cells = {name: (await engine.read_cell(left.name, name)).version for name in left.cells}
+        assert await engine.prune_group(left.name, cells)
+        assert [page async for page in engine.list_groups()] == []
+        for others in (0, OTHER_NAMES):
+            for group in (left.name, *(f"lock/{number}" for number in range(others))):
+                member, answer = await engine.stand(session, group, "r", b"")
+                assert isinstance(answer, Claimed)
+                tokens.append(answer.token)
+                await engine.leave(member)
+            await hold_with_the_old_release()
+    finally:
+        await engine.close()
+    assert tokens == sorted(set(tokens))
