@@ -124,6 +124,13 @@ class ActiveReplica:
         """The connected followers that have stored the records below `end`."""
         return {node for node in self._followers if self._leader.acknowledged(node) >= end}
 
+    def lag(self) -> dict[str, int]:
+        """How many committed records each follower of this term lacks, if it is outside the in-sync set."""
+        behind = {node: self._leader.committed - self._leader.acknowledged(node) for node in self._seen}
+        return {
+            node: count for node, count in behind.items() if count > 0 and node not in self._known.in_sync
+        }
+
     def _report_waiting(self) -> None:
         """Nothing is committed with too few replicas, and clients wait without an answer: say once why."""
         now, known = asyncio.get_running_loop().time(), self._known

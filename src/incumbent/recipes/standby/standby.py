@@ -45,6 +45,7 @@ from incumbent.recipes.log.lineage import TERMS_MAX
 from incumbent.recipes.standby.active import ActiveReplica
 from incumbent.recipes.standby.cell import CELL, StandbyCell, decode_cell, report_on
 from incumbent.recipes.standby.host import StandbyHost
+from incumbent.recipes.standby.lag import publish_lag
 from incumbent.recipes.standby.monitor import CommitMonitor
 from incumbent.recipes.standby.passive import FollowerRefused, PassiveReplica
 from incumbent.recipes.standby.replica import ReplicaState
@@ -404,6 +405,7 @@ class Standby:
                     active.keep_set(),
                     self._until_disputed(),
                     self._monitor.until_stalled(active, self._state),
+                    publish_lag(self._engine, term.claimed, active.lag),
                 )
         finally:
             self._elected = False
