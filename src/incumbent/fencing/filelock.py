@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import errno
-import fcntl
 import os
 import time
-import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -17,6 +14,8 @@ from incumbent.fencing.lock_holder import describe
 from incumbent.fencing.turn import Turn
 from incumbent.system.backoff import Backoff
 from incumbent.system.clock import BoottimeClock
+from incumbent.system.fork import call_in_child
+from incumbent.system.open_files import NO_FOLLOW, open_file, read_at, set_mode, try_lock, unlock, write_at
 
 POLL_LEAST_S: Final = 0.001
 POLL_MOST_S: Final = 0.05
@@ -35,8 +34,7 @@ class FileLock:
         self._fd = -1
         # A forked child inherits the descriptor, which would keep the parent's lock, and a thread lock that no thread of the child
         # releases. So the child closes the one and replaces the other.
-        forget = weakref.WeakMethod(self._forget_inherited)
-        os.register_at_fork(after_in_child=lambda: (of_child := forget()) and of_child())
+        call_in_child(self)
 
     @contextmanager
     def held(self) -> Iterator[None]:
@@ -48,9 +46,7 @@ class FileLock:
             finally:
                 if self._fd == fd:  # else this is a forked child, which has closed the descriptor
                     self._note_holder("")
-                    fcntl.flock(
-                        fd, fcntl.LOCK_UN
-                    )  # explicitly: closing is not enough while a child has a copy open
+                    unlock(fd)  # explicitly: closing is not enough while a child has a copy open
                     self._close()
 
     def check(self) -> None:
@@ -72,7 +68,7 @@ class FileLock:
             if self._try():
                 self._note_holder(f"{os.getpid()}\n")
                 return self._fd
-            holder = os.pread(self._fd, 20, 0).decode(errors="replace").strip()
+            holder = read_at(self._fd, 20, 0).decode(errors="replace").strip()
             self._close()
             if self._clock.now_ns() >= until_ns:
                 who = describe(int(holder) if holder.isdecimal() else None)
@@ -82,15 +78,15 @@ class FileLock:
             time.sleep(backoff.next_s())
 
     def _open(self) -> int:
-        flags = os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC
+        flags = os.O_RDWR | NO_FOLLOW
         try:
             with suppress(FileExistsError):
-                made = os.open(self._path, flags | os.O_CREAT | os.O_EXCL, 0o666)
+                made = open_file(self._path, flags | os.O_CREAT | os.O_EXCL, 0o666)
                 # Every user who may read a file can lock it, and so block all writes. Only users who may write get to read it.
                 writers = os.fstat(made).st_mode & 0o222
-                os.fchmod(made, writers | writers << 1)
+                set_mode(made, writers | writers << 1)
                 return made
-            return os.open(self._path, flags | os.O_CREAT, 0o600)
+            return open_file(self._path, flags | os.O_CREAT, 0o600)
         except OSError as error:
             raise EngineUnavailable(
                 f"{self._name}: {self._path} cannot be opened: {error.strerror}"
@@ -98,10 +94,9 @@ class FileLock:
 
     def _try(self) -> bool:
         try:
-            fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as error:
-            if error.errno in (errno.EWOULDBLOCK, errno.EINTR):
+            if not try_lock(self._fd):
                 return False
+        except OSError as error:
             self._close()
             raise EngineUnavailable(
                 f"{self._name}: {self._path} cannot be locked: {error.strerror}"
@@ -122,13 +117,13 @@ class FileLock:
         """Write this process's id into the file, for the error message of a process that waits. A full disk does no harm."""
         with suppress(OSError):
             os.ftruncate(self._fd, 0)
-            os.pwrite(self._fd, text.encode(), 0)
+            write_at(self._fd, text.encode(), 0)
 
     def _close(self) -> None:
         os.close(self._fd)
         self._fd = -1
 
-    def _forget_inherited(self) -> None:
+    def on_forked(self) -> None:
         self._turn = Turn(self._name)
         if self._fd >= 0:
             self._close()

@@ -14,7 +14,6 @@ as after `prime`.
 from __future__ import annotations
 
 import os
-import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -26,8 +25,9 @@ from incumbent.fencing.filestate import StoredFence, read_fences, write_fences
 from incumbent.fencing.refusals import OnRefused, Refusals
 from incumbent.fencing.rule import check_holder, check_token, key_of
 from incumbent.fencing.turn import WAIT_S, check_wait
-from incumbent.system.atomic_file import RenameNotDurable, move_into_place
+from incumbent.system.atomic_file import RenameNotDurable, move_into_place, sync
 from incumbent.system.mounts import refuse_network_file_system
+from incumbent.system.open_files import copy_access, open_file
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -155,7 +155,7 @@ class Draft:
         if self._fd < 0:
             return
         try:
-            os.fsync(self._fd)
+            sync(self._fd)
         except OSError as error:
             raise EngineUnavailable(f"{self._making} cannot be synced: {error.strerror}") from error
 
@@ -182,18 +182,13 @@ class Draft:
         """Create the unfinished file with the permissions of the file that it will replace, and with its owner and group if this user may."""
         with suppress(FileNotFoundError):
             self._making.unlink()
-        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
         try:
             old = self._path.stat()
         except FileNotFoundError:
-            return os.open(self._making, flags, 0o666)
-        fd = os.open(self._making, flags, old.st_mode & 0o600)
-        for owner, group in ((old.st_uid, -1), (-1, old.st_gid)):
-            with suppress(
-                PermissionError
-            ):  # only root gives files away, and a group only takes those of its members
-                os.fchown(fd, owner, group)
-        os.fchmod(fd, stat.S_IMODE(old.st_mode))  # last: a change of the owner clears some of it
+            return open_file(self._making, flags, 0o666)
+        fd = open_file(self._making, flags, old.st_mode & 0o600)
+        copy_access(fd, old)
         return fd
 
 

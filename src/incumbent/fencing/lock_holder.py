@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import os
 import struct
-import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+
+from incumbent.system.linux import fcntl, is_linux
+from incumbent.system.open_files import descriptors_of
 
 PENDING_BYTE: Final = 0x4000_0000
 SHARED_FIRST: Final = PENDING_BYTE + 2
@@ -48,10 +50,8 @@ def reader_of(database: str) -> int | None:
 
 def _in_the_way(path: str, start: int, length: int, *, shared: bool) -> int | None:
     """The process whose lock keeps this one from locking these bytes. None also when it is in another PID namespace."""
-    if sys.platform != "linux":
+    if not is_linux():
         return None
-    import fcntl
-
     wanted = struct.pack(FLOCK, fcntl.F_RDLCK if shared else fcntl.F_WRLCK, os.SEEK_SET, start, length, 0)
     for descriptor in own_descriptors(path):
         with suppress(OSError):  # closed meanwhile
@@ -63,11 +63,7 @@ def _in_the_way(path: str, start: int, length: int, *, shared: bool) -> int | No
 
 def own_descriptors(path: str) -> list[int]:
     """The descriptors by which this process has the file open."""
-    found = list[int]()
     with suppress(OSError):
         file = Path(path).stat()
-        for descriptor in Path("/proc/self/fd").iterdir():
-            with suppress(OSError):
-                if os.path.samestat(descriptor.stat(), file):
-                    found.append(int(descriptor.name))
-    return found
+        return descriptors_of(file)
+    return []

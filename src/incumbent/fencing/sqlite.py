@@ -59,7 +59,8 @@ class Fence(SqlFence[sqlite3.Cursor]):
         self._wait_s = self._read("pragma busy_timeout")[0] / 1000
         self._path = str(self._read("pragma database_list")[2] or "")
         self._read("select count(*) from sqlite_master")
-        take_inherited_locks(self._path)
+        if self._read("pragma locking_mode")[0] != "exclusive":  # a shared lock would replace that one
+            take_inherited_locks(self._path)
         with self._transaction() as cursor:
             cursor.execute(self._check.schema)
 

@@ -8,12 +8,12 @@ deletes the write-ahead log, to which the child still writes: its writes are los
 from __future__ import annotations
 
 import os
-import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from incumbent.fencing.lock_holder import SHARED_FIRST, SHARED_SIZE, own_descriptors
+from incumbent.system.linux import fcntl
 
 CONNECTED_BYTE: Final = 128
 """A byte of the log's index. Every connection holds a shared lock on it."""
@@ -21,10 +21,8 @@ CONNECTED_BYTE: Final = 128
 
 def take_inherited_locks(database: str) -> None:
     """Call it after the connection's first read. Does nothing without a write-ahead log, or when the locks are there."""
-    if not database or sys.platform != "linux":
+    if not database or not hasattr(os, "fork"):
         return
-    import fcntl
-
     for path, start, size in ((database, SHARED_FIRST, SHARED_SIZE), (f"{database}-shm", CONNECTED_BYTE, 1)):
         descriptors = own_descriptors(path) if Path(f"{database}-shm").exists() else []
         if descriptors and not _has_locks(path):
@@ -33,9 +31,16 @@ def take_inherited_locks(database: str) -> None:
 
 
 def _has_locks(path: str) -> bool:
-    """Whether this process holds a lock on the file, as the kernel sees it."""
+    """Whether this process holds a lock on the file, as the kernel sees it.
+
+    False where the kernel does not tell: taking a shared lock that the process already has changes nothing.
+    """
+    try:
+        locks = Path("/proc/locks").read_text()
+    except OSError:
+        return False
     inode, own = Path(path).stat().st_ino, str(os.getpid())
-    for line in Path("/proc/locks").read_text().splitlines():
+    for line in locks.splitlines():
         words = line.split()
         if words[1] == "POSIX" and words[4] == own and words[5].rpartition(":")[2] == str(inode):
             return True

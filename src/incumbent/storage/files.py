@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 from incumbent.errors import InvalidInput
 from incumbent.system.atomic_file import fsync_directory, sync
+from incumbent.system.open_files import drop_cached, try_lock, write_at
 
-__all__ = ["directory", "fsync_directory", "lock_file", "read_from_disk", "sync", "sync_data", "write_all"]
+__all__ = ["fsync_directory", "lock_file", "read_from_disk", "sync", "sync_data", "write_all"]
 
 ZEROS_BYTES: Final = 4 * 1024 * 1024
 """Files are extended with zeros in steps of this size. So most writes do not change a file's length."""
@@ -21,7 +19,7 @@ ZEROS_BYTES: Final = 4 * 1024 * 1024
 def write_all(fd: int, data: bytes | bytearray | memoryview, offset: int) -> None:
     view = memoryview(data)
     while view:
-        written = os.pwrite(fd, view, offset)
+        written = write_at(fd, view, offset)
         view, offset = view[written:], offset + written
 
 
@@ -33,15 +31,6 @@ def sync_data(fd: int) -> None:
         sync(fd)
 
 
-@contextmanager
-def directory(path: Path) -> Iterator[int]:
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        yield fd
-    finally:
-        os.close(fd)
-
-
 def read_from_disk(fd: int) -> bytes:
     """The content of a file as it is on the DISK.
 
@@ -50,8 +39,7 @@ def read_from_disk(fd: int) -> bytes:
     dropped before reading.
     """
     sync(fd)
-    if hasattr(os, "posix_fadvise"):
-        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+    drop_cached(fd)
     with open(fd, "rb", closefd=False) as file:
         file.seek(0)
         return file.read()
@@ -62,11 +50,9 @@ def lock_file(fd: int, path: Path) -> None:
 
     Raises InvalidInput if another process holds the lock.
     """
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError as error:
+    if not try_lock(fd):
         raise InvalidInput(
             "data_dir",
             f"{path} is in use by another process",
             "stop it, and what it forked, or use another directory",
-        ) from error
+        )

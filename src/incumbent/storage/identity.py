@@ -17,6 +17,7 @@ from incumbent.errors import IdentityMismatch, InvalidInput, StorageCorrupt, Sto
 from incumbent.ids import FIRST_PROTOCOL, ClusterName, DiskId, NodeId, make_node_id
 from incumbent.storage.files import fsync_directory, lock_file
 from incumbent.system.atomic_file import write_atomically
+from incumbent.system.open_files import open_file
 
 FORMAT: Final = 1
 PROTOCOL_FORMAT: Final = 2
@@ -98,7 +99,7 @@ def _open_lock(path: Path) -> int:
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     for directory in missing:
         fsync_directory(directory.parent)
-    return os.open(path / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    return open_file(path / LOCK_NAME, os.O_RDWR | os.O_CREAT, 0o600)
 
 
 def _make_durable(path: Path) -> None:

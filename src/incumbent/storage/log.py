@@ -18,6 +18,7 @@ from incumbent.storage.records import EncodedRecord, SnapshotMeta, StoredRecord
 from incumbent.storage.recovery import RecoveredLog, check_chain, newest_run
 from incumbent.storage.segments import ADVICE, SUFFIX, Segment
 from incumbent.storage.snapshots import CHUNK_BYTES, SnapshotFile, SnapshotStore
+from incumbent.system.open_files import open_directory_lock
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -182,7 +183,7 @@ class RaftLog:
 
     def _load(self, effect: RecoveredLog) -> Saved:
         self._directory.mkdir(mode=0o700, exist_ok=True)
-        self._lock = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        self._lock = open_directory_lock(self._directory)
         files.lock_file(self._lock, self._directory)
         files.fsync_directory(self._data_dir)
         self._snapshots.prepare()

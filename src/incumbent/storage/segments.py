@@ -27,6 +27,7 @@ from incumbent.ids import DiskId
 from incumbent.storage import files, records
 from incumbent.storage.records import ALIGN, EncodedRecord, LastEntry, StoredRecord
 from incumbent.system.atomic_file import move_into_place
+from incumbent.system.open_files import open_file
 
 SEGMENT_BYTES: Final = 64 * 1024 * 1024
 """A larger segment is ended. The batch that would exceed this size goes into the next segment."""
@@ -97,7 +98,7 @@ class Segment:
         header += zlib.crc32(header).to_bytes(4, "little")
         path = path_of(directory, number)
         unfinished = path.with_suffix(".new")
-        fd = os.open(unfinished, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+        fd = open_file(unfinished, os.O_RDWR | os.O_CREAT | os.O_TRUNC, 0o600)
         segment = cls(path, fd, number, salt, SegmentCursor(HEADER_BYTES, chain, batch, last), HEADER_BYTES)
         try:
             files.write_all(fd, header.ljust(HEADER_BYTES, b"\0"), 0)
@@ -115,7 +116,7 @@ class Segment:
 
         Raises StorageCorrupt; IdentityMismatch; InvalidInput if it is not a segment, or of a later format; OSError.
         """
-        fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
+        fd = open_file(path, os.O_RDWR)
         try:
             data = files.read_from_disk(fd)
             salt, start = _check_header(path, number, disk, data)

@@ -23,6 +23,7 @@ from incumbent.errors import StorageCorrupt, invariant
 from incumbent.ids import Index
 from incumbent.storage import files
 from incumbent.system.atomic_file import move_into_place
+from incumbent.system.open_files import READ_AND_SYNC, drop_cached, open_file, read_at
 
 CHUNK_BYTES: Final = 1024 * 1024
 SYNC_BYTES: Final = 16 * CHUNK_BYTES
@@ -42,16 +43,16 @@ class SnapshotFile:
         """Raises OSError; StorageCorrupt if the header or the table is damaged."""
         self.path = path
         self._size: int
-        self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        self._fd = open_file(path, READ_AND_SYNC)
         weakref.finalize(self, os.close, self._fd)
-        header = os.pread(self._fd, _HEADER.size, 0)
+        header = read_at(self._fd, _HEADER.size, 0)
         if len(header) < _HEADER.size or header[:8] != _MAGIC or zlib.crc32(header[:-4]) != _crc_in(header):
             raise StorageCorrupt(f"{path}: the snapshot's header is damaged")
         _, version, index, self._size, self.crc, table_crc, _ = _HEADER.unpack(header)
         if version != _FORMAT:
             raise StorageCorrupt(f"{path} has format {version}: use the release that wrote it")
         self.index = Index(index)
-        table = os.pread(self._fd, 4 * -(-self._size // CHUNK_BYTES), _HEADER_BYTES + self._size)
+        table = read_at(self._fd, 4 * -(-self._size // CHUNK_BYTES), _HEADER_BYTES + self._size)
         if zlib.crc32(table) != table_crc:
             raise StorageCorrupt(f"{path}: the snapshot's table is damaged")
         self._table = struct.unpack(f"<{len(table) // 4}I", table)
@@ -76,8 +77,7 @@ class SnapshotFile:
     def check(self) -> None:
         """Read a part from the disk. Raises StorageCorrupt."""
         files.sync(self._fd)
-        if hasattr(os, "posix_fadvise"):
-            os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
+        drop_cached(self._fd)
         crc = 0
         for chunk in self.chunks():
             crc = zlib.crc32(chunk, crc)
@@ -87,7 +87,7 @@ class SnapshotFile:
     def _chunk(self, number: int) -> bytes:
         offset = number * CHUNK_BYTES
         length = min(CHUNK_BYTES, self._size - offset)
-        chunk = os.pread(self._fd, length, _HEADER_BYTES + offset)
+        chunk = read_at(self._fd, length, _HEADER_BYTES + offset)
         if len(chunk) != length or zlib.crc32(chunk) != self._table[number]:
             raise StorageCorrupt(f"{self.path}: the snapshot is damaged at offset {_HEADER_BYTES + offset}")
         return chunk
@@ -103,8 +103,8 @@ class UnfinishedSnapshot:
         self._table: list[int] = []
         self._unsynced = 0
         self._unfinished, self._path = unfinished, path
-        flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
-        self._fd = os.open(unfinished, flags, 0o600)
+        flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC
+        self._fd = open_file(unfinished, flags, 0o600)
         self._close = weakref.finalize(self, os.close, self._fd)
 
     def append(self, data: bytes) -> None:

@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
+import sys
+import time
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
+
+from incumbent.system.open_files import open_file
+
+IN_USE_ATTEMPTS_MAX: Final = 50
+IN_USE_PAUSE_S: Final = 0.02
 
 
 class RenameNotDurable(OSError):
@@ -25,7 +32,7 @@ def write_atomically(
     unfinished = unfinished or path.with_name(path.name + ".new")
     # A leftover file would keep its permissions, and a link would be followed.
     unfinished.unlink(missing_ok=True)
-    fd = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+    fd = open_file(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     try:
         with os.fdopen(fd, "wb") as file:
             file.writelines(parts)
@@ -41,7 +48,7 @@ def write_atomically(
 
 def move_into_place(unfinished: Path, path: Path, *, durable: bool = True) -> None:
     """The last step of `write_atomically`, for callers that write and sync `unfinished` themselves. Raises the same errors."""
-    unfinished.rename(path)
+    _replace(unfinished, path)
     if durable:
         try:
             fsync_directory(path.parent)
@@ -49,20 +56,49 @@ def move_into_place(unfinished: Path, path: Path, *, durable: bool = True) -> No
             raise RenameNotDurable(*error.args) from error
 
 
-def sync(fd: int) -> None:
-    """Make a file durable, with its length."""
-    # On macOS, fsync does not flush the drive's own cache.
-    full_sync = getattr(fcntl, "F_FULLFSYNC", None)
-    if full_sync is None:
-        os.fsync(fd)
-    else:
-        fcntl.fcntl(fd, full_sync)
+if sys.platform == "win32":
+    from incumbent.system import windows
 
-
-def fsync_directory(path: Path) -> None:
-    """Make new, renamed and deleted files of this directory durable."""
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    def sync(fd: int) -> None:
         os.fsync(fd)
-    finally:
-        os.close(fd)
+
+    def fsync_directory(path: Path) -> None:
+        """Windows has no documented call for this. Renames are written through instead."""
+
+    def link_into_place(unfinished: Path, path: Path) -> None:
+        windows.move_file(unfinished, path, replace=False)
+
+    def _replace(unfinished: Path, path: Path) -> None:
+        """Windows cannot replace a file while a reader or a virus scanner has it open."""
+        for _ in range(IN_USE_ATTEMPTS_MAX - 1):
+            with suppress(PermissionError):
+                return windows.move_file(unfinished, path, replace=True)
+            time.sleep(IN_USE_PAUSE_S)
+        return windows.move_file(unfinished, path, replace=True)
+
+else:
+    import fcntl
+
+    def sync(fd: int) -> None:
+        """Make a file durable, with its length."""
+        # On macOS, fsync does not flush the drive's own cache.
+        full_sync = getattr(fcntl, "F_FULLFSYNC", None)
+        if full_sync is None:
+            os.fsync(fd)
+        else:
+            fcntl.fcntl(fd, full_sync)
+
+    def fsync_directory(path: Path) -> None:
+        """Make new, renamed and deleted files of this directory durable."""
+        fd = open_file(path, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            sync(fd)
+        finally:
+            os.close(fd)
+
+    def link_into_place(unfinished: Path, path: Path) -> None:
+        """Give a file the name `path`, or raise FileExistsError. The caller deletes `unfinished` if it is still there."""
+        os.link(unfinished, path)
+
+    def _replace(unfinished: Path, path: Path) -> None:
+        unfinished.rename(path)

@@ -2,6 +2,8 @@
 
 CLOCK_BOOTTIME counts the time in suspend, and nobody can set it. CLOCK_MONOTONIC stops during suspend, so a lease that it measures could
 be valid for an hour too long. asyncio's loop.time() uses CLOCK_MONOTONIC.
+
+On macOS the clock that counts sleep is CLOCK_MONOTONIC_RAW, and on Windows it is the performance counter.
 """
 
 from __future__ import annotations
@@ -9,8 +11,8 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
-import select
 import struct
+import sys
 import threading
 import time
 from collections.abc import Callable, Hashable
@@ -22,33 +24,49 @@ from typing import Final
 
 from incumbent.errors import Unsupported
 from incumbent.ports import Clock
+from incumbent.system import linux
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
-_CLOCK_ID: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+if sys.platform == "win32":
+    _CLOCK_NAME: Final[str] = "QueryPerformanceCounter"
+elif sys.platform == "darwin":
+    _CLOCK_NAME: Final[str] = "CLOCK_MONOTONIC_RAW"
+    _CLOCK_ID: Final[int] = time.CLOCK_MONOTONIC_RAW
+else:
+    _CLOCK_NAME: Final[str] = "CLOCK_BOOTTIME" if hasattr(time, "CLOCK_BOOTTIME") else ""
+    _CLOCK_ID: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 _CLOCK_BOOTTIME: Final = 7  # linux/time.h
 _TFD_TIMER_ABSTIME: Final = 1
-_TFD_CLOEXEC: Final = os.O_CLOEXEC
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 COARSE_SLEEP_S: Final = 0.01
 """How often to look at the deadlines when the file descriptors are closed."""
+SHORT_WAIT_S: Final = 0.1
+"""The longest wait for a deadline without a kernel timer: timeouts do not count the time in suspend."""
 
 
 class BoottimeClock:
     """Nanoseconds since boot. They include the time in suspend, where the platform can count it."""
 
-    counts_suspend: Final[bool] = hasattr(time, "CLOCK_BOOTTIME")
+    counts_suspend: Final[bool] = bool(_CLOCK_NAME)
 
     def __init__(self) -> None:
         # Bound directly, without a Python function in between: a leader asks for the time before every action.
-        self.now_ns: Final = partial(time.clock_gettime_ns, _CLOCK_ID)
+        self.now_ns: Final = _clock_reader()
 
     def describe(self) -> str:
         """Describes the clock in one sentence, for an operator."""
         if self.counts_suspend:
-            return "clock: CLOCK_BOOTTIME, counts suspend"
+            return f"clock: {_CLOCK_NAME}, counts suspend"
         return "clock: CLOCK_MONOTONIC; it may stand still in suspend, so after one only the fencing token protects"
+
+
+def _clock_reader() -> Callable[[], int]:
+    if sys.platform == "win32":
+        return time.perf_counter_ns
+    else:
+        return partial(time.clock_gettime_ns, _CLOCK_ID)
 
 
 def wall_ms() -> int:
@@ -73,14 +91,14 @@ class TimerFd:
     """A kernel timer on CLOCK_BOOTTIME as a file descriptor: timerfd_create(2). Python has it from 3.13 on."""
 
     def __init__(self) -> None:
-        self._libc = ctypes.CDLL(None, use_errno=True)
-        self.fd: int = self._libc.timerfd_create(_CLOCK_BOOTTIME, _TFD_CLOEXEC)
+        self._libc = linux.c_library()
+        self.fd: int = self._libc.timerfd_create(_CLOCK_BOOTTIME, linux.os.O_CLOEXEC)
         if self.fd < 0:
             raise OSError(ctypes.get_errno(), "timerfd_create")
 
     def arm(self, wait_ns: int | None) -> None:
         """Become readable after that time, with suspend included. None: never."""
-        at_ns = 0 if wait_ns is None else time.clock_gettime_ns(_CLOCK_BOOTTIME) + wait_ns
+        at_ns = 0 if wait_ns is None else linux.time.clock_gettime_ns(_CLOCK_BOOTTIME) + wait_ns
         seconds, nanoseconds = divmod(at_ns, 1_000_000_000)
         spec = struct.pack("@llll", 0, 0, seconds, nanoseconds)
         if self._libc.timerfd_settime(self.fd, _TFD_TIMER_ABSTIME, spec, None) < 0:
@@ -105,10 +123,12 @@ class Deadlines:
         self._order = count()
         self._closed = False
         self._pid = os.getpid()
-        self._wake_read, self._wake_write = os.pipe()
-        os.set_blocking(self._wake_write, False)
-        os.set_blocking(self._wake_read, False)
         self._timer = _timer_or_none()
+        self._changed = threading.Event()  # wakes the thread where there is no timer
+        if self._timer is not None:
+            self._wake_read, self._wake_write = os.pipe()
+            linux.os.set_blocking(self._wake_write, False)
+            linux.os.set_blocking(self._wake_read, False)
         self._without_descriptors = False
         self._thread = threading.Thread(target=self._run, name="incumbent-deadlines", daemon=True)
         self._thread.start()
@@ -158,6 +178,9 @@ class Deadlines:
 
     def _wake(self) -> None:
         """Call it with the lock held: the thread closes the descriptor under the lock, and another file could get its number."""
+        if self._timer is None:
+            self._changed.set()
+            return
         try:
             os.write(self._wake_write, b"\0")
         except OSError:
@@ -198,36 +221,36 @@ class Deadlines:
             if not due and not self._closed:
                 self._sleep(next_ns)
         with self._lock:
-            if not self._without_descriptors:
+            if self._timer is not None and not self._without_descriptors:
                 os.close(self._wake_read)
                 os.close(self._wake_write)
-                if self._timer is not None:
-                    self._timer.close()
+                self._timer.close()
 
     def _sleep(self, until_ns: int | None) -> None:
         """Wait until the deadline or a change. It may return too early."""
+        if self._timer is None:
+            wait_s = None if until_ns is None else min(SHORT_WAIT_S, (until_ns - self._clock.now_ns()) / 1e9)
+            self._changed.wait(wait_s)
+            self._changed.clear()
+            return
         if self._without_descriptors:
             time.sleep(COARSE_SLEEP_S)
             return
         try:
-            self._poll(until_ns)
+            self._poll(self._timer, until_ns)
         except OSError as error:
             # Code of this process closed all descriptors, as daemons do. Leadership must end in time all the same.
             self._without_descriptors = True
             logger.error("deadlines are noticed up to %s s late from now on: %s", COARSE_SLEEP_S, error)
 
-    def _poll(self, until_ns: int | None) -> None:
+    def _poll(self, timer: TimerFd, until_ns: int | None) -> None:
+        select = linux.select
         poller = select.poll()  # unlike select() it accepts every descriptor number
         poller.register(self._wake_read, select.POLLIN)
-        timeout_ms: float | None = None
         # Use the distance by the given clock, which can differ from the kernel's.
-        wait_ns = None if until_ns is None else max(1, until_ns - self._clock.now_ns())
-        if self._timer is not None:
-            self._timer.arm(wait_ns)
-            poller.register(self._timer.fd, select.POLLIN)
-        elif wait_ns is not None:
-            timeout_ms = wait_ns / 1e6
-        for fd, events in poller.poll(timeout_ms):
+        timer.arm(None if until_ns is None else max(1, until_ns - self._clock.now_ns()))
+        poller.register(timer.fd, select.POLLIN)
+        for fd, events in poller.poll():
             if events & (select.POLLNVAL | select.POLLHUP | select.POLLERR):
                 raise OSError(errno.EBADF, os.strerror(errno.EBADF))
             if fd == self._wake_read:
@@ -235,9 +258,12 @@ class Deadlines:
 
 
 def _timer_or_none() -> TimerFd | None:
+    if _CLOCK_NAME != "CLOCK_BOOTTIME":
+        return None
     try:
         return TimerFd()
     except (OSError, AttributeError) as error:
-        # Without a timer on CLOCK_BOOTTIME the thread can wake too late after a suspend. A check of the lease gives the right answer even then.
-        logger.warning("no timer on CLOCK_BOOTTIME (%s): after a suspend deadlines are noticed late", error)
+        logger.warning(
+            "no timer on CLOCK_BOOTTIME (%s): deadlines are checked every %s s", error, SHORT_WAIT_S
+        )
         return None

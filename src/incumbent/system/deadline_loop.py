@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-import select
 from collections.abc import Callable
 from contextlib import suppress
 
 from incumbent.system.clock import TimerFd
+from incumbent.system.linux import select
 
 
 class DeadlineLoop:

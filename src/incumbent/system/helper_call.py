@@ -11,7 +11,8 @@ from incumbent.errors import Unsupported
 
 def call_of(module: str, *arguments: str) -> tuple[list[str], dict[str, str]]:
     """The command and the environment that run the module. Raises Unsupported."""
-    if not sys.executable or getattr(sys, "frozen", False):
+    python = interpreter()
+    if not python:
         raise Unsupported(
             "no Python interpreter is known to start another process with; only the TTL protects"
         )
@@ -19,7 +20,32 @@ def call_of(module: str, *arguments: str) -> tuple[list[str], dict[str, str]]:
     paths = [str(Path(path).absolute()) for path in sys.path if path]
     mark, _, own = helper_mark().partition("=")
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(paths), mark: own}
-    return [sys.executable, "-P", "-m", module, *arguments], environment
+    if sys.platform == "win32" and python != sys.executable:
+        environment["__PYVENV_LAUNCHER__"] = sys.executable  # keeps the virtual environment
+    return [python, "-P", "-m", module, *arguments], environment
+
+
+def interpreter() -> str:
+    """The program that runs this Python. "" if there is none, as in a frozen program."""
+    if not sys.executable or getattr(sys, "frozen", False):
+        return ""
+    if "python" not in Path(sys.executable).name.lower():
+        return _installed_interpreter()
+    if sys.platform == "win32":
+        # In a virtual environment sys.executable only launches the interpreter, which then has another pid.
+        return str(getattr(sys, "_base_executable", sys.executable))
+    else:
+        return sys.executable
+
+
+def _installed_interpreter() -> str:
+    """For a program that embeds Python, such as uWSGI, and puts itself into `sys.executable`."""
+    name = f"python{sys.version_info.major}.{sys.version_info.minor}{getattr(sys, 'abiflags', '')}"
+    for prefix in (sys.prefix, sys.base_prefix):
+        for path in (Path(prefix, "bin", name), Path(prefix, "python.exe")):
+            if os.access(path, os.X_OK):
+                return str(path)
+    return "" if "uwsgi" in sys.modules else sys.executable  # it may be a Python with another name
 
 
 def helper_mark() -> str:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import sys
 import threading
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -25,13 +27,27 @@ def run_interruptibly(main: Coroutine[Any, Any, T]) -> T:
         task = loop.create_task(main)
 
         def interrupt() -> None:
-            loop.remove_signal_handler(signal.SIGINT)  # a second Ctrl-C does not wait for the clean-up
+            # A second Ctrl-C does not wait for the clean-up.
+            with suppress(NotImplementedError):
+                loop.remove_signal_handler(signal.SIGINT)
+            signal.signal(signal.SIGINT, signal.default_int_handler)
             task.cancel()
 
-        loop.add_signal_handler(signal.SIGINT, interrupt)
+        call_on_signal(loop, signal.SIGINT, interrupt)
         try:
             return loop.run_until_complete(task)
         except asyncio.CancelledError:
             if task.cancelling():
                 raise KeyboardInterrupt from None
             raise
+        finally:
+            if sys.platform == "win32":  # elsewhere the loop does this when it closes
+                signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def call_on_signal(loop: asyncio.AbstractEventLoop, number: int, callback: Callable[[], object]) -> None:
+    """Like `loop.add_signal_handler`, which Windows lacks."""
+    try:
+        loop.add_signal_handler(number, callback)
+    except NotImplementedError:
+        signal.signal(number, lambda *_: loop.call_soon_threadsafe(callback))

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import re
+import struct
+import sys
 from pathlib import Path
 from typing import Final
 
 from incumbent.errors import InvalidInput
+from incumbent.system import linux
 
 MOUNTINFO: Final = Path("/proc/self/mountinfo")
 SHARED_DISKS: Final = frozenset({"gfs2", "ocfs2"})
@@ -38,6 +42,14 @@ LOCAL_FILE_SYSTEMS: Final = frozenset(
 """Local file systems without a block device, by name. Every other file system without a block device may be shared: an object store can be
 mounted under any name."""
 
+SHARED_MAGIC_NUMBERS: Final = {
+    0x6969: "nfs", 0x517B: "smb", 0xFF534D42: "cifs", 0xFE534D42: "smb2", 0x65735546: "fuse", 0x01021997: "9p",
+    0x00C36400: "ceph", 0x5346414F: "afs", 0x6B414653: "afs", 0x01161970: "gfs2", 0x7461636F: "ocfs2",
+    0x0BD00BD0: "lustre", 0x47504653: "gpfs", 0x786F4256: "vboxsf",
+}  # fmt: skip
+"""What statfs(2) reports for them on Linux."""
+STATFS_BYTES_MAX: Final = 256
+DF_TIMEOUT_S: Final = 30.0
 
 _OCTAL: Final = re.compile(r"\\([0-7]{3})")  # the escapes of mountinfo
 
@@ -59,11 +71,12 @@ def may_be_shared(kind: str) -> bool:
 
 
 def kind_of(directory: Path, mountinfo: Path = MOUNTINFO) -> str:
-    """The kind of file system that a directory is on. "" for a local disk, or on a platform that does not tell it."""
+    """The kind of file system that a directory is on. "" for a local disk."""
     try:
         text = mountinfo.read_text(errors="surrogateescape")
     except OSError:
-        return ""  # without /proc the kind is unknown, and only the locks protect
+        existing = next((path for path in (directory, *directory.parents) if path.exists()), directory)
+        return _kind_without_proc(existing)
     found, depth = "", -1
     for line in text.splitlines():
         mount, _, rest = line.partition(" - ")
@@ -74,3 +87,35 @@ def kind_of(directory: Path, mountinfo: Path = MOUNTINFO) -> str:
             # The device number 0:… means that there is no block device (proc_pid_mountinfo(5)).
             found = kind if device.startswith("0:") or kind in SHARED_DISKS else ""
     return found
+
+
+def _kind_without_proc(directory: Path) -> str:
+    if sys.platform == "win32":
+        from incumbent.system import windows
+
+        return windows.drive_kind(directory)
+    elif sys.platform == "linux":
+        return _kind_by_statfs(directory)
+    else:
+        return _kind_by_df(directory)
+
+
+def _kind_by_statfs(directory: Path) -> str:
+    import ctypes
+
+    found = ctypes.create_string_buffer(STATFS_BYTES_MAX)
+    if linux.c_library().statfs(os.fsencode(directory), found) != 0:
+        return f"unknown, because statfs fails: {os.strerror(ctypes.get_errno())}"
+    return SHARED_MAGIC_NUMBERS.get(struct.unpack_from("@L", found)[0] & 0xFFFF_FFFF, "")
+
+
+def _kind_by_df(directory: Path) -> str:
+    """`df -l` prints a heading, and a line for the directory only if its file system is local."""
+    import subprocess
+
+    command = ["/bin/df", "-P", "-l", str(directory)]
+    try:
+        listed = subprocess.run(command, capture_output=True, timeout=DF_TIMEOUT_S, check=False).stdout
+    except (OSError, subprocess.TimeoutExpired) as error:
+        return f"unknown, because df fails: {error}"
+    return "" if len(listed.splitlines()) > 1 else "df does not list it as local"

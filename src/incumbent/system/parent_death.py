@@ -6,14 +6,30 @@ import ctypes
 import os
 import signal
 import sys
+import threading
+import time
+from contextlib import suppress
 from typing import Final
 
 _PR_SET_PDEATHSIG: Final = 1  # linux/prctl.h
 
 
 def die_with(parent_pid: int) -> None:
-    """Let the kernel kill this process when its parent ends for any reason. Linux only."""
+    """End this process when its parent ends for any reason. Outside Linux, a suspended process does not notice."""
     if sys.platform == "linux":
         ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    else:
+        threading.Thread(target=_exit_after, args=(parent_pid,), name="incumbent-parent", daemon=True).start()
     if os.getppid() != parent_pid:  # it died before that
         os._exit(1)
+
+
+def _exit_after(pid: int) -> None:
+    from incumbent.system.process import process_start_ticks
+    from incumbent.system.process_watch import POLL_S, watch_process
+
+    with suppress(ProcessLookupError):
+        watch = watch_process(pid, process_start_ticks(pid) or 0)
+        while not watch.is_dead():
+            time.sleep(POLL_S)
+    os._exit(1)

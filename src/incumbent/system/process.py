@@ -3,26 +3,54 @@
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
+from typing import Final
 
 from incumbent.errors import Unsupported
 from incumbent.system.syscalls import has_pidfd, pidfd_open
 
+PID_NAMESPACE: Final = Path("/proc/self/ns/pid")
 STAT_START_TIME = 19
 """The position of starttime after the closing bracket of the command's name; see proc(5), field 22."""
 
 
-def process_start_ticks(pid: int) -> int | None:
-    """The start time of a process, in clock ticks since boot. With the pid it identifies the process within one boot.
+if sys.platform == "win32":
+    from incumbent.system import windows
 
-    None if there is no such process, or no /proc.
-    """
+    def process_start_ticks(pid: int) -> int | None:
+        try:
+            process = windows.open_process(pid)
+        except OSError:
+            return None
+        try:
+            return windows.creation_time(process)
+        finally:
+            windows.close_handle(process)
+
+else:
+
+    def process_start_ticks(pid: int) -> int | None:
+        """The start time of a process, in clock ticks since boot. With the pid it identifies the process within one boot.
+
+        None if there is no such process, or no /proc.
+        """
+        try:
+            stat = Path(f"/proc/{pid}/stat").read_bytes()  # the name of a command can hold any bytes
+        except OSError:
+            return None
+        # The name can hold blanks and brackets, so split at the last closing bracket.
+        return int(stat.rpartition(b")")[2].split()[STAT_START_TIME])
+
+
+def pid_namespace(own_ticks: int | None) -> str:
+    """Processes with the same answer mean the same process by a pid. "" if it or this process's start time is unknown."""
+    if sys.platform in ("darwin", "win32"):
+        return "pid:[1]"  # they have only one, and no namespace of Linux has this number
     try:
-        stat = Path(f"/proc/{pid}/stat").read_bytes()  # the name of a command can hold any bytes
+        return str(PID_NAMESPACE.readlink()) if own_ticks else ""
     except OSError:
-        return None
-    # The name can hold blanks and brackets, so split at the last closing bracket.
-    return int(stat.rpartition(b")")[2].split()[STAT_START_TIME])
+        return ""
 
 
 def open_pidfd(pid: int, start_ticks: int) -> int | None:

@@ -9,13 +9,11 @@ The kernel removes it after the last thread has ended, or when the process runs 
 from __future__ import annotations
 
 import ctypes
-import fcntl
-import os
-import sys
 from pathlib import Path
 from typing import Final
 
 from incumbent.errors import Unsupported
+from incumbent.system.linux import fcntl, is_linux, os
 
 _PROT_NONE: Final = 0
 _MAP_PRIVATE: Final = 2
@@ -42,7 +40,7 @@ class ProcessLock:
 
         Raises OSError if the file cannot be made, locked or mapped; Unsupported if the platform has no such mapping.
         """
-        if sys.platform != "linux":
+        if not is_linux():
             raise Unsupported("only Linux can tie a lock to a process's memory")
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         try:

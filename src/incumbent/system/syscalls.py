@@ -7,10 +7,9 @@ kernel. These functions then call the C library. They raise OSError where the sy
 from __future__ import annotations
 
 import errno
-import os
-import signal
-import sys
 from typing import Final
+
+from incumbent.system.linux import is_linux, os, signal
 
 _PIDFD_SEND_SIGNAL: Final = 424
 _PIDFD_OPEN: Final = 434
@@ -30,7 +29,7 @@ def has_pidfd() -> bool:
 
 def pidfd_open(pid: int) -> int:
     if hasattr(os, "pidfd_open"):
-        return os.pidfd_open(pid)
+        return int(os.pidfd_open(pid))
     return _call("syscall", _PIDFD_OPEN, pid, 0)
 
 
@@ -43,14 +42,14 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
 
 def memfd_create(name: str) -> int:
     if hasattr(os, "memfd_create"):
-        return os.memfd_create(name)
+        return int(os.memfd_create(name))
     return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
 
 
 def _call(name: str, *arguments: int | bytes) -> int:
     import ctypes
 
-    known = sys.platform == "linux" and not os.uname().machine.startswith(_OTHER_NUMBERS)
+    known = is_linux() and not os.uname().machine.startswith(_OTHER_NUMBERS)
     function = getattr(ctypes.CDLL(None, use_errno=True), name, None) if known else None
     if function is None:
         raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))

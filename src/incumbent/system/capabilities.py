@@ -1,0 +1,85 @@
+"""Finds out what this process can do, by trying the calls. Features and `incumbent doctor` both ask here.
+
+Each function returns the reason why something is unavailable, or "" if it works.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+from typing import Final
+
+from incumbent.errors import Unsupported
+from incumbent.system.clock import BoottimeClock, TimerFd, boot_id
+from incumbent.system.helper_call import interpreter
+from incumbent.system.process import pid_namespace, process_start_ticks
+from incumbent.system.syscalls import has_pidfd, memfd_create, pidfd_open, pidfd_send_signal
+
+_TEMPORARY: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+
+
+def why_no_proof_of_death() -> str:
+    """For the fast failover."""
+    if sys.platform not in ("darwin", "win32") and not has_pidfd():
+        return "pidfd_open is missing or forbidden (it needs Linux 5.3)"
+    return "" if pid_namespace(process_start_ticks(os.getpid())) else "/proc is not mounted"
+
+
+def why_no_guardian() -> str:
+    return why_no_proof_of_death() or _why_no_helper()
+
+
+def why_no_sleep_time() -> str:
+    """For leases that expire while the machine sleeps."""
+    return "" if BoottimeClock.counts_suspend else "this platform's clock may stop during suspend"
+
+
+def why_no_watchdog() -> str:
+    """For on_stuck="kill"."""
+    if reason := _why_not_linux() or why_no_guardian():
+        return reason
+    try:
+        TimerFd().close()
+        pidfd = pidfd_open(os.getpid())
+        try:
+            pidfd_send_signal(pidfd, 0)
+        finally:
+            os.close(pidfd)
+    except OSError as error:
+        return _unless_temporary("timerfd_create or pidfd_send_signal", error)
+    return ""
+
+
+def why_no_run() -> str:
+    """For `incumbent run`."""
+    if reason := _why_not_linux() or why_no_guardian():
+        return reason
+    try:
+        TimerFd().close()
+        os.close(memfd_create("incumbent-probe"))
+    except OSError as error:
+        return _unless_temporary("timerfd_create or memfd_create", error)
+    return ""
+
+
+def why_no_resume() -> str:
+    """For `resume=`."""
+    try:
+        boot_id()
+    except Unsupported as error:
+        return _why_not_linux() or str(error)
+    return ""
+
+
+def _why_not_linux() -> str:
+    name = {"darwin": "macOS", "win32": "Windows"}.get(sys.platform, sys.platform)
+    return "" if name == "linux" else f"it is not available on {name}"
+
+
+def _why_no_helper() -> str:
+    return "" if interpreter() else "no Python interpreter is known to start a helper process with"
+
+
+def _unless_temporary(calls: str, error: OSError) -> str:
+    return "" if error.errno in _TEMPORARY else f"{calls} fails ({os.strerror(error.errno or 0)})"
