@@ -10,6 +10,8 @@ import pytest
 from incumbent.errors import ProtocolViolation
 from incumbent.guardian.session_ender import CommandReader, ReplyWriter, SessionEnder, _until_quit_or_death
 from incumbent.guardian.wire import COMMAND_CODEC, Command, GuardianHello, Quit
+from incumbent.system.helper_link import PipeEnd
+from incumbent.system.process_watch import PidfdWatch
 
 
 class Pipes:
@@ -27,9 +29,11 @@ class Pipes:
         os.write(self.death_in, b"x")
 
     async def started(self) -> asyncio.Task[bool]:
-        sessions = SessionEnder(ReplyWriter(self.reply_in), 1.0)
+        sessions = SessionEnder(ReplyWriter(PipeEnd(self.reply_in)), 1.0)
         task = asyncio.create_task(
-            _until_quit_or_death(CommandReader(self.command_out), sessions, self.death_out)
+            _until_quit_or_death(
+                CommandReader(PipeEnd(self.command_out)), sessions, PidfdWatch(self.death_out)
+            )
         )
         await asyncio.sleep(0)
         return task

@@ -29,6 +29,7 @@ from incumbent.guardian.wire import (
     WatchSession,
 )
 from incumbent.net.framing import LENGTH_BYTES, FrameReader
+from incumbent.system.helper_link import PipeEnd
 
 COMMANDS: list[Command] = [
     GuardianHello(1, 2, 3.0),
@@ -76,7 +77,7 @@ def test_a_frame_that_is_too_long_is_refused_by_its_length() -> None:
     with os.fdopen(read, "rb"), os.fdopen(write, "wb", buffering=0) as pipe:
         pipe.write((FRAME_BYTES_MAX + 1).to_bytes(4, "big"))
         with pytest.raises(ProtocolViolation):
-            CommandReader(read).take()
+            CommandReader(PipeEnd(read)).take()
 
 
 def test_a_reference_is_not_shown() -> None:

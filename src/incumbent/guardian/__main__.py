@@ -8,8 +8,9 @@ import sys
 # Ignore the signals that tell a whole process group or service to end: Ctrl-C, a closed terminal, SIGTERM of a service
 # manager. The guarded process may die of them, and then the helper has work to do. It ends after the guarded process, never
 # before.
-for ignored in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGTSTP):
-    signal.signal(ignored, signal.SIG_IGN)
+for ignored in ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGTSTP"):
+    if hasattr(signal, ignored):
+        signal.signal(getattr(signal, ignored), signal.SIG_IGN)
 
 
 def main() -> int:
@@ -17,9 +18,11 @@ def main() -> int:
 
     from incumbent.errors import ProtocolViolation
     from incumbent.guardian.session_ender import guard
+    from incumbent.system.helper_link import link_to_parent
 
     try:
-        return asyncio.run(guard(sys.stdin.fileno(), sys.stdout.fileno()))
+        with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+            return runner.run(guard(*link_to_parent()))
     except ProtocolViolation as error:
         print(f"incumbent.guardian: {error}", file=sys.stderr)  # noqa: T201
         return 2

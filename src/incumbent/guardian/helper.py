@@ -20,6 +20,7 @@ from incumbent.guardian.wire import (
 )
 from incumbent.net.framing import FrameReader
 from incumbent.system.helper_call import call_of
+from incumbent.system.helper_link import DETACHED, linking
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -53,9 +54,11 @@ class HelperProcess:
             ) from error
         try:
             async with asyncio.timeout(START_TIMEOUT_S):
-                await helper._connect()
-                helper.send(hello)
-                await helper._until_ready()
+                protocol = asyncio.StreamReaderProtocol(helper._reader)
+                async with linking(helper._process, protocol) as (reading, helper._writer):
+                    helper._transports.append(reading)
+                    helper.send(hello)
+                    await helper._until_ready()
         except TimeoutError as error:
             helper.kill()
             raise Unsupported(
@@ -79,7 +82,10 @@ class HelperProcess:
     async def hear(self) -> Reply | None:
         """The next reply, None when the helper has ended. Raises ProtocolViolation."""
         while (body := self._frames.take()) is None:
-            data = await self._reader.read(READ_BYTES)
+            try:
+                data = await self._reader.read(READ_BYTES)
+            except ConnectionError:  # a socket is reset when its process dies
+                return None
             if not data:
                 return None
             self._frames.feed(data)
@@ -109,13 +115,6 @@ class HelperProcess:
             if pipe is not None and not self._transports:
                 pipe.close()  # otherwise its transport closes it
 
-    async def _connect(self) -> None:
-        loop = asyncio.get_running_loop()
-        protocol = asyncio.StreamReaderProtocol(self._reader)
-        reading, _ = await loop.connect_read_pipe(lambda: protocol, self._process.stdout)
-        self._transports.append(reading)
-        self._writer, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, self._process.stdin)
-
     async def _until_ready(self) -> None:
         reply = await self.hear()
         match reply:
@@ -143,4 +142,5 @@ def spawn_module(module: str, *arguments: str, pass_fds: tuple[int, ...] = ()) -
         close_fds=True,
         pass_fds=pass_fds,
         start_new_session=True,
+        creationflags=DETACHED,
     )

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from pathlib import Path
 from typing import Final
 
 from incumbent.guardian.tree_proofs import MESSAGE, TreeState
 from incumbent.system.cgroup import Cgroup
+from incumbent.system.linux import os
 
 READ_MESSAGES: Final = 1024
 LOOK_EVERY_S: Final = 0.01

@@ -1,7 +1,7 @@
 """The helper process: waits until the guarded process is dead, and then ends its sessions.
 
 Ending the session of a living process would give two leaders. So only one proof counts: the kernel reports the end of the
-process through a pidfd. The end of the command pipe proves nothing. The process may have closed the pipe, or may be replacing
+process, on Linux through a pidfd. The end of the command pipe proves nothing. The process may have closed the pipe, or may be replacing
 its program (exec). And a forked child may keep the pipe open after the process is dead.
 
 Example: a leader with a TTL of 30 s is killed. The pidfd becomes readable, the helper reads the commands that are still in
@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -42,7 +41,8 @@ from incumbent.guardian.wire import (
 )
 from incumbent.net.framing import FrameReader
 from incumbent.system.backoff import Backoff
-from incumbent.system.process import open_pidfd
+from incumbent.system.helper_link import ByteChannel
+from incumbent.system.process_watch import ProcessWatch, watch_process
 
 HELLO_TIMEOUT_S: Final = 10.0
 READ_BYTES: Final = 65536
@@ -55,9 +55,9 @@ class CommandReader:
     """Reads commands from a pipe without waiting. When the process is dead, the commands that it sent before still have to be
     read first."""
 
-    def __init__(self, fd: int) -> None:
-        os.set_blocking(fd, False)
-        self.fd = fd
+    def __init__(self, channel: ByteChannel) -> None:
+        self._channel = channel
+        self.fd = channel.fileno()
         self.ended = False
         self._frames = FrameReader(FRAME_BYTES_MAX)
 
@@ -65,7 +65,7 @@ class CommandReader:
         """All complete commands so far. Raises ProtocolViolation."""
         while not self.ended:
             try:
-                data = os.read(self.fd, READ_BYTES)
+                data = self._channel.recv(READ_BYTES)
             except BlockingIOError:
                 break
             except OSError:
@@ -78,13 +78,12 @@ class CommandReader:
 class ReplyWriter:
     """Writes replies into a pipe. A stopped or dead process does not read them: what does not fit is dropped."""
 
-    def __init__(self, fd: int) -> None:
-        os.set_blocking(fd, False)
-        self._fd = fd
+    def __init__(self, channel: ByteChannel) -> None:
+        self._channel = channel
 
     def write(self, reply: Reply) -> None:
         with suppress(OSError):
-            os.write(self._fd, REPLY_CODEC.encode(reply))
+            self._channel.send(REPLY_CODEC.encode(reply))
 
 
 @dataclass(slots=True, eq=False)
@@ -181,19 +180,19 @@ class SessionEnder:
             await watched.drop()
 
 
-async def guard(commands_fd: int, replies_fd: int) -> int:
+async def guard(incoming: ByteChannel, outgoing: ByteChannel) -> int:
     """The whole life of the helper process. Returns its exit code: 0 when every session that had to end has ended.
 
     Raises ProtocolViolation when another program than `Guardian` sends the commands.
     """
-    reader, replies = CommandReader(commands_fd), ReplyWriter(replies_fd)
+    reader, replies = CommandReader(incoming), ReplyWriter(outgoing)
     hello, rest = await _first_command(reader)
     try:
-        pidfd = open_pidfd(hello.pid, hello.start_ticks)
+        process = watch_process(hello.pid, hello.start_ticks)
     except Unsupported as error:
         replies.write(CannotGuard(str(error)))
         return 1
-    if pidfd is None:
+    except ProcessLookupError:
         replies.write(
             CannotGuard(f"process {hello.pid} is gone, and it is not known whose its sessions were")
         )
@@ -202,7 +201,7 @@ async def guard(commands_fd: int, replies_fd: int) -> int:
     proofs = None if hello.proofs_fd < 0 else ProofReader(hello.proofs_fd, hello.cgroups, hello.living)
     replies.write(GuardianReady())
     sessions.handle(rest)
-    if await _until_quit_or_death(reader, sessions, pidfd):
+    if await _until_quit_or_death(reader, sessions, process):
         return 0
     if proofs is not None and not await _proven(proofs, hello.end_timeout_s):
         return 1
@@ -241,7 +240,7 @@ async def _first_command(reader: CommandReader) -> tuple[GuardianHello, list[Com
             )
 
 
-async def _until_quit_or_death(reader: CommandReader, sessions: SessionEnder, pidfd: int) -> bool:
+async def _until_quit_or_death(reader: CommandReader, sessions: SessionEnder, process: ProcessWatch) -> bool:
     """Carry out commands until "quit" (returns True) or until the guarded process is dead (returns False)."""
     loop = asyncio.get_running_loop()
     over: asyncio.Future[bool] = loop.create_future()
@@ -254,7 +253,7 @@ async def _until_quit_or_death(reader: CommandReader, sessions: SessionEnder, pi
                 over.set_exception(error)
             return
         if reader.ended:
-            loop.remove_reader(reader.fd)  # this does not mean that the process is dead; the pidfd will tell
+            loop.remove_reader(reader.fd)  # this does not mean that the process is dead; the kernel will tell
         if sessions.quit and not over.done():
             over.set_result(True)
 
@@ -265,11 +264,10 @@ async def _until_quit_or_death(reader: CommandReader, sessions: SessionEnder, pi
             over.set_result(False)
 
     loop.add_reader(reader.fd, on_command)
-    loop.add_reader(pidfd, on_death)
+    process.call_on_death(on_death)
     try:
         on_command()
         return await over
     finally:
         loop.remove_reader(reader.fd)
-        loop.remove_reader(pidfd)
-        os.close(pidfd)
+        process.close()

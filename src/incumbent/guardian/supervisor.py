@@ -34,8 +34,8 @@ from incumbent.guardian.wire import (
     WatchSession,
 )
 from incumbent.system.backoff import Backoff
+from incumbent.system.capabilities import why_no_guardian
 from incumbent.system.process import process_start_ticks
-from incumbent.system.syscalls import has_pidfd
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -79,17 +79,16 @@ class Guardian:
         """Start the helper process, and wait until it watches this process. Call `close` in the end.
 
         `end_timeout`, in seconds, limits how long the helper tries to end sessions. With `trees`, sessions end only when these
-        process trees are dead, too. Raises Unsupported without pidfd (Linux
-        before 5.3, other systems), or when no process can be started. Then only the TTL protects.
+        process trees are dead, too. Raises Unsupported if the kernel cannot report a death, or no process can
+        be started. Then only the TTL protects.
         """
         if not (0 < end_timeout < math.inf):
             raise InvalidInput(
                 "end_timeout", f"{end_timeout!r} is not a positive number", "give seconds, above 0"
             )
-        ticks = process_start_ticks(os.getpid())
-        if not has_pidfd() or ticks is None:
-            raise Unsupported("this platform cannot report the end of a process; only the TTL protects")
-        hello = GuardianHello(os.getpid(), ticks, end_timeout)
+        if reason := why_no_guardian():
+            raise Unsupported(f"{reason}; only the TTL protects")
+        hello = GuardianHello(os.getpid(), process_start_ticks(os.getpid()) or 0, end_timeout)
         hello = _with_trees(hello, trees)
         return cls(hello, await HelperProcess.start(hello), trees)
 

@@ -10,10 +10,11 @@ is not proven. If its processes are known to be in a cgroup, the helper kills th
 
 from __future__ import annotations
 
-import os
 from enum import IntEnum
 from struct import Struct
 from typing import Final
+
+from incumbent.system.linux import os
 
 MESSAGE: Final = Struct("<Bi")
 

@@ -10,14 +10,13 @@ loop, so little can go wrong in it.
 
 from __future__ import annotations
 
-import os
-import signal
 import struct
 import sys
 from typing import Final
 
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.deadline_loop import DeadlineLoop
+from incumbent.system.linux import os, signal
 from incumbent.system.process import open_pidfd
 from incumbent.system.syscalls import pidfd_send_signal
 

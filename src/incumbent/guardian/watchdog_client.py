@@ -7,7 +7,6 @@ kills the watchdog at once. A new one is started and gets all deadlines.
 from __future__ import annotations
 
 import asyncio
-import os
 import subprocess
 import threading
 from contextlib import suppress
@@ -16,9 +15,10 @@ from typing import Final
 from incumbent.errors import Unsupported
 from incumbent.guardian.helper import START_TIMEOUT_S, spawn_module
 from incumbent.guardian.watchdog import ORDER, READY, RELEASED
+from incumbent.system.capabilities import why_no_watchdog
 from incumbent.system.fork import call_in_child
+from incumbent.system.linux import os
 from incumbent.system.process import process_start_ticks
-from incumbent.system.syscalls import has_pidfd
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -119,9 +119,11 @@ class WatchdogClient:
     # --- the watchdog's life --------------------------------------------------------------------------------------
 
     async def _start(self) -> None:
-        ticks = process_start_ticks(os.getpid())
-        if not has_pidfd() or ticks is None:
-            raise Unsupported("on_stuck='kill' needs pidfd, which this platform lacks; use 'exit'")
+        reason, ticks = why_no_watchdog(), process_start_ticks(os.getpid())
+        if reason or ticks is None:
+            raise Unsupported(
+                f"on_stuck='kill' cannot be used: {reason or 'it needs pidfd and /proc'}; use 'exit'"
+            )
         try:
             process = spawn_module("incumbent.guardian.watchdog", str(os.getpid()), str(ticks))
         except OSError as error:

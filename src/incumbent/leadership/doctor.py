@@ -20,6 +20,7 @@ from incumbent.engines.inputs import NeverUsed
 from incumbent.errors import IncumbentError, InvalidInput
 from incumbent.leadership.election import RELEASE_DELAY_S
 from incumbent.leadership.rules.lease import FRESH_PARTS, HURRY_PARTS, NS_PER_S, hold_ns
+from incumbent.system import capabilities
 from incumbent.system.clock import BoottimeClock
 
 GROUP: Final = "incumbent-doctor"
@@ -100,7 +101,7 @@ async def diagnose(
 ) -> Diagnosis:
     """Measure the engine that `open_engine` gives, and close it. If its examination found a fault, the engine is not opened.
     `write`: also measure what needs a session and a written cell. Raises what the engine raises if it cannot be used."""
-    findings = list(() if examination is None else examination.findings)
+    findings = [*(() if examination is None else examination.findings), *platform_findings()]
     if _is_faulty(findings):
         return Diagnosis(examination=examination, findings=_worst_first(findings))
     try:
@@ -122,6 +123,24 @@ async def diagnose(
         measured=measured,
         proposal=propose(measured, examination),
     )
+
+
+def platform_findings() -> list[Finding]:
+    """What this process lacks, whichever engine it uses."""
+    no_proof = capabilities.why_no_proof_of_death()
+    warning, info = Severity.WARNING, Severity.INFO
+    after_ttl = "the successor of a dead leader waits for the TTL"
+    probes = (
+        (warning, "clock-stands-in-suspend", "after a suspend only fencing tokens protect", capabilities.why_no_sleep_time()),
+        (warning, "no-proof-of-death", after_ttl, no_proof),
+        (warning, "no-guardian", f"except on local://, {after_ttl}", "" if no_proof else capabilities.why_no_guardian()),
+        (info, "no-watchdog", "on_stuck='kill' is refused", capabilities.why_no_watchdog()),
+        (info, "no-run", "`incumbent run` is refused", capabilities.why_no_run()),
+        (info, "no-resume", "resume= is refused", capabilities.why_no_resume()),
+    )  # fmt: skip
+    return [
+        Finding(severity, code, f"{effect}: {reason}") for severity, code, effect, reason in probes if reason
+    ]
 
 
 def _is_faulty(findings: Sequence[Finding]) -> bool:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from typing import Final
 
 from incumbent.run.command_tree import CommandTree
 from incumbent.run.launcher import Launcher
+from incumbent.system.linux import time
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
@@ -18,6 +17,7 @@ from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport
 from incumbent.run.tree import children, end_orphans, is_suspended
 from incumbent.system.cgroup import Cgroup
 from incumbent.system.helper_call import call_of
+from incumbent.system.linux import socket
 from incumbent.system.syscalls import memfd_create
 from incumbent.text import get_logger
 

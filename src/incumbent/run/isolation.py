@@ -7,19 +7,18 @@ and a shell has no job control.
 from __future__ import annotations
 
 import ctypes
-import os
-import signal
 import time
 from collections.abc import Iterable
 from typing import Final
 
 from incumbent.run.orders import exit_code
 from incumbent.run.tree import has_children
+from incumbent.system.linux import c_library, os, signal
 
 CLONE_NEWNS: Final = 0x00020000  # linux/sched.h
 CLONE_NEWPID: Final = 0x20000000
 MS_PRIVATE_ALL: Final = 1 << 18 | 1 << 14  # linux/mount.h: MS_PRIVATE | MS_REC
-_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+_LIBC: Final = c_library()
 
 
 def isolate_children() -> None:

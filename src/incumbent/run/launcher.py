@@ -16,22 +16,16 @@ from incumbent.run.environment import callers_environment
 from incumbent.run.options import RunOptions
 from incumbent.run.orders import TreePlan
 from incumbent.run.token_file import TOKEN_FILE, TokenFile
+from incumbent.system.capabilities import why_no_run
 from incumbent.system.cgroup import own_cgroup
-from incumbent.system.process import open_pidfd, process_start_ticks
+from incumbent.system.process import process_start_ticks
 
 
 def own_start_ticks() -> int:
     """Return this process's start time. Raises Unsupported if a watchdog could not detect its death."""
-    needs = "`incumbent run` needs Linux 5.3 or newer, with /proc and permission to call pidfd_open"
-    ticks = process_start_ticks(os.getpid())
-    if ticks is None:
-        raise Unsupported(needs)
-    try:
-        pidfd = open_pidfd(os.getpid(), ticks)
-    except Unsupported as error:
-        raise Unsupported(f"{needs}: {error.__cause__ or error}") from error
-    if pidfd is not None:
-        os.close(pidfd)
+    reason, ticks = why_no_run(), process_start_ticks(os.getpid())
+    if reason or ticks is None:
+        raise Unsupported(f"`incumbent run` needs Linux 5.3 or newer: {reason or '/proc cannot be read'}")
     return ticks
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import stat
 from pathlib import Path
@@ -10,6 +9,7 @@ from typing import Final
 
 from incumbent.run.options import EXIT_CANNOT_EXECUTE, EXIT_NOT_FOUND, EXIT_OWN_ERROR
 from incumbent.system.cgroup import can_use_cgroups
+from incumbent.system.linux import os
 
 CAP_SYS_ADMIN: Final = 21  # linux/capability.h
 STARTS_ELSEWHERE: Final = frozenset({"docker", "systemd-run", "tmux"})

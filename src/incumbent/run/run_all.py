@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import signal
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -21,6 +20,7 @@ from incumbent.run.options import EXIT_OWN_ERROR
 from incumbent.run.restarts import PAUSE_S_MAX, Restarts
 from incumbent.run.service_manager import ServiceManager
 from incumbent.run.tree import die_with_parent
+from incumbent.system.linux import signal
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 from collections.abc import Mapping
 from contextlib import suppress
+
+from incumbent.system.linux import socket
 
 
 class ServiceManager:

@@ -8,29 +8,22 @@ programs end at once at the second. The kernel says of each signal whether a pro
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
 import threading
 from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol
 
-ENDING: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT})
+from incumbent.system.linux import os, signal, signals_named
+
+ENDING: Final = signals_named("TERM", "INT", "HUP", "QUIT")
 """These can end a supervisor while COMMAND is not running."""
-GRACEFUL: Final = frozenset({signal.SIGQUIT, signal.SIGWINCH})
+GRACEFUL: Final = signals_named("QUIT", "WINCH")
 """The stop signals of nginx and Apache. Other programs keep running after them."""
-SUSPENDING: Final = frozenset({signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU})
-FROM_TERMINALS: Final = SUSPENDING | {
-    signal.SIGINT,
-    signal.SIGQUIT,
-    signal.SIGHUP,
-    signal.SIGCONT,
-    signal.SIGWINCH,
-}
-NOT_FORWARDED: Final = frozenset({
-    signal.SIGKILL, signal.SIGSTOP, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL,
-    signal.SIGSEGV, signal.SIGSYS, signal.SIGTRAP, signal.SIGPIPE, signal.SIGXCPU, signal.SIGXFSZ,
-})  # fmt: skip
+SUSPENDING: Final = signals_named("TSTP", "TTIN", "TTOU")
+FROM_TERMINALS: Final = SUSPENDING | signals_named("INT", "QUIT", "HUP", "CONT", "WINCH")
+NOT_FORWARDED: Final = signals_named(
+    "KILL", "STOP", "ABRT", "BUS", "FPE", "ILL", "SEGV", "SYS", "TRAP", "PIPE", "XCPU", "XFSZ"
+)
 """These cannot be caught, or report a fault of the process that receives them."""
 WATCHED: Final = frozenset(signal.valid_signals()) - NOT_FORWARDED
 

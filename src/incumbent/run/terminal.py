@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import os
-import termios
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
+
+from incumbent.system.linux import os, termios
 
 
 def has_terminal() -> bool:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import errno
-import fcntl
-import os
 import stat
 import tempfile
 from contextlib import suppress
@@ -13,6 +11,7 @@ from typing import Final
 
 from incumbent.errors import InvalidInput
 from incumbent.system.atomic_file import write_atomically
+from incumbent.system.linux import fcntl, os
 
 TOKEN_FILE: Final = "INCUMBENT_TOKEN_FILE"  # noqa: S105  - a variable's name
 

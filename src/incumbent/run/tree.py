@@ -7,25 +7,25 @@ double forks hide nothing, and "no child is left" proves that the whole tree is 
 from __future__ import annotations
 
 import ctypes
-import os
-import signal
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from incumbent.system.helper_call import helper_mark
+from incumbent.system.linux import c_library, os, signal
+from incumbent.system.process_control import KILL
 
 PR_SET_PDEATHSIG: Final = 1  # linux/prctl.h
 PR_SET_CHILD_SUBREAPER: Final = 36
-_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+_LIBC: Final = c_library()
 
 
 def become_subreaper() -> None:
     _prctl(PR_SET_CHILD_SUBREAPER, 1)
 
 
-def die_with_parent(parent: int, number: int = signal.SIGKILL) -> None:
+def die_with_parent(parent: int, number: int = KILL) -> None:
     """Have the kernel send this process a signal when the thread that forked it ends. Call it after the fork."""
     _prctl(PR_SET_PDEATHSIG, number)
     if os.getppid() != parent:

@@ -6,9 +6,7 @@ What takes time is done by then. For example, the first process that joins a cgr
 from __future__ import annotations
 
 import errno
-import os
 import shutil
-import signal
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
@@ -19,6 +17,7 @@ from incumbent.run.isolation import become_command
 from incumbent.run.orders import TreePlan
 from incumbent.run.tree import die_with_parent
 from incumbent.system.cgroup import Cgroup
+from incumbent.system.linux import os, signal
 
 OOM_SCORE_ADDED: Final = 100
 """When memory runs out, the kernel prefers COMMAND by so much to its watchdog."""
@@ -112,10 +111,10 @@ class WaitingCommand:
                 environment["LISTEN_PID"] = str(os.getpid())
                 environment.pop("LISTEN_PIDFDID", None)
         try:
-            os.execvpe(command[0], command, environment)  # noqa: S606  - COMMAND is what the user wants
+            os.execvpe(command[0], command, environment)
         except OSError as error:
             if error.errno != errno.ENOEXEC:
                 raise
             # A script whose first line names no interpreter: as C's execvp, and so every shell and wrapper, does it.
             script = shutil.which(command[0]) or command[0]
-            os.execve("/bin/sh", ["sh", script, *command[1:]], environment)  # noqa: S606
+            os.execve("/bin/sh", ["sh", script, *command[1:]], environment)

@@ -9,9 +9,6 @@ It runs for one tree, or for one after the other. While the supervisor waits to 
 
 from __future__ import annotations
 
-import os
-import select
-import signal
 import socket
 import sys
 from contextlib import suppress
@@ -26,11 +23,10 @@ from incumbent.run.waiting_command import WaitingCommand
 from incumbent.system.cgroup import Cgroup
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.deadline_loop import DeadlineLoop
+from incumbent.system.linux import os, select, signal, signals_named
 from incumbent.system.process import open_pidfd
 
-NOT_FOR_US: Final = (
-    signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
-)  # fmt: skip
+NOT_FOR_US: Final = signals_named("INT", "TERM", "HUP", "QUIT", "TSTP", "TTIN", "TTOU")
 """Signals to a whole process group or terminal. The watchdog ends after the tree, never before."""
 KILL_AGAIN_NS: Final = 10_000_000
 """A process may fork while the tree is being killed, so SIGKILL is repeated until no process is left."""

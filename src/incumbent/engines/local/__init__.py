@@ -4,13 +4,14 @@
 
 With `detect_death=no` the death of a process does not end its sessions: for a supervisor whose work may outlive it.
 
-SQLite stores the state, datagrams wake waiting processes, and a pidfd tells when the leader's process has died. The database
+SQLite stores the state, datagrams wake waiting processes, and the kernel tells when the leader's process has died. The database
 records the boot in which it was used: sessions of an earlier boot are over, because all their processes are dead.
 """
 
 from __future__ import annotations
 
-from pathlib import Path
+import os
+from pathlib import Path, PureWindowsPath
 from typing import NamedTuple
 
 from incumbent.engines.api import Engine
@@ -76,4 +77,6 @@ def read_settings(url: str | EngineUrl) -> LocalSettings:
             "url", "detect_death is neither yes nor no", "write detect_death=no, or leave it out"
         )
     detect_death = parsed.options.get("detect_death") != "no"
-    return LocalSettings(Path(parsed.path), parsed.seconds("busy_timeout", 5.0), detect_death)
+    has_drive = PureWindowsPath(parsed.path[1:]).is_absolute() and os.name == "nt"
+    directory = Path(parsed.path[1:] if has_drive else parsed.path)
+    return LocalSettings(directory, parsed.seconds("busy_timeout", 5.0), detect_death)

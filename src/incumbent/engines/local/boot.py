@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -9,6 +10,8 @@ from typing import Final
 from incumbent.system.clock import boot_id
 
 TIME_NAMESPACE: Final = Path("/proc/self/ns/time")
+UNKNOWN_BOOT: Final = "unknown"
+"""The id of every boot on macOS and Windows. See `LocalStore.settle` for what replaces it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +22,8 @@ class Boot:
 
 def this_boot() -> Boot:
     """Raises Unsupported if the kernel does not identify the boot: times of another boot would look like times of this one."""
+    if sys.platform in ("darwin", "win32"):
+        return Boot(UNKNOWN_BOOT, "")
     try:
         namespace = str(TIME_NAMESPACE.readlink())
     except OSError:

@@ -28,7 +28,9 @@ from incumbent.engines.inputs import NeverUsed
 from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.schema import APPLICATION_ID, FORMAT, SCHEMA
 from incumbent.errors import EngineUnavailable, InvalidInput, StorageCorrupt
+from incumbent.system.atomic_file import fsync_directory, link_into_place
 from incumbent.system.mounts import MOUNTINFO, refuse_network_file_system
+from incumbent.system.ownership import access_of, is_superuser
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -80,21 +82,20 @@ def prepare_directory(directory: Path, *, mountinfo: Path = MOUNTINFO, make: boo
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
         elif not real.exists():
             return real
-        status = real.stat()
+        access = access_of(real)
     except FileExistsError as error:
         raise InvalidInput("url", f"{real} is not a directory", "name a directory") from error
     except OSError as error:
         raise InvalidInput(
             "url", f"{real} cannot be used: {error.strerror}", "name a writable one"
         ) from error
-    if status.st_uid not in (os.geteuid(), 0) and os.geteuid() != 0:
+    if not access.is_trusted and not is_superuser():
         raise InvalidInput("url", f"{real} belongs to another user", "name a directory of this user's")
-    if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+    if access.others_may_write:
         own = f"name a directory of its own, {real / 'incumbent'} for example"
-        # Directories such as /tmp are shared on purpose: chmod 700 would lock all other users out.
-        private = not status.st_mode & stat.S_ISVTX and status.st_uid == os.geteuid() and _is_ours(real)
+        private = access.protecting_command and _is_ours(real)
         raise InvalidInput(
-            "url", f"other users may write to {real}", f"run: chmod 700 {real}" if private else own
+            "url", f"other users may write to {real}", f"run: {access.protecting_command}" if private else own
         )
     refuse_foreign_database(real / DATABASE)
     return real
@@ -139,11 +140,11 @@ def refuse_directory_of_others(directory: Path) -> None:
     `prepare_directory` refuses it too, except for root: an operator who is root may look at the elections of any service, and
     change them. Only a candidate must not depend on another user.
     """
-    owner = directory.stat().st_uid
-    if owner not in (os.geteuid(), 0):
+    access = access_of(directory)
+    if not access.is_trusted:
         raise InvalidInput(
             "url",
-            f"user {owner} owns {directory}, and could decide who leads",
+            f"user {access.owner} owns {directory}, and could decide who leads",
             "run this process as that user, or name a directory that root owns",
         )
 
@@ -191,6 +192,7 @@ def create_database(directory: Path, holder: HolderProcess) -> None:
     try:
         with closing(sqlite3.connect(made, isolation_level=None)) as connection:
             connection.execute("PRAGMA synchronous = EXTRA")
+            connection.execute("PRAGMA fullfsync = ON")
             connection.execute(f"PRAGMA application_id = {APPLICATION_ID}")
             connection.execute(f"PRAGMA user_version = {FORMAT}")
             connection.executescript(SCHEMA)
@@ -199,14 +201,14 @@ def create_database(directory: Path, holder: HolderProcess) -> None:
                 (secrets.token_bytes(16), revision, revision),
             )
             connection.execute("PRAGMA journal_mode = WAL")
-        os.link(made, final)
+        link_into_place(made, final)
     except FileExistsError:
         return  # another process was faster
     except FileNotFoundError as error:
         raise EngineUnavailable(f"{directory} was deleted while its database was made") from error
     finally:
         made.unlink(missing_ok=True)
-    _sync(directory)
+    fsync_directory(directory)
 
 
 def sweep_unfinished(directory: Path, here: str) -> None:
@@ -229,6 +231,7 @@ def connect_database(directory: Path, busy_timeout_s: float) -> sqlite3.Connecti
     )  # fmt: skip
     try:
         connection.execute("PRAGMA synchronous = FULL")
+        connection.execute("PRAGMA fullfsync = ON")  # on macOS, fsync stops at the drive's cache
         connection.execute("PRAGMA trusted_schema = OFF")
         findings = [row[0] for row in connection.execute("PRAGMA quick_check(1)")]
     except sqlite3.Error:
@@ -272,11 +275,3 @@ def _tag(holder: HolderProcess) -> str:
 
 def _namespace_from(digits: str) -> str:
     return "" if digits == "0" else f"pid:[{digits}]"
-
-
-def _sync(directory: Path) -> None:
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)

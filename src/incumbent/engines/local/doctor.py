@@ -1,4 +1,4 @@
-"""Examines a local directory for `incumbent doctor`: SQLite, disk, and what the platform supports."""
+"""Examines a local directory for `incumbent doctor`: SQLite and the disk."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from incumbent.engines.local import look, read_settings
 from incumbent.engines.local.boot import this_boot
 from incumbent.engines.local.directory import is_used, nearest, prepare_directory
 from incumbent.system.clock import BoottimeClock
-from incumbent.system.syscalls import has_pidfd
 
 FREE_BYTES_LOW: Final = 100 * 1024 * 1024
 
@@ -28,22 +27,6 @@ async def examine(url: str) -> Examination:
         await asyncio.to_thread(prepare_directory, directory, make=False)
     clock = BoottimeClock()
     findings: list[Finding] = []
-    if not clock.counts_suspend:
-        findings.append(
-            Finding(
-                Severity.WARNING,
-                "clock-stands-in-suspend",
-                "this platform's clock may stop during suspend: after a suspend only fencing tokens protect",
-            )
-        )
-    if not has_pidfd():
-        findings.append(
-            Finding(
-                Severity.WARNING,
-                "no-proof-of-death",
-                "no pidfd on this platform: the successor of a dead leader waits for the TTL",
-            )
-        )
     free = (await asyncio.to_thread(shutil.disk_usage, nearest(directory))).free
     if free < FREE_BYTES_LOW:
         findings.append(

@@ -9,16 +9,13 @@ another start time. An unreadable start time, as with /proc mounted with hidepid
 
 from __future__ import annotations
 
-import errno
 import os
-import select
+from contextlib import closing
 from dataclasses import dataclass
-from pathlib import Path
 
-from incumbent.system.process import process_start_ticks
-from incumbent.system.syscalls import has_pidfd, pidfd_open
-
-NAMESPACE = Path("/proc/self/ns/pid")
+from incumbent.errors import Unsupported
+from incumbent.system.process import open_pidfd, pid_namespace, process_start_ticks
+from incumbent.system.process_watch import ProcessWatch, watch_process
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,49 +32,40 @@ class HolderProcess:
 
     @classmethod
     def this_process(cls) -> HolderProcess:
-        try:
-            namespace = str(NAMESPACE.readlink())
-        except OSError:
-            namespace = ""
         ticks = process_start_ticks(os.getpid())
-        return cls(os.getpid(), ticks or 0, namespace if ticks else "")
+        return cls(os.getpid(), ticks or 0, pid_namespace(ticks))
 
-    def open_pidfd(self, here: str) -> int | None:
-        """A file descriptor that becomes readable when this process dies. The caller closes it.
+    def watch(self, here: str) -> ProcessWatch | None:
+        """A watch of this process, which the caller closes. Raises ProcessLookupError if the process is gone.
 
         `here` is the caller's pid namespace. None: the process cannot be watched from there.
-        Raises ProcessLookupError if the process is dead.
         """
-        if not self.namespace or self.namespace != here or not has_pidfd():
+        if not self.namespace or self.namespace != here:
             return None
         try:
-            pidfd = pidfd_open(self.pid)
-        except ProcessLookupError:
-            raise
-        except OSError as error:
-            if error.errno in (errno.EINVAL, errno.ENOENT):
-                # The number now belongs to a thread of another process, so the holder is dead.
-                raise ProcessLookupError(errno.ESRCH, "the pid was reused") from error
+            return watch_process(self.pid, self.start_ticks)
+        except Unsupported:
             return None  # no free descriptor, or a kernel without pidfd
-        ticks = process_start_ticks(
-            self.pid
-        )  # read after opening: while the pidfd is open, the pid is not reused
-        if ticks is not None and ticks != self.start_ticks:
-            os.close(pidfd)
-            raise ProcessLookupError(errno.ESRCH, "the pid was reused")
+
+    def open_pidfd(self, here: str) -> int | None:
+        """As `watch`, but a descriptor that becomes readable when this process dies."""
+        if not self.namespace or self.namespace != here:
+            return None
+        try:
+            pidfd = open_pidfd(self.pid, self.start_ticks)
+        except Unsupported:
+            return None
+        if pidfd is None:
+            raise ProcessLookupError
         return pidfd
 
     def is_dead(self, here: str) -> bool:
         """Whether the kernel proves that the process is dead."""
         try:
-            pidfd = self.open_pidfd(here)
+            watch = self.watch(here)
         except ProcessLookupError:
             return True
-        if pidfd is None:
+        if watch is None:
             return False
-        try:
-            poller = select.poll()
-            poller.register(pidfd, select.POLLIN)
-            return bool(poller.poll(0))
-        finally:
-            os.close(pidfd)
+        with closing(watch):
+            return watch.is_dead()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from pathlib import PurePath
 from typing import Final
 
 from incumbent.engines.reference import body, not_a_reference, prefix
@@ -25,7 +26,7 @@ class LocalReference:
         """Raises InvalidInput(field="ref")."""
         found = body(ref, SCHEME)
         directory = found[2 * _ID_BYTES :].decode(errors="surrogateescape")
-        if not directory.startswith("/"):
+        if not PurePath(directory).is_absolute():
             raise not_a_reference(SCHEME)
         return cls(found[:_ID_BYTES], found[_ID_BYTES : 2 * _ID_BYTES], directory)
 

@@ -7,16 +7,14 @@ after our change. A datagram also names the groups that changed, so that their w
 from __future__ import annotations
 
 import errno
-import os
-import secrets
 import socket
 import struct
 import zlib
 from collections.abc import Collection, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from incumbent.system.datagrams import DatagramDirectory, open_datagrams
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -36,47 +34,33 @@ _MESSAGE_BYTES_MAX: Final = _REVISION.size + GROUPS_MAX * _GROUP.size
 
 
 class WakeupSender:
-    """Writes to all wake-up sockets of a directory. Addresses use /proc/self/fd, because the path of a socket has at most 107 bytes."""
+    """Writes to all wake-up sockets of a directory."""
 
     def __init__(self, directory: Path) -> None:
         directory.mkdir(mode=0o700, exist_ok=True)
-        self._directory_fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        self._sender = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        self._sender.setblocking(False)
+        self._directory = open_datagrams(directory)
 
     def bind(self) -> WakeupSocket:
         """Create a socket for this process. It receives every datagram that is sent after this returns."""
-        name = f"{os.getpid()}-{secrets.token_hex(8)}"
-        box = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        box.setblocking(False)
-        box.bind(self._address(name))
-        return WakeupSocket(box, name, self._directory_fd)
+        return WakeupSocket(*self._directory.bind(), self._directory)
 
     def wake_all(self, revision: int, groups: Collection[str]) -> None:
         """Tell all processes that these groups changed at that revision. Removes the sockets of dead processes."""
         named = (_GROUP.pack(mark_of(group)) for group, _ in zip(groups, range(GROUPS_MAX), strict=False))
         message = _REVISION.pack(revision) + b"".join(named)
-        for name in os.listdir(self._directory_fd):  # noqa: PTH208  - a path has no descriptor
+        for name in self._directory.names():
             try:
-                self._sender.sendto(message, self._address(name))
+                self._directory.send(name, message)
             except OSError as error:
                 if error.errno in _DEAD:
-                    self._remove(name)
+                    self._directory.remove(name)
                 elif error.errno not in (*_GONE, *_FULL):
                     logger.warning(
                         "cannot wake %s: %s; that process notices the change a few seconds later", name, error
                     )
 
     def close(self) -> None:
-        self._sender.close()
-        os.close(self._directory_fd)
-
-    def _address(self, name: str) -> str:
-        return f"/proc/self/fd/{self._directory_fd}/{name}"
-
-    def _remove(self, name: str) -> None:
-        with suppress(FileNotFoundError):  # another process removed it
-            os.unlink(name, dir_fd=self._directory_fd)
+        self._directory.close()
 
 
 def mark_of(group: str) -> int:
@@ -87,10 +71,11 @@ def mark_of(group: str) -> int:
 class WakeupSocket:
     """The wake-up socket of this process."""
 
-    def __init__(self, box: socket.socket, name: str, directory_fd: int) -> None:
+    def __init__(self, box: socket.socket, name: str, directory: DatagramDirectory) -> None:
         self._box = box
         self._name = name
-        self._directory_fd = os.dup(directory_fd)
+        self._prefix = directory.prefix_of(name)
+        self._directory = directory.copy()
 
     def fileno(self) -> int:
         return self._box.fileno()
@@ -100,9 +85,12 @@ class WakeupSocket:
         found: dict[int, int] = {}
         for _ in range(MESSAGES_READ_MAX):
             try:
-                message = self._box.recv(_MESSAGE_BYTES_MAX)
+                datagram = self._box.recv(len(self._prefix) + _MESSAGE_BYTES_MAX)
             except BlockingIOError:
                 break
+            except OSError:  # Windows reports a datagram that is too long, and drops it
+                continue
+            message = datagram[len(self._prefix) :] if datagram.startswith(self._prefix) else b""
             if len(message) % _GROUP.size or len(message) < _REVISION.size:
                 continue  # not from this engine: it wakes, and names no group
             (revision,) = _REVISION.unpack_from(message)
@@ -112,6 +100,5 @@ class WakeupSocket:
 
     def close(self) -> None:
         self._box.close()
-        with suppress(FileNotFoundError):  # the directory was deleted under us
-            os.unlink(self._name, dir_fd=self._directory_fd)
-        os.close(self._directory_fd)
+        self._directory.remove(self._name)
+        self._directory.close()
