@@ -127,8 +127,8 @@ DISKS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "what a start reads is believed before it is synced",
         FILES,
-        '    """\n    sync(fd)\n    if hasattr',
-        '    """\n    if hasattr',
+        '    """\n    sync(fd)\n    drop_cached',
+        '    """\n    drop_cached',
         (ON_DISK,),
         promises=("P51",),
     ),

@@ -122,9 +122,9 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a pid alone names a process",
-        "engines/local/holder.py",
-        "        if ticks is not None and ticks != self.start_ticks:",
-        "        if False:",
+        "system/process_watch.py",
+        "    if ticks is not None and ticks != start_ticks:",
+        "    if False:",
         (suite(LOCAL_PROCESSES),),
         promises=("P50",),
     ),

@@ -95,7 +95,7 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the data of a file is not synced before it is put in place",
         FILES,
-        "            os.fsync(self._fd)\n",
+        "            sync(self._fd)\n",
         "            pass\n",
         OF_FILES,
     ),
@@ -117,7 +117,7 @@ FENCES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "writers of a file share its lock",
-        FILE_LOCK,
+        "system/open_files.py",
         "fcntl.LOCK_EX | fcntl.LOCK_NB",
         "fcntl.LOCK_SH | fcntl.LOCK_NB",
         OF_FILES,

@@ -60,8 +60,8 @@ POSTGRES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a forked process writes a fenced SQLite database without its locks",
         "fencing/sqlite.py",
-        "        take_inherited_locks(self._path)\n",
-        "",
+        "take_inherited_locks(self._path)",
+        "pass",
         (
             suite(
                 "tests/fencing/test_sqlite.py::test_a_forked_process_loses_no_write_when_another_one_closes_the_database"
