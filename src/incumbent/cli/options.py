@@ -53,6 +53,12 @@ def find_url(given: str | None) -> str:
     return url
 
 
+def url_reader(given: str | None) -> Callable[[], str] | None:
+    """A function that reads the URL again, if it comes from a regular file. A pipe can be read only once."""
+    url = given or os.environ.get(URL_VARIABLE, "")
+    return (lambda: find_url(url)) if url.startswith("@") and Path(url[1:]).is_file() else None
+
+
 def _text(_: str, value: Any) -> Any:
     return value
 

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from incumbent.cli.options import find_url, parse_address
+from incumbent.cli.options import find_url, parse_address, url_reader
 from incumbent.engines.inputs import check_name, check_ttl
 from incumbent.engines.registry import check_url
 from incumbent.errors import IncumbentError, InvalidInput
@@ -26,6 +26,7 @@ from incumbent.run.options import EXIT_OWN_ERROR, RunOptions
 from incumbent.run.refusal import STARTS_ELSEWHERE, can_isolate, refusal
 from incumbent.run.run_all import Entries, Supervisors
 from incumbent.run.token_file import TokenFile
+from incumbent.run.url_source import UrlSource
 from incumbent.text import get_logger, one_line
 
 logger = get_logger("incumbent.run")
@@ -50,7 +51,9 @@ def _run_one(arguments: argparse.Namespace) -> int:
     inherited = _inherited()
     if arguments.election is None:  # one word is the election, and the URL is in the environment
         arguments.url, arguments.election = None, arguments.url
-    options = _validated(arguments.url or os.environ.get(PRIVATE_URL), arguments)
+    given = arguments.url or os.environ.get(PRIVATE_URL)
+    options = _validated(given, arguments)
+    source = UrlSource(options.url, url_reader(given))
     refused = refusal(options.command[0])
     if refused is not None:
         code, why = refused
@@ -62,7 +65,7 @@ def _run_one(arguments: argparse.Namespace) -> int:
     if arguments.health_start is not None and options.health is None:
         logger.warning("--health-start has no effect without --health")
     with closing(TokenFile(options.token_file)) as token_file:
-        return asyncio.run(_supervise(options, token_file, inherited))
+        return asyncio.run(_supervise(options, source, token_file, inherited))
 
 
 def _run_all(arguments: argparse.Namespace) -> int:
@@ -112,10 +115,12 @@ def _check_bind(host: str, port: int) -> None:
         raise InvalidInput("--http", f"cannot be bound: {error.strerror}", "use a free address") from error
 
 
-async def _supervise(options: RunOptions, token_file: TokenFile, inherited: list[int]) -> int:
+async def _supervise(
+    options: RunOptions, source: UrlSource, token_file: TokenFile, inherited: list[int]
+) -> int:
     from incumbent.run.supervisor import Supervisor
 
-    return await Supervisor(options, Launcher(options, token_file, inherited)).run()
+    return await Supervisor(options, Launcher(options, token_file, inherited), source).run()
 
 
 def _http(text: str | None) -> tuple[str, int] | None:

@@ -7,18 +7,20 @@ import errno
 import os
 import signal
 import time
-from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
+from collections.abc import AsyncIterator
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-from incumbent.errors import EngineUnavailable, LeadershipLost
+from incumbent.errors import EngineUnavailable, LeadershipLost, NotAllowed
+from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.campaign.candidate import BehindAnother
 from incumbent.leadership.campaign.run import WaitingWork
 from incumbent.leadership.campaign.wait_limit import WaitLimit
 from incumbent.leadership.connect import Cluster, connect_supervisor, context_of
 from incumbent.leadership.election import Election
-from incumbent.leadership.rules.lease import RELEASED
+from incumbent.leadership.rules.lease import RELEASED, Reason
 from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.supervision.options import PROBE_PARTS
 from incumbent.leadership.support.engine_status import RetryReport, in_words
@@ -34,9 +36,11 @@ from incumbent.run.restarts import Restarts
 from incumbent.run.service_manager import ServiceManager
 from incumbent.run.terminal import SavedTerminal, has_terminal
 from incumbent.run.tree import become_subreaper, reap_orphans
+from incumbent.run.url_source import UrlSource
 from incumbent.server.board import Board
 from incumbent.server.http import TEXT, PageAnswer, StatusServer
 from incumbent.server.terms import pages
+from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")
@@ -47,6 +51,8 @@ ONCE_PER_ANSWER_S_MAX: Final = 30.0
 """Longer, because giving up loses a whole period, and hosts are busiest when cron fires."""
 SUSPENDS_WITHIN_S: Final = 5.0
 STAND_AGAIN_S: Final = 1.0
+RECONNECT_S_MAX: Final = 8.0
+URL_LOOK_S: Final = 0.5
 HEALTH_LIMIT: Final = 0.9
 """The health command is killed before `leadership` stops waiting for it, so that the log has its exit code."""
 
@@ -74,7 +80,10 @@ class TimeToLive:
 class Supervisor:
     """Runs one COMMAND for one election. `run` returns the exit code."""
 
-    def __init__(self, options: RunOptions, launcher: Launcher) -> None:
+    def __init__(self, options: RunOptions, launcher: Launcher, source: UrlSource) -> None:
+        self._source = source
+        self._url = source.url  # of the present connection
+        self._url_changed = False  # the first connection was given up for a new URL
         self._options = options
         self._launcher = launcher
         self._token_file = launcher.token_file
@@ -211,39 +220,79 @@ class Supervisor:
                 )
             stack.callback(self._close_tree)
             await self._prepare()
-            cluster = self._cluster = await self._connected(stack)
-            election = self._election(cluster, await self._prepared_health(stack))
-            if options.once_per is not None:
-                self._once_per = OncePer(
-                    context_of(cluster),
-                    options.election,
-                    period=options.once_per,
-                    started=self._started,
-                    wall=wall_s,
-                )
-                if not await self._once_per.is_due():
-                    return EXIT_NOT_LEADING
-            self._ready = True
-            self._manager.say("READY=1", "STATUS=stands in the election")
+            pauses = Backoff(min_s=STAND_AGAIN_S, max_s=RECONNECT_S_MAX)
             while True:
                 try:
-                    code = await self._one_term(election)
-                    if code is not None:
-                        return code
-                except LeadershipLost as lost:
-                    if not self._restarts:
+                    async with AsyncExitStack() as connection:
+                        return await self._stand(connection)
+                except (EngineUnavailable, NotAllowed) as error:
+                    # The file may have changed before the server did, so the new URL gets more than one try.
+                    if not self._url_changed or self._finished or self._gave_up is not None:
                         raise
-                    logger.warning("%s; this host stands again", lost)
-                self._manager.say("STATUS=stands in the election")
-                await asyncio.sleep(STAND_AGAIN_S)
+                    if self._cluster is None or isinstance(error, NotAllowed):
+                        logger.warning("%s; trying again", error)
+                    else:
+                        pauses.reset()
+                self._cluster = None
+                await pauses.pause()
+                self._source.refresh()
                 await self._prepare()
+
+    async def _stand(self, stack: AsyncExitStack) -> int:
+        """Connect, and campaign until there is an exit code."""
+        options = self._options
+        cluster = self._cluster = await self._connected(stack)
+        election = self._election(cluster, await self._prepared_health(stack))
+        if options.once_per is not None:
+            self._once_per = OncePer(
+                context_of(cluster),
+                options.election,
+                period=options.once_per,
+                started=self._started,
+                wall=wall_s,
+            )
+            if not await self._once_per.is_due():
+                return EXIT_NOT_LEADING
+        self._ready = True
+        self._manager.say("READY=1", "STATUS=stands in the election")
+        while True:
+            try:
+                code = await self._one_term(election)
+                if code is not None:
+                    return code
+            except LeadershipLost as lost:
+                if not self._restarts:
+                    raise
+                logger.warning("%s; this host stands again", lost)
+            self._manager.say("STATUS=stands in the election")
+            await asyncio.sleep(STAND_AGAIN_S)
+            await self._prepare()
+
+    @asynccontextmanager
+    async def _elected(self, campaign: Campaign) -> AsyncIterator[Term]:
+        """Enter the campaign. Its wait ends with EngineUnavailable if the engine fails and the URL has changed."""
+
+        async def follow() -> None:
+            assert self._cluster is not None
+            while self._cluster.last_error is None or self._source.refresh() == self._url:  # noqa: ASYNC110
+                await asyncio.sleep(URL_LOOK_S)
+            logger.warning("the URL has changed; connecting again")
+            self._url_changed = True
+            campaign.end(Reason.CLOSED)
+
+        following = asyncio.create_task(follow())
+        try:
+            async with campaign as term:
+                following.cancel()
+                yield term
+        finally:
+            following.cancel()
 
     async def _connected(self, stack: AsyncExitStack) -> Cluster:
         """A service may start before its engine, so with --restart it tries again."""
         while True:
-            connecting = connect_supervisor(
-                self._options.url, ttl=self._options.ttl, trees=self._launcher.proofs
-            )
+            self._url = self._source.url
+            connecting = connect_supervisor(self._url, ttl=self._options.ttl, trees=self._launcher.proofs)
             try:
                 with self._connecting.request():
                     return await stack.enter_async_context(connecting)
@@ -254,6 +303,7 @@ class Supervisor:
                 logger.warning("%s; trying again", error)
                 self._manager.say("READY=1", "STATUS=waiting for the engine")
                 await asyncio.sleep(STAND_AGAIN_S)
+                self._source.refresh()
 
     async def _prepared_health(self, stack: AsyncExitStack) -> HealthCommand | None:
         options = self._options
@@ -292,7 +342,7 @@ class Supervisor:
             campaign.only_as_first()
         script = self._options.standby
         standby = None if script is None else partial(stand_by, self._launcher, script, self._options.grace)
-        async with WaitingWork(standby) as waiting, campaign as term:
+        async with WaitingWork(standby) as waiting, self._elected(campaign) as term:
             await waiting.stop()
             logger.info("%s: this host leads with token %d", self._options.election, term.token)
             self._manager.say(f"STATUS=leads with token {term.token}")
@@ -378,6 +428,16 @@ class Supervisor:
                 return EXIT_CANNOT_EXECUTE
 
     def _page_ready(self, _: str) -> PageAnswer:
-        return (
-            (HTTPStatus.OK, TEXT, "ok\n") if self._ready else (HTTPStatus.SERVICE_UNAVAILABLE, TEXT, "no\n")
+        if self._ready and not self._is_rejected():
+            return HTTPStatus.OK, TEXT, "ok\n"
+        return HTTPStatus.SERVICE_UNAVAILABLE, TEXT, "no\n"
+
+    def _is_rejected(self) -> bool:
+        """Whether the engine rejects our credentials, or has not accepted the new ones yet. Called on the server's thread."""
+        cluster = self._cluster
+        if cluster is None or isinstance(cluster.last_error, NotAllowed):
+            return True
+        context = context_of(cluster)
+        return self._url_changed and (
+            context.closed or not context.engine_status.was_accepted(self._options.election)
         )

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 from incumbent.engines.api import Engine, Ref, Session
-from incumbent.errors import IncarnationChanged, Unsupported
+from incumbent.errors import IncarnationChanged, NotAllowed, Unsupported
 from incumbent.leadership.rules.lease import NS_PER_S, Reason, hold_ns
 from incumbent.leadership.session.keepalive import SessionKeepalive
 from incumbent.leadership.support.engine_status import EngineStatus
@@ -143,6 +143,8 @@ class SessionPool:
             )
         except IncarnationChanged as error:
             log.info("the session ends after its TTL: %s", error)
+        except NotAllowed as error:
+            log.warning("the engine did not end the session; it ends after its TTL: %s", error)
         except Exception:
             log.exception("the engine did not end the session; it ends after its TTL")
 

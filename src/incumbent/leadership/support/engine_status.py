@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final, Self
 
-from incumbent.errors import EngineUnavailable, IncumbentError
+from incumbent.errors import EngineUnavailable, IncumbentError, NotAllowed
 from incumbent.ports import Clock, retry_listener
 from incumbent.text import get_logger
 
@@ -67,7 +67,8 @@ class EngineStatus:
         reports = tuple(self._retrying)  # a copy, for callers on other threads
         errors = [error for report in reports if (error := report.error) is not None]
         if errors:
-            return errors[-1]
+            # A rejection comes first: it needs a person, and readiness checks look for it.
+            return next((error for error in reversed(errors) if isinstance(error, NotAllowed)), errors[-1])
         return self._abandoned or next(filter(None, map(self._silence_of, reports)), None)
 
     @property
