@@ -4,13 +4,14 @@ from functools import partial
 
 from bench.rivals import etcd as etcd_baseline
 
-from tests.servers import apiservers, browser, etcd, pgbouncer, postgres, prometheus, redis, zookeeper
+from tests.servers import apiservers, browser, etcd, haproxy, pgbouncer, postgres, prometheus, redis, zookeeper
 from tests.servers.packages import debian, fetch_all, tool
 from tests.surroundings import programs
 
 NEEDED = {
     f"Redis {redis.VERSION}": redis.program,
     f"PostgreSQL {postgres.VERSION}": partial(postgres._programs, postgres.VERSION),
+    "HAProxy": partial(debian, *haproxy.PACKAGES),
     "PgBouncer": partial(debian, *pgbouncer.PACKAGES),
     f"ZooKeeper {zookeeper.VERSION}": partial(zookeeper._jars, zookeeper.VERSION),
     **{name: partial(tool, name) for name in ("java", "zsh", "fish")},
