@@ -1,6 +1,7 @@
 """The status pages of a process's elections.
 
     GET /livez              200 while the process runs
+    GET /ready              503 while the engine rejects this process's credentials, else 200; only with a cluster
     GET /leader             200 when this process leads at least one election, else 503
     GET /leader/ELECTION    200 when it leads that one, else 503
     GET /metrics            Prometheus text format 0.0.4
@@ -13,8 +14,9 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Sequence
 from http import HTTPStatus
-from typing import Final
+from typing import Final, Protocol
 
+from incumbent.errors import NotAllowed
 from incumbent.server.board import Board, CandidateStatus
 from incumbent.server.http import JSON, TEXT, PageAnswer, Pages
 
@@ -28,14 +30,29 @@ METRICS: Final = {
 }
 
 
-def pages(board: Board) -> Pages:
-    """The pages for `StatusServer`."""
+class HasLastError(Protocol):
+    """A cluster object of either API."""
+
+    @property
+    def last_error(self) -> BaseException | None: ...
+
+
+def pages(board: Board, cluster: HasLastError | None = None) -> Pages:
+    """The pages for `StatusServer`. With a `cluster` they include /ready."""
+    ready: Pages = {} if cluster is None else {"/ready": lambda _: _ready(cluster)}
     return {
+        **ready,
         "/livez": lambda _: (HTTPStatus.OK, TEXT, "ok\n"),
         "/leader": lambda _: _leader(board.leading()),
         "/leader/": lambda election: _leader([s for s in board.leading() if s.election == election]),
         "/metrics": lambda _: _metrics(board.standings()),
     }
+
+
+def _ready(cluster: HasLastError) -> PageAnswer:
+    if isinstance(cluster.last_error, NotAllowed):
+        return HTTPStatus.SERVICE_UNAVAILABLE, TEXT, "the engine rejects this process\n"
+    return HTTPStatus.OK, TEXT, "ok\n"
 
 
 def _leader(leads: Sequence[CandidateStatus]) -> PageAnswer:
