@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+import sqlite3
 import time
+from contextlib import closing
 
 import pytest
 
@@ -10,6 +12,7 @@ import incumbent
 import incumbent.blocking
 from incumbent.cli import build_parser, listing, main
 from incumbent.engines.api import CellWrite
+from incumbent.engines.local.directory import DATABASE
 from incumbent.engines.local.engine import LocalEngine
 from incumbent.errors import EngineUnavailable, NotAllowed, Unsupported
 from incumbent.leadership.connect import context_of
@@ -99,6 +102,18 @@ async def test_list_shows_the_last_run_of_schedules_and_cron_jobs(cluster, run):
         assert await once.claim(term)
     ((job,),) = (one.jobs for one in await cluster.elections("cron"))
     assert (job.host, job.next_run_ms, job.overdue) == ("b", (started + 3600) * 1000, False)
+
+
+@pytest.mark.slow
+async def test_list_and_a_dry_run_write_nothing(cluster, run, tmp_path):
+    await led(cluster, "e", 30)
+    with closing(sqlite3.connect(tmp_path / DATABASE)) as database:
+        before = database.execute("PRAGMA data_version").fetchone()
+        assert (await run("list", "--json"))["elections"]
+        assert (await run("prune", "--json", "--dry-run"))["removed"] == ["e"]
+        assert database.execute("PRAGMA data_version").fetchone() == before
+        await run("prune")
+        assert database.execute("PRAGMA data_version").fetchone() != before
 
 
 def test_the_blocking_api_lists_too(tmp_path):
