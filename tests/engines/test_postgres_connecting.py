@@ -123,7 +123,7 @@ async def test_who_is_refused_for_good_is_told_so(server: Postgres) -> None:
         await engine.renew(session)
         server.ask("ALTER ROLE app PASSWORD 'changed'")
         engine._calls.forget()
-        with pytest.raises(EngineUnavailable, match="password"):  # as for any fault: whoever leads, leads on
+        with pytest.raises(NotAllowed, match="password"):
             await engine.read_cell("g", "c")
         await engine.renew(session)
 

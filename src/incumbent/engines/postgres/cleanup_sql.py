@@ -44,8 +44,10 @@ _DELETE_UNUSED: Final = f"""
     FROM (SELECT max(joins) AS joins, max(changes) AS changes FROM gone) AS top WHERE name = '';
 """
 """The rows must be locked by an earlier statement, so that this one sees their latest members and cells."""
-_CONTINUE: Final = """() RETURNS trigger LANGUAGE plpgsql AS $function$
+_CONTINUE: Final = """() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
 BEGIN
+    -- A restore or an administrator inserts with another search path. The SET clause undoes this on return.
+    PERFORM set_config('search_path', quote_ident(TG_TABLE_SCHEMA) || ', pg_temp', true);
     -- After the insert, the deletion of an earlier row with this name has certainly committed.
     UPDATE team t SET joins = greatest(t.joins, top.joins), changes = top.changes
     FROM team top WHERE t.name = NEW.name AND top.name = '';

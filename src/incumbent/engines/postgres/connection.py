@@ -55,7 +55,7 @@ class PostgresConnection:
     @classmethod
     async def open(cls, settings: PostgresSettings, place: HostParameters) -> PostgresConnection:
         """The caller sets a timeout. Raises EngineUnavailable; NotAllowed and InvalidInput for a permanent refusal."""
-        defaults = {"connect_timeout": math.ceil(settings.timeout_s)}
+        defaults = {"connect_timeout": math.ceil(settings.timeout_s), "password": settings.password.current()}
         try:
             connection = await AsyncConnection.connect(
                 "",

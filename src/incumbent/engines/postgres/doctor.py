@@ -6,12 +6,13 @@ from typing import Any, Final
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.examination import Examination, Finding, Severity, plain_text
+from incumbent.engines.postgres import cleanup_sql
 from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.hosts import PostgresHosts, short_connection
 from incumbent.engines.postgres.queries import TIMELINE_MAX
-from incumbent.engines.postgres.schema import VERSION_MIN, look
+from incumbent.engines.postgres.schema import VERSION_MIN, look, reject_clash
 from incumbent.engines.postgres.settings import PostgresSettings
-from incumbent.errors import Unsupported
+from incumbent.errors import InvalidInput, Unsupported
 from incumbent.ids import TOKEN_INCARNATION_MAX
 
 TIMELINE_HIGH: Final = TIMELINE_MAX // 2
@@ -129,6 +130,10 @@ async def _counters(link: PostgresConnection, settings: PostgresSettings) -> lis
     if timeline >= TIMELINE_HIGH:
         words = f"timeline {timeline} of at most {TIMELINE_MAX}"
         found.append(Finding(Severity.WARNING, "postgresql-timeline-high", words))
+    try:
+        await reject_clash(link, settings)
+    except InvalidInput as error:
+        return [*found, Finding(Severity.FAULT, "postgresql-name-clash", f"{error.problem}; {error.fix}")]
     there = (
         "SELECT count(*) AS tables FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = %s AND relname = 'meta'"
         " AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')"
@@ -141,4 +146,11 @@ async def _counters(link: PostgresConnection, settings: PostgresSettings) -> lis
                 "server; plan a move to another schema, with new names for the resources that fences protect"
             )
             found.append(Finding(Severity.WARNING, "postgresql-incarnation-high", words))
+        question = f"SET LOCAL search_path = {settings.quoted}, pg_temp; SELECT {cleanup_sql.CAN_SWEEP}"
+        if await link.run(question) != [[(True,)]]:
+            words = (
+                "this role cannot delete the rows of unused lock names; connect once as the schema's owner, and "
+                f"GRANT DELETE ON {settings.quoted}.team to this role"
+            )
+            found.append(Finding(Severity.WARNING, "postgresql-names-stay", words))
     return found

@@ -9,6 +9,7 @@ from incumbent.engines.base_ender import BaseEnder
 from incumbent.engines.postgres.hosts import PostgresHosts
 from incumbent.engines.postgres.pool import PostgresPool
 from incumbent.engines.postgres.queries import end_session, peek
+from incumbent.engines.postgres.refusals import LoginRejected
 from incumbent.engines.postgres.settings import PostgresSettings
 from incumbent.engines.reference import Reference
 from incumbent.errors import IncarnationChanged
@@ -20,6 +21,7 @@ def make_ender() -> PostgresEnder:
 
 class PostgresEnder(BaseEnder[Reference, PostgresPool]):
     retry_pause_s = 0.1
+    retried = (*BaseEnder.retried, LoginRejected)  # the password file may be updated soon
     may_have_ended = ()  # after a lost answer, `end` reports what the next attempt finds
 
     def _parse(self, ref: Ref) -> Reference:

@@ -31,6 +31,7 @@ from incumbent.engines.postgres.history import PostgresHistory
 from incumbent.engines.postgres.hosts import PostgresHosts, short_connection
 from incumbent.engines.postgres.observed import ObservedSessions
 from incumbent.engines.postgres.pool import CONNECTIONS_MAX, PostgresPool, PostgresQuery, PostgresReply
+from incumbent.engines.postgres.refusals import LoginRejected
 from incumbent.engines.postgres.schema import add_cleanup, require, settle
 from incumbent.engines.postgres.settings import PostgresSettings
 from incumbent.engines.postgres.sweeper import PostgresSweeper
@@ -366,6 +367,8 @@ class PostgresEngine:
         try:
             if await self._ask(queries.end_silent(due), self._calls):
                 self._sweeper.sessions_ended()
+        except LoginRejected:
+            raise
         except NotAllowed:  # a read-only client leaves them out of its rosters instead
             for sighting in due:
                 self._observed.mark_expired(sighting)

@@ -15,7 +15,7 @@ from typing import Final
 import psycopg
 
 from incumbent.engines.postgres.connection import PostgresConnection
-from incumbent.engines.postgres.refusals import translated
+from incumbent.engines.postgres.refusals import LoginRejected, translated
 from incumbent.engines.postgres.settings import HostParameters, PostgresSettings
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed
 from incumbent.system.threads import resolve
@@ -31,14 +31,13 @@ class PostgresHosts:
         self._worked: HostParameters | None = None
 
     async def connect(self) -> PostgresConnection:
-        """Raises EngineUnavailable. Until the first success also NotAllowed and InvalidInput, for a permanent refusal.
-
-        Later such a refusal may pass, while a password is changed for example, and must not stop a leader."""
+        """Raises EngineUnavailable, and NotAllowed for rejected credentials. Until the first success also InvalidInput."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + self.settings.timeout_s
         todo = deque(self._in_order(self.settings.places))
         choice = len(todo) > 1 and "target_session_attrs" not in self.settings.parameters
         failures = list[str]()
+        failure: type[IncumbentError] = EngineUnavailable
         second_best: HostParameters | None = None
         while todo:
             place = todo.popleft()
@@ -54,6 +53,7 @@ class PostgresHosts:
             except (OSError, IncumbentError) as error:
                 if self._worked is None and isinstance(error, NotAllowed | InvalidInput):
                     raise
+                failure = LoginRejected if isinstance(error, NotAllowed) else failure
                 failures.append(f"{_name(place)}{error}")
             else:
                 if not (link.follows or link.read_only) or not (choice or todo):
@@ -69,7 +69,7 @@ class PostgresHosts:
         ):  # a role may be read-only by default: transactions that ask for it can write
             self._worked = second_best
             return await PostgresConnection.open(self.settings, second_best)
-        raise EngineUnavailable(f"{self.settings.shown}: {'; '.join(failures)}")
+        raise failure(f"{self.settings.shown}: {'; '.join(failures)}")
 
     def _in_order(self, places: Sequence[HostParameters]) -> list[HostParameters]:
         if self.settings.parameters.get("load_balance_hosts") == "random":

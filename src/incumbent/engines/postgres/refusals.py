@@ -28,6 +28,10 @@ _NO_ENTRY: Final = re.compile(
 """libpq gives the server's text and no code. In another language than English such an error counts as temporary, and is retried."""
 
 
+class LoginRejected(NotAllowed):
+    """The server rejects credentials that it accepted before."""
+
+
 def translated(error: psycopg.Error) -> IncumbentError:
     """The error for a refused statement."""
     state, words = error.sqlstate or "", first_line(error)

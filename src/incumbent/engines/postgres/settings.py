@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias, cast, get_args
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
+from incumbent.engines.password import Password
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 
@@ -35,6 +36,7 @@ _IGNORED: Final = (
 """They configure the application's own driver or pool, and do not affect where or as whom it connects."""
 OPTIONS: Final = (
     *("schema", "timeout", "wakeups", "poll", "standby", "assume_role", "user", "password", "dbname", "ssl"),
+    "password_file",
     *LIBPQ_OPTIONS,
     *_IGNORED,
 )
@@ -62,6 +64,7 @@ class PostgresSettings:
     poll_s: float
     standby: Standby
     role: str | None = None  # assumed in every transaction
+    password: Password = field(default_factory=Password)
 
     @property
     def quoted(self) -> str:
@@ -99,8 +102,11 @@ class PostgresSettings:
         parameters.update({name: value for name, value in named.items() if value is not None})
         for name, value in _DEFAULTS.items():
             parameters.setdefault(name, value)
+        password, text = Password.from_url(parsed, named["password"]), parsed.text
+        if password.file is not None:  # the guardian gets this URL, and may have another working directory
+            text = re.sub(r"(?<=[?&]password_file=)[^&]*", quote(password.file), text)
         return cls(
-            parsed.text,
+            text,
             str(parsed),
             places or ({},),
             parameters,
@@ -110,6 +116,7 @@ class PostgresSettings:
             parsed.seconds("poll", 0.25),
             cast(Standby, _one_of(parsed, "standby", get_args(Standby))),
             parsed.options.get("assume_role") or None,
+            password,
         )
 
 
@@ -121,6 +128,8 @@ def _places(url: EngineUrl) -> tuple[HostParameters, ...]:
     for each in [port] if url.hosts else filter(None, port.split(",")):
         if not (re.fullmatch(r"[0-9]{1,5}", each) and 0 < int(each) < 1 << 16):
             raise InvalidInput("url", f"port={port!r} is not valid", "use a number from 1 to 65535")
+    if url.options.get("port") and any(host.port not in (None, int(port)) for host in url.hosts):
+        raise InvalidInput("url", f"port={port} contradicts the port of a host", "remove one of them")
     return tuple({"host": host.name, "port": str(host.port or port)} for host in url.hosts)
 
 
