@@ -43,8 +43,13 @@ async def connect(url: str) -> Engine:
     return await open_engine(read_settings(url))
 
 
-async def open_engine(settings: tuple[KubernetesSettings, float]) -> Engine:
+async def look(url: str) -> Engine:
+    """As `connect`, but the Role needs only get, list and watch."""
+    return await open_engine(read_settings(url), look=True)
+
+
+async def open_engine(settings: tuple[KubernetesSettings, float], *, look: bool = False) -> Engine:
     from incumbent.engines.kubernetes.engine import KubernetesEngine
 
     given, timeout_s = settings
-    return await KubernetesEngine.open(given.located(), call_timeout_s=timeout_s)
+    return await KubernetesEngine.open(given.located(), call_timeout_s=timeout_s, look=look)

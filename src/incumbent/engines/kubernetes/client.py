@@ -16,6 +16,7 @@ from urllib.parse import urlencode
 
 from incumbent.engines.kubernetes.access import reopen_access
 from incumbent.engines.kubernetes.credentials import ApiAccess
+from incumbent.engines.kubernetes.exec_plugin import PLUGIN_TIMEOUT_S, PluginCredential, PluginRunner
 from incumbent.engines.kubernetes.leases import API_VERSION, Lease, as_revision, name_of, new_lease, uid_of
 from incumbent.engines.kubernetes.refusals import Conflict, Exists, Gone, NotThere, StoreFull, parsed, refusal
 from incumbent.errors import (
@@ -57,10 +58,17 @@ class ApiServer:
         self.access = access
         self.done: set[str] = set()
         """Verbs that were allowed before, in a namespace that existed."""
+        self._runner = None if access.plugin is None else PluginRunner(access.plugin)
+        self._credential: PluginCredential | None = None  # the runner's, which `_http` is set up for
         self._http = self._connections()
         self._path = access.prefix + GROUP_PATH.format(access.namespace)
 
+    async def log_in(self) -> None:
+        """Wait for the exec plugin, if there is one. Its first run may take longer than a call."""
+        await self._renew_access(PLUGIN_TIMEOUT_S + 1)
+
     async def warm_up(self) -> None:
+        await self.log_in()
         await self._http.warm_up()
 
     def until(self, deadline_s: float) -> Leases:
@@ -69,6 +77,8 @@ class ApiServer:
 
     async def close(self) -> None:
         await self._http.close()
+        if self._runner is not None:
+            await self._runner.close()
         # A TLS connection closes one turn of the event loop later, and the loop may end right after this.
         await asyncio.sleep(0)
 
@@ -78,9 +88,19 @@ class ApiServer:
     async def ask(
         self, method: str, target: str, body: object, timeout: float, *, afresh: bool = False
     ) -> HttpResponse:
-        await self._renew_access()
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + timeout
+        credential = await self._renew_access(timeout, afresh=afresh)
         data = b"" if body is None else json.dumps(body).encode()
-        return await self._http.request(method, target, self.headers(afresh=afresh), data, timeout=timeout)
+        headers = self.headers(afresh=afresh)
+        reply = await self._http.request(method, target, headers, data, timeout=deadline_s - loop.time())
+        if reply.status == 401:
+            self._rejected(credential)
+        return reply
+
+    def _rejected(self, credential: PluginCredential | None) -> None:
+        if self._runner is not None and credential is not None:
+            self._runner.rejected(credential)
 
     def headers(self, *, afresh: bool = False) -> dict[str, str]:
         headers = {
@@ -88,7 +108,7 @@ class ApiServer:
             "Content-Type": "application/json",
             "User-Agent": "incumbent",
         }
-        if token := self.access.token(afresh=afresh):
+        if token := (self._credential.token if self._credential else self.access.token(afresh=afresh)):
             headers["Authorization"] = f"Bearer {token}"
         return headers
 
@@ -127,7 +147,7 @@ class ApiServer:
 
     async def _watched(self, query: Mapping[str, str], silence_s_max: float) -> AsyncGenerator[bytes, None]:
         """Yields an empty line when the API server has accepted the watch, and then the watch's lines."""
-        await self._renew_access()
+        credential = await self._renew_access(silence_s_max)
         target, status = self.path(query={"watch": "1", **query}), 0
         async with aclosing(
             self._http.lines(target, self.headers(), silence_s_max=silence_s_max)  # type: ignore[type-var]
@@ -137,6 +157,7 @@ class ApiServer:
                     status = item.status
                     if status == 401:
                         self.access.token(afresh=True)
+                        self._rejected(credential)
                     if status == 200:
                         self.done.add("watch")
                         yield b""
@@ -149,9 +170,25 @@ class ApiServer:
 
     def _connections(self) -> HttpClient:
         access = self.access
-        return HttpClient(access.host, access.port, access.tls, access.server_name)
+        tls = access.tls and ((self._credential and self._credential.tls) or access.tls)
+        return HttpClient(access.host, access.port, tls, access.server_name)
 
-    async def _renew_access(self) -> None:
+    async def _reconnect(self) -> None:
+        former, self._http = self._http, self._connections()
+        await former.close()  # closes idle connections; requests under way finish
+
+    async def _renew_access(self, timeout_s: float, *, afresh: bool = False) -> PluginCredential | None:
+        """Returns the exec plugin's credentials for the next request, if there is a plugin."""
+        await self._reread_files()
+        if self._runner is None:
+            return None
+        credential = await self._runner.get(timeout_s, afresh=afresh)
+        before, self._credential = self._credential, credential
+        if credential.tls is not (before and before.tls):
+            await self._reconnect()
+        return credential
+
+    async def _reread_files(self) -> None:
         """Read certificates again that were replaced, for new connections."""
         if not self.access.has_changed():
             return
@@ -162,9 +199,15 @@ class ApiServer:
                 "the credentials changed and cannot be read, the former ones stay in use: %s", error
             )
             return
-        former, self.access = self._http, access
-        self._http = self._connections()
-        await former.close()  # closes idle connections; requests under way finish
+        self.access, former = access, self._runner
+        if former is not None and access.plugin is not None:
+            former.replace(access.plugin)
+        else:
+            self._runner = None if access.plugin is None else PluginRunner(access.plugin)
+            self._credential = None
+        await self._reconnect()
+        if former is not None and former is not self._runner:
+            await former.close()
 
 
 class Leases:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from incumbent.engines.kubernetes.exec_plugin import ExecPlugin
 from incumbent.engines.kubernetes.settings import KubernetesSettings
 from incumbent.errors import EngineUnavailable
 
@@ -34,6 +35,7 @@ class ApiAccess:
     files: tuple[Path, ...] = ()
     """The files that all of this was read from, except the token's."""
     settings: KubernetesSettings | None = None
+    plugin: ExecPlugin | None = None
     _token: str = field(default="", init=False, repr=False)
     _token_read_at_s: float = field(default=float("-inf"), init=False)
     _looked_at_s: float = field(default_factory=time.monotonic, init=False)

@@ -31,6 +31,7 @@ async def examine(url: str) -> Examination:
     settings, timeout_s = parse(url)
     server = ApiServer(open_access(settings))
     try:
+        await server.log_in()
         leases = server.until(asyncio.get_running_loop().time() + timeout_s)
         version = await _version(leases)
         findings = await _findings(leases)

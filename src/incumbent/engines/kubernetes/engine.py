@@ -69,7 +69,8 @@ from incumbent.engines.kubernetes.leases import (
 )
 from incumbent.engines.kubernetes.observed import Observed
 from incumbent.engines.kubernetes.reference import KubernetesReference
-from incumbent.engines.kubernetes.rights import check_rights
+from incumbent.engines.kubernetes.refusals import VERBS
+from incumbent.engines.kubernetes.rights import READ_VERBS, check_rights
 from incumbent.engines.kubernetes.settings import KubernetesSettings
 from incumbent.engines.kubernetes.snapshot import GroupSnapshot
 from incumbent.errors import (
@@ -125,12 +126,14 @@ class KubernetesEngine:
 
     @classmethod
     async def open(
-        cls, settings: KubernetesSettings, *, call_timeout_s: float = CALL_TIMEOUT_S
+        cls, settings: KubernetesSettings, *, call_timeout_s: float = CALL_TIMEOUT_S, look: bool = False
     ) -> KubernetesEngine:
-        """Raises InvalidInput, EngineUnavailable, NotAllowed."""
+        """`look`: require only the rights to read. Raises InvalidInput, EngineUnavailable, NotAllowed."""
         engine = cls(ApiServer(open_access(settings)), settings, call_timeout_s=call_timeout_s)
         try:
-            await check_rights(engine._server.until(asyncio.get_running_loop().time() + CONNECT_TIMEOUT_S))
+            await engine._server.log_in()
+            leases = engine._server.until(asyncio.get_running_loop().time() + CONNECT_TIMEOUT_S)
+            await check_rights(leases, READ_VERBS if look else VERBS)
             await engine._informer.start()
         except BaseException:
             await engine.close()

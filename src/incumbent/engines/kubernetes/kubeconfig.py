@@ -10,17 +10,21 @@ import ssl
 import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from incumbent.engines.kubernetes.credentials import ApiAccess
+from incumbent.engines.kubernetes.exec_plugin import API_VERSIONS, ExecPlugin
 from incumbent.engines.kubernetes.settings import KubernetesSettings
 from incumbent.engines.tls import checking_context
 from incumbent.errors import InvalidInput
 
 KUBECONFIG_BYTES_MAX: Final = 1024 * 1024
 NAMESPACE_DEFAULT: Final = "default"
+_OWN_CREDENTIALS: Final = ("token", "tokenFile", "client-certificate", "client-certificate-data")
+"""As in kubectl, these take precedence over `exec`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +83,56 @@ def read_access(settings: KubernetesSettings) -> ApiAccess:
         token_file=user.path("tokenFile"),
         static_token=user.text("token"),
         files=(*paths, *(path for path in certificates if path is not None)),
+        plugin=_plugin(cluster, user),
     )
+
+
+def _plugin(cluster: KubeconfigPart, user: KubeconfigPart) -> ExecPlugin | None:
+    said = user.said.get("exec")
+    if not said or any(map(user.said.get, _OWN_CREDENTIALS)):
+        return None
+    if not isinstance(said, dict):
+        raise _bad("has an `exec` that is not an object", "give it a command and an apiVersion")
+    part = KubeconfigPart(user.folder, said)
+    command, arguments, env = part.text("command"), said.get("args") or [], said.get("env") or []
+    if not command:
+        raise _bad("has an `exec` without a command", "set exec.command")
+    if part.text("apiVersion") not in API_VERSIONS:
+        raise _bad("has an `exec` with an unsupported apiVersion", f"use {' or '.join(API_VERSIONS)}")
+    if part.text("interactiveMode") not in ("", "Never", "IfAvailable"):
+        raise _bad("has an `exec` that needs a terminal", "set exec.interactiveMode to Never or IfAvailable")
+    if not isinstance(arguments, list) or not all(isinstance(each, str) for each in arguments):
+        raise _bad("has `exec.args` that are not a list of strings", "put each argument in quotes")
+    if not isinstance(env, list) or not all(isinstance(each, dict) and each.get("name") for each in env):
+        raise _bad("has an `exec.env` that is not a list of variables", "give each a name and a value")
+    variables = [KubeconfigPart(user.folder, each) for each in env]
+    return ExecPlugin(
+        (str(user.folder / command) if os.sep in command else command, *arguments),
+        {variable.text("name"): variable.text("value") for variable in variables},
+        part.text("apiVersion"),
+        _cluster_info(cluster) if said.get("provideClusterInfo") else None,
+        part.text("installHint"),
+        partial(_tls, cluster, user),
+    )
+
+
+def _cluster_info(cluster: KubeconfigPart) -> dict[str, object]:
+    """What `provideClusterInfo` passes to the plugin."""
+    authority, file = cluster.decoded("certificate-authority-data"), cluster.path("certificate-authority")
+    try:
+        authority = authority or (file.read_bytes() if file else b"")
+    except OSError as error:
+        raise _bad(f"has a certificate-authority that cannot be read: {error}", "correct the path") from error
+    info: dict[str, object] = {
+        "server": cluster.text("server"),
+        "tls-server-name": cluster.text("tls-server-name"),
+        "certificate-authority-data": base64.b64encode(authority).decode(),
+    }
+    extensions = cluster.said.get("extensions")
+    for each in extensions if isinstance(extensions, list) else ():
+        if isinstance(each, dict) and each.get("name") == "client.authentication.k8s.io/exec":
+            info["config"] = each.get("extension")
+    return {name: value for name, value in info.items() if value}
 
 
 def _read(path: Path) -> Mapping[str, Any]:
@@ -111,8 +164,7 @@ def _read_yaml(text: str) -> object:
 
 def _refuse_unsupported(cluster: KubeconfigPart, user: KubeconfigPart) -> None:
     for what, fix in (
-        ("exec", "run the plugin yourself and give its token by tokenFile, or use a service account"),
-        ("auth-provider", "give a token by tokenFile, or use a service account"),
+        ("auth-provider", "use an exec plugin, a tokenFile or a service account"),
         ("username", "give a token by tokenFile: API servers no longer accept passwords"),
         ("as", "use a service account of its own in place of impersonation"),
     ):
@@ -130,7 +182,7 @@ def _refuse_unsupported(cluster: KubeconfigPart, user: KubeconfigPart) -> None:
         )
 
 
-def _tls(cluster: KubeconfigPart, user: KubeconfigPart) -> ssl.SSLContext:
+def _tls(cluster: KubeconfigPart, user: KubeconfigPart, from_plugin: bytes = b"") -> ssl.SSLContext:
     try:
         inline = cluster.decoded("certificate-authority-data")
         authority = cluster.path("certificate-authority")
@@ -139,9 +191,9 @@ def _tls(cluster: KubeconfigPart, user: KubeconfigPart) -> ssl.SSLContext:
         )
         certificate, key = user.path("client-certificate"), user.path("client-key")
         certificate_data, key_data = (user.decoded(f"client-{part}-data") for part in ("certificate", "key"))
-        if certificate_data or key_data:
+        if from_plugin or certificate_data or key_data:
             with tempfile.NamedTemporaryFile() as pem:  # 0600; the library loads from files only
-                pem.write(certificate_data + b"\n" + key_data)
+                pem.write(from_plugin or certificate_data + b"\n" + key_data)
                 pem.flush()
                 tls.load_cert_chain(pem.name)
         elif certificate:

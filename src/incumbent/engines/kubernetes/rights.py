@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Final
+
 from incumbent.engines.kubernetes.client import Leases
 from incumbent.engines.kubernetes.refusals import VERBS, missing
 from incumbent.errors import NotAllowed
 
+READ_VERBS: Final = ("get", "list", "watch")
 
-async def missing_rights(leases: Leases) -> list[str]:
+
+async def missing_rights(leases: Leases, needed: Sequence[str] = VERBS) -> list[str]:
     """The verbs that are not allowed. Raises InvalidInput when the namespace does not exist, EngineUnavailable."""
     verbs: list[str] = []
-    for verb in VERBS:
+    for verb in needed:
         try:
             await leases.attempt(verb)
         except NotAllowed:
@@ -18,7 +23,7 @@ async def missing_rights(leases: Leases) -> list[str]:
     return verbs
 
 
-async def check_rights(leases: Leases) -> None:
+async def check_rights(leases: Leases, needed: Sequence[str] = VERBS) -> None:
     """Raises NotAllowed naming the missing verbs, and as `missing_rights`."""
-    if verbs := await missing_rights(leases):
+    if verbs := await missing_rights(leases, needed):
         raise missing(*verbs)
