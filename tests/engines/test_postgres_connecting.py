@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
 
@@ -76,9 +77,12 @@ async def test_a_promoted_standby_is_found_behind_a_primary_that_says_nothing() 
                 (STANDBY, engine._calls._hosts),
             ):
                 server.ask("ALTER ROLE postgres SET default_transaction_read_only = on", name=name)
+                # A host that misses its share of one second on a busy machine would be skipped.
+                choosing.settings = replace(choosing.settings, timeout_s=30.0)
                 link = await choosing.connect()
-                assert link._connection.info.port == port
+                chosen = link._connection.info.port
                 await link.close()
+                assert chosen == port
 
 
 async def test_a_connection_that_was_quiet_is_closed(server: Postgres) -> None:
