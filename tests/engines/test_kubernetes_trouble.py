@@ -179,8 +179,9 @@ async def test_a_token_that_expired_is_read_again(lab: KubernetesLab, tmp_path: 
     engine = await lab.engine()
     session, lead = await leading(engine)
     lab.api.token = "rotated"
-    with pytest.raises(EngineUnavailable):
+    with pytest.raises(EngineUnavailable) as raised:
         await engine.renew(session)
+    assert isinstance(raised.value, NotAllowed), "so that /ready fails"
     lab.api.kubeconfig(tmp_path / "kubeconfig")
     await engine.renew(session)
     assert await claimed(engine, lead.member) == lead

@@ -18,7 +18,16 @@ from incumbent.engines.kubernetes.access import reopen_access
 from incumbent.engines.kubernetes.credentials import ApiAccess
 from incumbent.engines.kubernetes.exec_plugin import PLUGIN_TIMEOUT_S, PluginCredential, PluginRunner
 from incumbent.engines.kubernetes.leases import API_VERSION, Lease, as_revision, name_of, new_lease, uid_of
-from incumbent.engines.kubernetes.refusals import Conflict, Exists, Gone, NotThere, StoreFull, parsed, refusal
+from incumbent.engines.kubernetes.refusals import (
+    Conflict,
+    Exists,
+    Gone,
+    NotThere,
+    StoreFull,
+    Unauthorized,
+    parsed,
+    refusal,
+)
 from incumbent.errors import (
     EngineUnavailable,
     InvalidInput,
@@ -115,6 +124,8 @@ class ApiServer:
     def judged(self, verb: str, error: Exception) -> Exception:
         """Turn a refusal of a verb that was allowed before into EngineUnavailable, since it may be temporary: a starting API server
         answers before it has read all Roles (kubernetes/kubernetes#121635), and an operator may restore a Role."""
+        if isinstance(error, Unauthorized):
+            return error
         if verb in self.done and isinstance(error, NotAllowed | InvalidInput):
             return EngineUnavailable(f"a right that was there before is missing now: {error}")
         return error

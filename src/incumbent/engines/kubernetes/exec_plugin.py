@@ -23,6 +23,7 @@ from typing import Final
 
 import msgspec
 
+from incumbent.engines.kubernetes.refusals import Unauthorized
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput
 from incumbent.system.backoff import Backoff
 from incumbent.system.helper_call import helper_mark
@@ -185,7 +186,7 @@ class PluginRunner:
         if self._current is None:
             raise self._error or EngineUnavailable("this client is closed")
         if self._error is not None:
-            raise EngineUnavailable(f"the API server does not accept our credentials, and {self._error}")
+            raise Unauthorized(f"the API server does not accept our credentials, and {self._error}")
         return self._current
 
     def rejected(self, credential: PluginCredential) -> None:

@@ -49,6 +49,10 @@ class Gone(Exception):
     """The requested revision was compacted."""
 
 
+class Unauthorized(NotAllowed, EngineUnavailable):
+    """The credentials were rejected. API servers also answer 401 while their authenticator is down, so a retry may help."""
+
+
 class StoreFull(Overloaded):
     """etcd has no space left and accepts deletions only."""
 
@@ -78,7 +82,7 @@ def refusal(verb: str, code: int, body: bytes) -> Exception:
     what = f"the API server answered {code} {reason}: {message}"
     match code:
         case 401:
-            return EngineUnavailable(f"the API server does not accept our credentials: {message}")
+            return Unauthorized(f"the API server does not accept our credentials: {message}")
         case 403:
             return _forbidden(verb, message, about)
         case 404 if about.get("kind") == "namespaces":

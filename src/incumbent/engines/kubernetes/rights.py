@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from incumbent.engines.kubernetes.client import Leases
-from incumbent.engines.kubernetes.refusals import VERBS, missing
+from incumbent.engines.kubernetes.refusals import VERBS, Unauthorized, missing
 from incumbent.errors import NotAllowed
 
 READ_VERBS: Final = ("get", "list", "watch")
@@ -18,6 +18,8 @@ async def missing_rights(leases: Leases, needed: Sequence[str] = VERBS) -> list[
     for verb in needed:
         try:
             await leases.attempt(verb)
+        except Unauthorized:
+            raise
         except NotAllowed:
             verbs.append(verb)
     return verbs
