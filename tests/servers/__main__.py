@@ -4,7 +4,17 @@ from functools import partial
 
 from bench.rivals import etcd as etcd_baseline
 
-from tests.servers import apiservers, browser, etcd, haproxy, pgbouncer, postgres, prometheus, redis, zookeeper
+from tests.servers import (
+    apiservers,
+    browser,
+    etcd,
+    haproxy,
+    pgbouncer,
+    postgres,
+    prometheus,
+    redis,
+    zookeeper,
+)
 from tests.servers.packages import debian, fetch_all, tool
 from tests.surroundings import programs
 
