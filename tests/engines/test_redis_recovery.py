@@ -83,6 +83,18 @@ async def test_tokens_rise_although_the_lost_data_was_ahead(
     assert after.token > before.token
 
 
+async def test_a_loss_is_noticed_after_the_same_client_created_the_data_again(
+    server: Redis, engine: RedisEngine, url: str
+) -> None:
+    """P46: by then the new data has more revisions than the lost data had."""
+    await lead(engine)
+    async with opened(url) as other:
+        server.ask("FLUSHALL")
+        for _ in range(3):
+            await expect_waiting(engine)
+        await expect_waiting(other)
+
+
 async def test_a_rotated_password_is_read_on_reconnection(server: Redis, url: str, tmp_path: Path) -> None:
     file, ender = tmp_path / "password", registry.ender("redis")
     url += f"&username=app&password_file={file}"

@@ -8,18 +8,17 @@ from typing import Final
 from incumbent.errors import InvalidInput
 
 SENTINEL_SCHEME: Final = r"sentinel|(?:redis|valkey)s?[+-]sentinel"
-_SCHEME: Final = re.compile(rf"({SENTINEL_SCHEME})://", re.IGNORECASE)
-_NEXT_URL: Final = re.compile(rf";\s*(?=(?:{SENTINEL_SCHEME})://)", re.IGNORECASE)
+_START: Final = rf"(?i:{SENTINEL_SCHEME})://"
 _NAME_OPTIONS: Final = ("master_name", "service_name", "sentinelMasterId")
 
 
 def rewrite_sentinel_url(url: str) -> str:
     """Return other URLs unchanged. Raises InvalidInput, without quoting the URL."""
-    if not _SCHEME.match(url):
+    if not re.match(_START, url):
         return url
     hosts, logins, databases, schemes = list[str](), set[str](), set[str](), set[str]()
     options: list[str] = []
-    for part in _NEXT_URL.split(url.rstrip(";")):  # Celery lists one URL for each Sentinel
+    for part in re.split(rf";\s*(?={_START})", url.rstrip(";")):  # Celery lists one URL for each Sentinel
         scheme, _, rest = part.partition("://")
         address, _, query = re.sub(r"^([^?#]*)#([\w.-]+)$", r"\1?master_name=\2", rest).partition("?")
         netloc, _, path = address.partition("/")

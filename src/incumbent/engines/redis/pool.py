@@ -152,7 +152,12 @@ class RedisPool:
                         answer = await self._asked(_node(error, link), script, arguments)
                     case _:
                         raise translated(error, self._settings) from error
-            return _read(answer)
+            head, rest = _read(answer)
+            if head.uuid == self._candidate and head.revision:
+                self._candidate = os.urandom(
+                    16
+                ).hex()  # if this data is lost, its successor must look different
+            return head, rest
         raise EngineUnavailable("the nodes of the Redis Cluster redirect again and again")
 
     async def _asked(self, address: tuple[str, int], script: Script, arguments: tuple[Argument, ...]) -> Any:

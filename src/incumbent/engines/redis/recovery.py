@@ -16,6 +16,7 @@ from incumbent.system.clock import BoottimeClock
 from incumbent.text import get_logger
 
 logger: Final = get_logger(__name__)
+_EMPTY: Final = "Redis has lost all data: it was flushed, or restarted without persistence"
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +61,7 @@ class Recovery:
         here = Position(head.incarnation, (head.revision,))
         history.look(floor, head.uuid, here)
         if history.refused:
-            self._begin_wait(history)
+            self._begin_wait(history, history.reason if head.revision else _EMPTY)
         self.history.learn(head.uuid, here, used=head.revision > 0)
         self._others_ms = head.longest_ms
         if self.loss is not None and head.incarnation > self.loss.incarnation:
@@ -86,11 +87,11 @@ class Recovery:
                 f"token {token} is not above {self._lost_token}, from before Redis lost data"
             )
 
-    def _begin_wait(self, lost: History) -> None:
+    def _begin_wait(self, lost: History, reason: str) -> None:
         wait_ms = max(self._own_ms, self._others_ms)
         incarnation, until_ns = lost.position.incarnation, self._now_ns() + wait_ms * 1_000_000
         if self.loss is not None:
             incarnation, until_ns = max(incarnation, self.loss.incarnation), max(until_ns, self.loss.until_ns)
-        self.loss = DataLoss(lost.reason, incarnation, wait_ms / 1000, until_ns)
+        self.loss = DataLoss(reason, incarnation, wait_ms / 1000, until_ns)
         self.history, self._lost_token = History(), self.highest_token
-        logger.warning("%s: %s; not leading for %g s", self._shown_url, lost.reason, self.loss.wait_s)
+        logger.warning("%s: %s; not leading for %g s", self._shown_url, reason, self.loss.wait_s)
