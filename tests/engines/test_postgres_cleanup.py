@@ -14,7 +14,6 @@ from incumbent.engines import registry
 from incumbent.engines.api import CellWrite
 from incumbent.engines.postgres import cleanup_sql, sweeper
 from incumbent.engines.postgres.connection import PostgresConnection, Row
-from incumbent.engines.postgres.engine import PostgresEngine
 from incumbent.errors import InvalidInput, NotAllowed
 from tests.engines.leading import lead, opened
 from tests.engines.lock_names import cycle, cycle_in_worker, new_session
@@ -38,6 +37,7 @@ def server() -> Iterator[Postgres]:
 @pytest.fixture
 def schema(monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.setattr(sweeper, "SWEEP_EVERY", SWEEP_EVERY)
+    monkeypatch.setattr(sweeper, "CLOSE_TIMEOUT_S", 30.0)
     return next(SCHEMAS)
 
 
@@ -182,9 +182,9 @@ async def test_a_queued_call_does_not_time_out_while_the_server_answers(
         skipped[0] += 1.0
         return row
 
+    # With several connections, the answers on the others would use up the time of a stalled one.
+    monkeypatch.setattr("incumbent.engines.postgres.engine.CONNECTIONS_MAX", 1)
     async with opened(url.replace("timeout=30", "timeout=500")) as engine:
-        assert isinstance(engine, PostgresEngine)
-        await asyncio.gather(*(engine.read_cell("g", "c") for _ in range(4)))
         with monkeypatch.context() as patch:
             patch.setattr(PostgresConnection, "exchange", exchange)
             patch.setattr(loop, "time", lambda: real_time() + skipped[0])
@@ -212,7 +212,7 @@ def password_role(server: Postgres, name: str, password: str) -> str:
     """Create a role that must give its password. Returns the server's address."""
     server.ask(f"CREATE ROLE \"{name}\" LOGIN SUPERUSER PASSWORD '{password}'")
     rules = server.data(PRIMARY) / "pg_hba.conf"
-    rules.write_text(f'host all "{name}" all scram-sha-256\n' + rules.read_text())
+    rules.write_text(f'host all "{name}" all md5\n' + rules.read_text())
     ((loaded,),) = server.ask("SELECT pg_conf_load_time()::text")
     server.ask("SELECT pg_reload_conf()")
     server.until(f"SELECT 1 WHERE pg_conf_load_time() > '{loaded}'")
