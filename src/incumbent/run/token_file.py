@@ -89,7 +89,7 @@ def remove(directory: Path) -> None:
 
 def _open_own(directory: Path) -> int:
     """Once a cleaner has removed the directory, any user can put something else in its place."""
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    fd: int = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     status = os.fstat(fd)
     # Some network file systems change the owner, so it counts only in a shared directory such as /tmp.
     if status.st_uid != os.geteuid() and directory.parent.stat().st_mode & stat.S_ISVTX:

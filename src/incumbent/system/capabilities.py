@@ -13,6 +13,7 @@ from typing import Final
 from incumbent.errors import Unsupported
 from incumbent.system.clock import BoottimeClock, TimerFd, boot_id
 from incumbent.system.helper_call import interpreter
+from incumbent.system.linux import is_macos_or_windows
 from incumbent.system.process import pid_namespace, process_start_ticks
 from incumbent.system.syscalls import has_pidfd, memfd_create, pidfd_open, pidfd_send_signal
 
@@ -21,7 +22,7 @@ _TEMPORARY: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 def why_no_proof_of_death() -> str:
     """For the fast failover."""
-    if sys.platform not in ("darwin", "win32") and not has_pidfd():
+    if not is_macos_or_windows() and not has_pidfd():
         return "pidfd_open is missing or forbidden (it needs Linux 5.3)"
     return "" if pid_namespace(process_start_ticks(os.getpid())) else "/proc is not mounted"
 
@@ -69,7 +70,7 @@ def why_no_resume() -> str:
         boot_id()
     except Unsupported as error:
         return _why_not_linux() or str(error)
-    return ""
+    return _why_not_linux()
 
 
 def _why_not_linux() -> str:

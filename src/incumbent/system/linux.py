@@ -34,6 +34,7 @@ __all__ = [
     "c_library",
     "fcntl",
     "is_linux",
+    "is_macos_or_windows",
     "os",
     "select",
     "signal",
@@ -46,6 +47,10 @@ __all__ = [
 
 def is_linux() -> bool:
     return sys.platform == "linux"
+
+
+def is_macos_or_windows() -> bool:
+    return sys.platform in ("darwin", "win32")
 
 
 def signals_named(*names: str) -> frozenset[int]:

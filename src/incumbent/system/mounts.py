@@ -6,6 +6,7 @@ import os
 import re
 import struct
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -72,9 +73,11 @@ def may_be_shared(kind: str) -> bool:
 
 def kind_of(directory: Path, mountinfo: Path = MOUNTINFO) -> str:
     """The kind of file system that a directory is on. "" for a local disk."""
-    try:
-        text = mountinfo.read_text(errors="surrogateescape")
-    except OSError:
+    text = None
+    if linux.is_linux():
+        with suppress(OSError):
+            text = mountinfo.read_text(errors="surrogateescape")
+    if text is None:
         existing = next((path for path in (directory, *directory.parents) if path.exists()), directory)
         return _kind_without_proc(existing)
     found, depth = "", -1

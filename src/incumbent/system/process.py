@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.errors import Unsupported
+from incumbent.system.linux import is_macos_or_windows
 from incumbent.system.syscalls import has_pidfd, pidfd_open
 
 PID_NAMESPACE: Final = Path("/proc/self/ns/pid")
@@ -45,7 +46,7 @@ else:
 
 def pid_namespace(own_ticks: int | None) -> str:
     """Processes with the same answer mean the same process by a pid. "" if it or this process's start time is unknown."""
-    if sys.platform in ("darwin", "win32"):
+    if is_macos_or_windows():
         return "pid:[1]"  # they have only one, and no namespace of Linux has this number
     try:
         return str(PID_NAMESPACE.readlink()) if own_ticks else ""

@@ -83,7 +83,7 @@ def holder_of(path: Path) -> str:
 
 def _is_at(path: Path, locked: os.stat_result) -> bool:
     try:
-        return os.path.samestat(path.lstat(), locked)
+        return bool(os.path.samestat(path.lstat(), locked))
     except FileNotFoundError:
         return False
 

@@ -158,7 +158,7 @@ if sys.platform == "win32":
             raise ctypes.WinError(code)
         try:
             # Without a list of permissions, everyone may do everything.
-            is_open = not permissions or any(writer in _ALL_USERS for writer in _writers(permissions))
+            is_open = not permissions.value or any(writer in _ALL_USERS for writer in _writers(permissions))
             return _sid_text(owner), is_open
         finally:
             _kernel.LocalFree(whole)

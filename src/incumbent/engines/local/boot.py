@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from incumbent.system.clock import boot_id
+from incumbent.system.linux import is_macos_or_windows
 
 TIME_NAMESPACE: Final = Path("/proc/self/ns/time")
 UNKNOWN_BOOT: Final = "unknown"
@@ -22,7 +22,7 @@ class Boot:
 
 def this_boot() -> Boot:
     """Raises Unsupported if the kernel does not identify the boot: times of another boot would look like times of this one."""
-    if sys.platform in ("darwin", "win32"):
+    if is_macos_or_windows():
         return Boot(UNKNOWN_BOOT, "")
     try:
         namespace = str(TIME_NAMESPACE.readlink())
