@@ -10,8 +10,10 @@ their tokens. See docs/fencing.md.
 from __future__ import annotations
 
 import hashlib
+import inspect
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, Final
 
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, Unsupported
@@ -117,6 +119,11 @@ class Fence:
             )
         if not self._pool.connection_kwargs.get("socket_timeout"):
             raise InvalidInput("client", "waits for an answer without end", "make it with socket_timeout=5")
+        # Before 5.3, redis-py wants the name of a command. Later versions warn about it.
+        self._get_connection: Callable[[], Any] = self._pool.get_connection
+        command = inspect.signature(self._get_connection).parameters.get("command_name")
+        if command is not None and command.default is command.empty:
+            self._get_connection = partial(self._pool.get_connection, "EVALSHA")
         self._no_script: type[Exception] = NoScriptError
         self._refused_by_server: type[Exception] = ResponseError
         self._failed = (RedisError, OSError)
@@ -177,7 +184,7 @@ class Fence:
 
     def _exchange(self, words: Sequence[Value]) -> Any:
         """Send one request on one connection. An error before sending means that nothing was done; after sending the outcome is unknown."""
-        connection = self._reached(self._pool.get_connection)
+        connection = self._reached(self._get_connection)
         try:
             connection.send_packed_command(connection.pack_command(*words))
             return connection.read_response()

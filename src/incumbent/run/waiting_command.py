@@ -6,6 +6,7 @@ What takes time is done by then. For example, the first process that joins a cgr
 from __future__ import annotations
 
 import errno
+import os
 import shutil
 from collections.abc import Collection
 from contextlib import suppress
@@ -16,8 +17,9 @@ from incumbent.guardian.tree_proofs import TreeState, say
 from incumbent.run.isolation import become_command
 from incumbent.run.orders import TreePlan
 from incumbent.run.tree import die_with_parent
+from incumbent.system import linux
 from incumbent.system.cgroup import Cgroup
-from incumbent.system.linux import os, signal
+from incumbent.system.linux import signal
 
 OOM_SCORE_ADDED: Final = 100
 """When memory runs out, the kernel prefers COMMAND by so much to its watchdog."""
@@ -42,7 +44,7 @@ class WaitingCommand:
         watchdog = os.getpid()
         reading, self._token = os.pipe()
         self._result, writing = os.pipe()
-        self.pid = os.fork()
+        self.pid = linux.os.fork()
         if self.pid == 0:
             try:
                 self._prepare(watchdog, cgroup, proof_fd)
@@ -82,7 +84,10 @@ class WaitingCommand:
 
     def has_died(self) -> bool:
         """Whether it was killed while it waited."""
-        return os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+        return (
+            linux.os.waitid(linux.os.P_PID, self.pid, linux.os.WEXITED | linux.os.WNOHANG | linux.os.WNOWAIT)
+            is not None
+        )
 
     def close(self) -> None:
         """End it if it still waits."""
