@@ -94,7 +94,7 @@ def test_a_missing_client_library_is_named() -> None:
         "from incumbent.engines.registry import connect\n"
         "from incumbent.errors import Unsupported\n"
         "try: asyncio.run(connect('postgresql://h/0'))\n"
-        "except Unsupported as error: sys.exit('incumbent[postgres]' not in str(error))\n"
+        "except Unsupported as error: sys.exit('psycopg[binary]>=3.2' not in str(error))\n"
         "sys.exit(2)"
     )
     assert subprocess.run([sys.executable, "-c", script], check=False).returncode == 0

@@ -66,7 +66,7 @@ def dashboard(arguments: argparse.Namespace) -> int:
 
 def require_extra() -> None:
     if not (find_spec("starlette") and find_spec("uvicorn")):
-        raise Unsupported("the dashboard needs Starlette and uvicorn: install incumbent[dashboard]")
+        raise Unsupported("the dashboard needs Starlette and uvicorn: pip install starlette uvicorn")
 
 
 def listen_address(text: str) -> Address:

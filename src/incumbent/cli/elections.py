@@ -6,7 +6,7 @@ import argparse
 import asyncio
 import getpass
 import json
-import os
+import socket
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import asdict
@@ -37,6 +37,7 @@ from incumbent.leadership.rules.history import WRITTEN_BY_SUCCESSOR, Record
 from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Leader, Sighting
 from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.support.environment import TRANSIENT
+from incumbent.system import linux
 from incumbent.text import join_lines
 
 EXIT_NOT_SO: Final = 1
@@ -263,9 +264,9 @@ async def open_engine(url: str, timeout_s: float, *, read_only: bool) -> Engine:
 
 def _user() -> str:
     try:
-        return f"{getpass.getuser()}@{os.uname().nodename}"
+        return f"{getpass.getuser()}@{socket.gethostname()}"
     except (KeyError, OSError):  # a uid without a name
-        return f"{os.getuid()}@{os.uname().nodename}"
+        return f"{linux.os.getuid()}@{socket.gethostname()}"
 
 
 # --- how it looks -----------------------------------------------------------------------------------------------------

@@ -14,6 +14,8 @@ from incumbent.cli.options import ENVIRONMENT_PREFIX
 from incumbent.cli.settings import ServeSettings, settings
 from incumbent.server.http import StatusServer, warn_if_open
 from incumbent.server.voter import pages
+from incumbent.system.interrupt import call_on_signal
+from incumbent.system.linux import signals_named
 from incumbent.voter.voter import Voter
 
 
@@ -30,7 +32,7 @@ def serve(arguments: argparse.Namespace) -> int:
 async def _serve(said: ServeSettings) -> None:
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+        call_on_signal(asyncio.get_running_loop(), number, stop.set)
     await _run(said, stop)
 
 
@@ -48,7 +50,8 @@ async def _run(said: ServeSettings, stop: asyncio.Event) -> None:
         if said.http is not None:
             warn_if_open(said.http, insecure=said.voter.insecure)
             stack.enter_context(StatusServer(pages(voter, asyncio.get_running_loop()), said.http))
-        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, voter.reload_certificates)
+        for number in signals_named("HUP"):
+            call_on_signal(asyncio.get_running_loop(), number, voter.reload_certificates)
         stopped = asyncio.create_task(voter.wait_stopped())
         await asyncio.wait({stopping, stopped}, return_when=asyncio.FIRST_COMPLETED)
         if stopped.done():

@@ -29,7 +29,7 @@ try:
     from prometheus_client import REGISTRY, CollectorRegistry, Counter, Gauge, Histogram, Metric
     from prometheus_client.multiprocess import mark_process_dead
 except ImportError as error:
-    raise Unsupported("metrics need prometheus_client: pip install 'incumbent[prometheus]'") from error
+    raise Unsupported("metrics need prometheus_client: pip install prometheus-client") from error
 
 __all__ = ["ElectionCollector", "instrument"]
 

@@ -9,13 +9,14 @@ import asyncio
 import logging
 import os
 import runpy
-import signal
 import socket
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from incumbent.system.helper_call import call_of
 from incumbent.system.parent_death import die_with
+from incumbent.system.process_control import CONTINUE, STOP, send
 
 POLL_S: Final = 0.02
 LEAVE_TIMEOUT_S: Final = 5.0
@@ -33,8 +34,10 @@ class ExampleProcesses:
         self._running: dict[str, asyncio.subprocess.Process] = {}
 
     async def start(self, name: str, *arguments: object) -> None:
-        command = (*self.within(name), sys.executable, "-m", __name__, os.getpid(), self._module, *arguments)
-        self._running[name] = await asyncio.create_subprocess_exec(*map(str, command))
+        command, environment = call_of(__name__, str(os.getpid()), self._module, *map(str, arguments))
+        self._running[name] = await asyncio.create_subprocess_exec(
+            *self.within(name), *command, env=environment
+        )
 
     async def until_up(self, name: str) -> None:
         """Wait until it accepts connections."""
@@ -66,10 +69,10 @@ class ExampleProcesses:
 
     def stop(self, name: str) -> None:
         """It does nothing until `resume`, and does not notice."""
-        self._running[name].send_signal(signal.SIGSTOP)
+        send(self._running[name], STOP)
 
     def resume(self, name: str) -> None:
-        self._running[name].send_signal(signal.SIGCONT)
+        send(self._running[name], CONTINUE)
 
     async def end(self) -> None:
         for name in self._running:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
@@ -88,6 +89,11 @@ class EngineUrl:
             url,
         )
 
+    @property
+    def file_path(self) -> str:
+        """The path as this platform's file system writes it: on Windows, ``/C:/app`` is ``C:/app``."""
+        return self.path[1:] if os.name == "nt" and re.match(r"/[A-Za-z]:", self.path) else self.path
+
     def allow_options(self, known: Collection[str]) -> None:
         """Raises InvalidInput for any other option, so that a misspelt one is not ignored."""
         unknown = sorted(set(self.options) - set(known))
@@ -145,11 +151,18 @@ def read_url(url: str | EngineUrl) -> EngineUrl:
     """Parse the URL of a built-in engine, unless this function has already done so. Raises InvalidInput(field="url")."""
     if isinstance(url, EngineUrl):
         return url
+    url = _with_drive_in_path(url)
     url = in_own_scheme(rewrite_sentinel_url(url))
     parsed = EngineUrl.parse(url)
     _reject_ambiguous(url)
     _reject_stray_password(parsed)
     return parsed
+
+
+def _with_drive_in_path(url: str) -> str:
+    r"""Read ``local://C:\app`` as ``local:///C:/app``, so that a Windows path can follow the scheme like any other."""
+    found = re.match(r"(local|cluster)://([A-Za-z](?::[\\/]|%3A%5C|%3A/).*)", url)
+    return url if found is None or os.name != "nt" else f"{found[1]}:///{found[2]}"
 
 
 def in_own_scheme(url: str) -> str:

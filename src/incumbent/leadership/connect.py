@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import select
+import socket
 import sys
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
@@ -124,7 +125,7 @@ class Cluster:
         self._context = context
         self._campaigns = campaigns
         # Unique for each start of a process, even if host names and process ids are used again (P6).
-        self._candidate = f"{os.uname().nodename}-{os.getpid()}-{os.urandom(4).hex()}"
+        self._candidate = f"{socket.gethostname()}-{os.getpid()}-{os.urandom(4).hex()}"
 
     @property
     def guarantees(self) -> Guarantees:

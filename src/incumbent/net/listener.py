@@ -12,6 +12,7 @@ from incumbent.net.address import Address, address_of, is_loopback
 from incumbent.net.connection_slots import ConnectionSlots
 from incumbent.net.streams import MessageStream
 from incumbent.net.tls import Tls, accept
+from incumbent.system import readiness
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.recipes")
@@ -48,7 +49,7 @@ class StreamListener:
 
     async def close(self) -> None:
         """Ends all connections. What was sent before still leaves."""
-        asyncio.get_running_loop().remove_reader(self._socket.fileno())
+        readiness.remove_reader(self._socket.fileno())
         self._socket.close()
         introducing = dict(self._introducing)
         for task in introducing:
@@ -62,11 +63,11 @@ class StreamListener:
 
     def _listen(self) -> None:
         if self._socket.fileno() >= 0:
-            asyncio.get_running_loop().add_reader(self._socket.fileno(), self._accept)
+            readiness.add_reader(self._socket.fileno(), self._accept)
 
     def _pause(self, seconds: float) -> None:
         """Newcomers wait in the kernel's queue."""
-        asyncio.get_running_loop().remove_reader(self._socket.fileno())
+        readiness.remove_reader(self._socket.fileno())
         asyncio.get_running_loop().call_later(seconds, self._listen)
 
     def _accept(self) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-import signal
 import time
 from collections.abc import AsyncIterator
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
@@ -41,6 +40,7 @@ from incumbent.server.board import Board
 from incumbent.server.http import TEXT, PageAnswer, StatusServer
 from incumbent.server.terms import pages
 from incumbent.system.backoff import Backoff
+from incumbent.system.linux import signal
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")

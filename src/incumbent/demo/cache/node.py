@@ -19,6 +19,7 @@ from incumbent.demo.cache.store import LateWrite, SlowStore
 from incumbent.errors import NotOwner
 from incumbent.recipes.cache_ring import CacheRing
 from incumbent.recipes.cache_ring.node import ServedSlot
+from incumbent.system.interrupt import call_on_signal
 
 TTL_S: Final = 2.0
 VALUES_MAX: Final = 1000
@@ -103,7 +104,7 @@ class CacheNode:
 
 async def main(url: str, name: str, address: str, database: str, history: str) -> None:
     told_to_end = asyncio.Event()
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, told_to_end.set)
+    call_on_signal(asyncio.get_running_loop(), signal.SIGTERM, told_to_end.set)
     # With a guardian the others get a dead node's keys at once, on a directory too.
     async with incumbent.connect(url, ttl=TTL_S, guardian=True) as cluster:
         ring = CacheRing(cluster, "cache", node=name, address=address)

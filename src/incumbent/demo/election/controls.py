@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 from typing import Final
 
 from incumbent.demo.election.nodes import DemoNodes
 from incumbent.errors import InvalidInput
+from incumbent.system.process_control import CONTINUE, STOP
 
 BUTTONS: Final = ("kill", "pause", "partition", "recover")
 
@@ -33,13 +33,13 @@ class NodeControls:
                     nodes.kill(node)
                     await nodes.workers[node].end()
                 case "pause", "running":
-                    nodes.signal(node, signal.SIGSTOP)
+                    nodes.signal(node, STOP)
                 case "partition", "running":
                     self._partitioned.add(node)
                 case "recover", "killed":
                     await nodes.restart(node)
                 case "recover", "paused":
-                    nodes.signal(node, signal.SIGCONT)
+                    nodes.signal(node, CONTINUE)
                 case "recover", _:
                     self._partitioned.discard(node)
                 case _, state:

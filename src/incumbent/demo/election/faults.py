@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -11,6 +10,7 @@ from typing import Final
 
 from incumbent.demo.election.nodes import WAIT_S_MAX, DemoFailed, DemoNodes, Message, wait_ms
 from incumbent.demo.election.recorder import CLOCK
+from incumbent.system.process_control import CONTINUE, STOP
 
 ATTEMPTS_MAX: Final = 5
 """On a busy machine a leader may lose its lease right before its fault. The fault is then repeated."""
@@ -111,12 +111,12 @@ async def holder_stopped(nodes: DemoNodes, board: LeadershipBoard) -> Failover |
     )
     if said["event"] == "not_leading":
         return None
-    stopped_ns = nodes.signal(now.holder, signal.SIGSTOP)
+    stopped_ns = nodes.signal(now.holder, STOP)
     try:
         written_ns = await board.above(now.token, nodes)
     finally:
         worker.tell("go")
-        nodes.signal(now.holder, signal.SIGCONT)
+        nodes.signal(now.holder, CONTINUE)
     held = await worker.wait_for("going on", lambda m: m["event"] == "held", since=since)
     if held["accepted"] or held["valid"] or held["check"] == "passed":
         raise DemoFailed(f"node {now.holder} acted as leader after its lease: {dict(held)}")
@@ -126,11 +126,11 @@ async def holder_stopped(nodes: DemoNodes, board: LeadershipBoard) -> Failover |
 async def raft_leader_stopped(nodes: DemoNodes, board: LeadershipBoard) -> Failover | None:
     """Stop the Raft leader. Its connections stay open, so the others notice only that it is silent."""
     now = await roles(nodes, board)
-    stopped_ns = nodes.signal(now.raft_leader, signal.SIGSTOP)
+    stopped_ns = nodes.signal(now.raft_leader, STOP)
     try:
         end_ns = await _until_others_go_on(nodes, board, now)
     finally:
-        nodes.signal(now.raft_leader, signal.SIGCONT)
+        nodes.signal(now.raft_leader, CONTINUE)
     return _failover(FaultKind.RAFT_LEADER_STOPPED, stopped_ns, end_ns, now, board)
 
 

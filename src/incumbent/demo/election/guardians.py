@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import signal
 from collections.abc import Collection
 from contextlib import ExitStack
 from itertools import chain
 from types import TracebackType
 
 from incumbent.run.tree import children
+from incumbent.system.process_control import KILL
 from incumbent.system.syscalls import has_pidfd, pidfd_open, pidfd_send_signal
 
 
@@ -38,6 +38,6 @@ class GuardianProcesses:
     def kill(self) -> None:
         for pidfd in self._pidfds:
             try:
-                pidfd_send_signal(pidfd, signal.SIGKILL)
+                pidfd_send_signal(pidfd, KILL)
             except ProcessLookupError:
                 continue  # it is dead

@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import signal
 import socket
-import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,6 +15,9 @@ from urllib.parse import quote
 from incumbent.demo.election.guardians import GuardianProcesses
 from incumbent.demo.election.recorder import CLOCK, Recorder, process_name
 from incumbent.errors import IncumbentError
+from incumbent.system.helper_call import call_of
+from incumbent.system.helper_link import DETACHED
+from incumbent.system.process_control import KILL, STOP, send
 
 WAIT_S_MAX: Final = 30.0
 """Timeout of every single step of the demo."""
@@ -53,11 +54,12 @@ class DemoProcess:
 
     async def start(self) -> Self:
         """Start the process. It ends with the demo, and does not get the demo's Ctrl-C."""
+        command, environment = call_of(self.module, str(os.getpid()), *self.arguments)
         with self.log.open("ab") as log:
             self.process = await asyncio.create_subprocess_exec(
-                sys.executable, "-m", self.module, str(os.getpid()), *self.arguments,
+                *command, env=environment,
                 stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, stderr=log, limit=LINE_BYTES_MAX,
-                start_new_session=True,
+                start_new_session=True, creationflags=DETACHED,
             )  # fmt: skip
         self.identity = process_name(self.process.pid)
         self.said = []
@@ -74,14 +76,14 @@ class DemoProcess:
         assert self.process.stdin is not None
         self.process.stdin.write(command.encode() + b"\n")
 
-    def signal(self, number: signal.Signals) -> int:
+    def signal(self, number: int) -> int:
         """Send a signal. Returns the time right before."""
         assert self.process is not None
         signalled_ns = CLOCK.now_ns()
         # `send_signal` reaps a process that is dead, and asyncio then warns of an unknown child.
         if not self._killed:
-            self.process.send_signal(number)
-            self._killed = number is signal.SIGKILL
+            send(self.process, number)
+            self._killed = number == KILL
         return signalled_ns
 
     async def wait_for(self, what: str, matches: Callable[[Message], bool], *, since: int = 0) -> Message:
@@ -117,7 +119,7 @@ class DemoProcess:
     async def end(self) -> None:
         """Kill the process, and wait for its end."""
         if self.alive:
-            self.signal(signal.SIGKILL)
+            self.signal(KILL)
         if self.process is not None:
             await self.process.wait()
         if self._reading is not None:
@@ -223,10 +225,10 @@ class DemoNodes:
         """The ends of all logs, for error messages."""
         return "\n".join(child.tail() for child in (*self.workers.values(), self.resource))
 
-    def signal(self, name: str, number: signal.Signals) -> int:
+    def signal(self, name: str, number: int) -> int:
         """Stop a worker (SIGSTOP) or continue it (SIGCONT), and record that. Returns the time."""
         worker = self.workers[name]
-        worker.stopped = number is signal.SIGSTOP
+        worker.stopped = number == STOP
         signalled_ns = worker.signal(number)
         word = "stopped" if worker.stopped else "continued"
         self.operator.record(word, time_ns=signalled_ns, process=worker.identity)
@@ -234,7 +236,7 @@ class DemoNodes:
 
     def kill(self, name: str) -> int:
         """Send SIGKILL to a worker. Returns the time."""
-        self._killed[name] = self.workers[name].signal(signal.SIGKILL)
+        self._killed[name] = self.workers[name].signal(KILL)
         return self._killed[name]
 
     async def _bury(self, name: str) -> None:

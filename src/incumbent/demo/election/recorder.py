@@ -10,6 +10,7 @@ from typing import Final
 
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.system.clock import BoottimeClock
+from incumbent.system.open_files import open_file
 from incumbent.system.process import process_start_ticks
 
 CLOCK = BoottimeClock()
@@ -26,7 +27,7 @@ class Recorder:
     """Appends events to a file. Each event is one write, so a killed process never leaves half a line."""
 
     def __init__(self, path: Path) -> None:
-        self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+        self._fd = open_file(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
 
     def record(self, event: str, *, time_ns: int | None = None, **fields: object) -> None:
         """Write one event that happened at `time_ns`, by default now."""

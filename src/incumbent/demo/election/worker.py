@@ -14,9 +14,9 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import select
 import socket
 import sys
+import threading
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, cast
@@ -63,6 +63,7 @@ class DemoWorker:
         self._recorder = recorder
         self._election = cluster.election(ELECTION, candidate=name, fenced=True, listener=recorder)
         self._term: Term | None = None
+        self._go = threading.Event()
 
     async def work(self, term: Term) -> None:
         """The leader's work: check, write, repeat, until it is cancelled or a check fails."""
@@ -90,9 +91,9 @@ class DemoWorker:
             say("not_leading", reason=lost.reason)
             return
         say("past_check", token=term.token)
-        if not select.select([sys.stdin], [], [], HOLD_S_MAX)[0]:
+        if not self._go.wait(HOLD_S_MAX):
             raise TimeoutError('the demo did not send "go"')
-        os.read(sys.stdin.fileno(), 64)
+        self._go.clear()
         valid = term.is_valid
         answer = self._resource.write(term.token, f"{self._name}, late")
         try:
@@ -134,14 +135,24 @@ class DemoWorker:
     async def run(self) -> None:
         """Campaign and execute commands until standard input ends."""
         reader = asyncio.StreamReader()
-        await asyncio.get_running_loop().connect_read_pipe(
-            lambda: asyncio.StreamReaderProtocol(reader), sys.stdin
-        )
+        threading.Thread(
+            target=self._read_input, args=(asyncio.get_running_loop(), reader), daemon=True
+        ).start()
         async with asyncio.TaskGroup() as tasks:
             candidacy = tasks.create_task(self._election.run(self.work))
             while line := await reader.readline():
                 tasks.create_task(self._answer(line.decode().strip()))
             candidacy.cancel()
+
+    def _read_input(self, loop: asyncio.AbstractEventLoop, reader: asyncio.StreamReader) -> None:
+        """On a thread, because "go" arrives while the event loop is blocked."""
+        with open(sys.stdin.fileno(), "rb", closefd=False) as lines:
+            for line in lines:
+                if line.strip() == b"go":
+                    self._go.set()
+                else:
+                    loop.call_soon_threadsafe(reader.feed_data, line)
+        loop.call_soon_threadsafe(reader.feed_eof)
 
     async def _answer(self, command: str) -> None:
         try:

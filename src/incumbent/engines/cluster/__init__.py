@@ -134,7 +134,7 @@ def parse(url: str | EngineUrl) -> VoterConfig:
     config = VoterConfig(
         cluster=parsed.options["cluster"],
         node=parsed.options["node"],
-        data_dir=Path(parsed.path),
+        data_dir=Path(parsed.file_path),
         peers=_peers(parsed.options["peers"]),
         timing=timing(
             heartbeat_ns=_milliseconds(parsed, "heartbeat_ms"),

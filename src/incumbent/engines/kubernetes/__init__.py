@@ -31,7 +31,7 @@ def check_driver(settings: tuple[KubernetesSettings, float]) -> None:
     except (InvalidInput, OSError):
         return  # the kubeconfig may be written before the first connection
     if any(content and not content.startswith(b"{") for content in contents):
-        raise Unsupported("a YAML kubeconfig needs PyYAML: pip install 'incumbent[kubernetes]'")
+        raise Unsupported("a YAML kubeconfig needs PyYAML: pip install pyyaml")
 
 
 async def connect(url: str) -> Engine:

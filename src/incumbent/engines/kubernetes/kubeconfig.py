@@ -155,7 +155,7 @@ def _read_yaml(text: str) -> object:
     try:
         import yaml  # type: ignore[import-untyped]
     except ImportError as error:
-        raise _bad("is YAML, and PyYAML is not installed", "pip install 'incumbent[kubernetes]'") from error
+        raise _bad("is YAML, and PyYAML is not installed", "pip install pyyaml") from error
     try:
         return yaml.safe_load(text)
     except yaml.YAMLError as error:

@@ -10,8 +10,7 @@ records the boot in which it was used: sessions of an earlier boot are over, bec
 
 from __future__ import annotations
 
-import os
-from pathlib import Path, PureWindowsPath
+from pathlib import Path
 from typing import NamedTuple
 
 from incumbent.engines.api import Engine
@@ -77,6 +76,4 @@ def read_settings(url: str | EngineUrl) -> LocalSettings:
             "url", "detect_death is neither yes nor no", "write detect_death=no, or leave it out"
         )
     detect_death = parsed.options.get("detect_death") != "no"
-    has_drive = PureWindowsPath(parsed.path[1:]).is_absolute() and os.name == "nt"
-    directory = Path(parsed.path[1:] if has_drive else parsed.path)
-    return LocalSettings(directory, parsed.seconds("busy_timeout", 5.0), detect_death)
+    return LocalSettings(Path(parsed.file_path), parsed.seconds("busy_timeout", 5.0), detect_death)

@@ -35,6 +35,8 @@ from incumbent.engines.local.store import GroupPeek, LocalStore
 from incumbent.engines.local.wakeups import WakeupSocket, mark_of
 from incumbent.engines.local.watchers import LocalWatch, LocalWatchers
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, Overloaded, WatchLost
+from incumbent.system import readiness
+from incumbent.system.capabilities import why_no_proof_of_death
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.fork import OwningProcess
 from incumbent.system.threads import DaemonExecutor
@@ -61,6 +63,7 @@ class LocalEngine:
         self._store: ReopeningStore | None = None
         self._removed_at_end: Path | None = None
         self._holder = HolderProcess.this_process()
+        self._sees_deaths = not why_no_proof_of_death()
         self._clock = BoottimeClock()
         self._wakeup_socket: WakeupSocket | None = None
         self._openings = 0  # rises when the directory was deleted and opened again: older watches are lost
@@ -105,7 +108,7 @@ class LocalEngine:
 
     @property
     def guarantees(self) -> Guarantees:
-        return replace(GUARANTEES, detects_process_death=self._holder.detectable)
+        return replace(GUARANTEES, detects_process_death=self._holder.detectable and self._sees_deaths)
 
     async def open_session(self, ttl: float, request_id: str, *, release_delay: float = 0.0) -> Session:
         def act(store: LocalStore) -> Session:
@@ -285,7 +288,7 @@ class LocalEngine:
 
     def _take_wakeup_socket(self, wakeup_socket: WakeupSocket | None) -> None:
         if self._wakeup_socket is not None:
-            self._loop.remove_reader(self._wakeup_socket)
+            readiness.remove_reader(self._wakeup_socket.fileno())
             self._wakeup_socket.close()
         if wakeup_socket is not None and self._store is None:
             wakeup_socket.close()  # the engine was closed in the meantime
@@ -293,5 +296,5 @@ class LocalEngine:
         self._wakeup_socket = wakeup_socket
         if wakeup_socket is not None:
             self._openings += 1
-            self._loop.add_reader(wakeup_socket, self._on_mail)
+            readiness.add_reader(wakeup_socket.fileno(), self._on_mail)
             self._watchers.wake_all()

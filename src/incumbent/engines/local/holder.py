@@ -14,7 +14,7 @@ from contextlib import closing
 from dataclasses import dataclass
 
 from incumbent.errors import Unsupported
-from incumbent.system.process import open_pidfd, pid_namespace, process_start_ticks
+from incumbent.system.process import pid_namespace, process_start_ticks
 from incumbent.system.process_watch import ProcessWatch, watch_process
 
 
@@ -46,18 +46,6 @@ class HolderProcess:
             return watch_process(self.pid, self.start_ticks)
         except Unsupported:
             return None  # no free descriptor, or a kernel without pidfd
-
-    def open_pidfd(self, here: str) -> int | None:
-        """As `watch`, but a descriptor that becomes readable when this process dies."""
-        if not self.namespace or self.namespace != here:
-            return None
-        try:
-            pidfd = open_pidfd(self.pid, self.start_ticks)
-        except Unsupported:
-            return None
-        if pidfd is None:
-            raise ProcessLookupError
-        return pidfd
 
     def is_dead(self, here: str) -> bool:
         """Whether the kernel proves that the process is dead."""

@@ -28,7 +28,7 @@ from incumbent.engines.api import (
     StoredGroup,
     Waiting,
 )
-from incumbent.engines.local.boot import Boot
+from incumbent.engines.local.boot import UNKNOWN_BOOT, Boot
 from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.reference import LocalReference
 from incumbent.errors import (
@@ -93,7 +93,7 @@ class LocalStore:
         and a note about that is returned. Raises Unsupported if its times cannot be compared with ours.
         """
         note = None
-        with self._write():
+        with self._write() as now_ns:
             boot, namespace, revision = self._one("SELECT boot, time_namespace, revision FROM meta")
             live = self._one("SELECT count(*) FROM session")[0]
             if boot == self._boot.id and namespace != self._boot.time_namespace and live:
@@ -110,6 +110,11 @@ class LocalStore:
                 note = f"revision raised from {revision} to {floor}: this directory was deleted or replaced"
                 self._connection.execute("UPDATE meta SET revision = ?", (floor,))
                 self._connection.execute("INSERT INTO note VALUES (?, ?)", (floor, note))
+            if boot == UNKNOWN_BOOT:
+                # Only a session of an earlier boot can end later than one that was renewed just now.
+                latest = "? + ttl_ns + release_delay_ns"
+                self._connection.execute(f"UPDATE session SET ends_ns = min(ends_ns, {latest})", (now_ns,))  # noqa: S608
+                self._connection.execute("UPDATE meta SET revision = max(revision, ?)", (first_revision,))
             self._connection.execute(
                 "UPDATE meta SET boot = ?, time_namespace = ?", (self._boot.id, self._boot.time_namespace)
             )

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 
 from incumbent.engines.local.holder import HolderProcess
+from incumbent.system.process_watch import ProcessWatch
 
 
 @dataclass(slots=True, eq=False)
@@ -19,8 +20,8 @@ class LocalWatch:
 
 
 @dataclass(slots=True, eq=False)
-class _SharedPidfd:
-    fd: int
+class _SharedDeath:
+    process: ProcessWatch
     users: int = 0
 
 
@@ -31,7 +32,7 @@ class LocalWatchers:
         self.count = 0
         self._loop = loop
         self._watches: dict[int | None, set[LocalWatch]] = {}
-        self._pidfds: dict[HolderProcess, _SharedPidfd] = {}
+        self._pidfds: dict[HolderProcess, _SharedDeath] = {}
 
     @contextmanager
     def watching(self, mark: int | None) -> Iterator[LocalWatch]:
@@ -67,9 +68,9 @@ class LocalWatchers:
         Watches share one descriptor for each process, because there can be more watches than descriptors.
         """
         shared = self._pidfds.get(holder)
-        if shared is None and (fd := holder.open_pidfd(namespace)) is not None:
-            shared = self._pidfds[holder] = _SharedPidfd(fd)
-            self._loop.add_reader(fd, self._on_death, holder)
+        if shared is None and (process := holder.watch(namespace)) is not None:
+            shared = self._pidfds[holder] = _SharedDeath(process)
+            process.call_on_death(partial(self._on_death, holder))
         if shared is None:
             yield
             return
@@ -86,6 +87,4 @@ class LocalWatchers:
         self.wake_all()
 
     def _close(self, holder: HolderProcess) -> None:
-        fd = self._pidfds.pop(holder).fd
-        self._loop.remove_reader(fd)
-        os.close(fd)
+        self._pidfds.pop(holder).process.close()

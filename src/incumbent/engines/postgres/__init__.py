@@ -8,11 +8,9 @@ session when it has seen the session's renewal counter unchanged for a whole TTL
 
 from __future__ import annotations
 
-from importlib import import_module
-
 from incumbent.engines.api import Engine
 from incumbent.engines.postgres.settings import OPTIONS, PostgresSettings
-from incumbent.errors import Unsupported
+from incumbent.system.requirements import require
 
 __all__ = ["OPTIONS", "check_driver", "connect", "open_engine", "read_settings"]
 
@@ -41,7 +39,4 @@ async def open_engine(settings: PostgresSettings, *, look: bool = False) -> Engi
 
 
 def check_driver(_: PostgresSettings) -> None:
-    try:
-        import_module("psycopg")
-    except ImportError as error:  # also raised when psycopg is installed but libpq is not
-        raise Unsupported("the client library is missing: pip install incumbent[postgres]") from error
+    require("psycopg", "psycopg[binary]", "3.2", needed_by="postgresql://")

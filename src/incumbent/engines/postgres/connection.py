@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import functools
 import math
-import os
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
@@ -23,6 +22,7 @@ from psycopg.pq import Escaping, ExecStatus, TransactionStatus
 from incumbent.engines.postgres.refusals import refused, translated
 from incumbent.engines.postgres.settings import HostParameters, PostgresSettings
 from incumbent.errors import InvalidInput
+from incumbent.system import readiness
 from incumbent.text import get_logger
 
 Rows = list[tuple[Any, ...]]
@@ -57,13 +57,14 @@ class PostgresConnection:
         """The caller sets a timeout. Raises EngineUnavailable; NotAllowed and InvalidInput for a permanent refusal."""
         defaults = {"connect_timeout": math.ceil(settings.timeout_s), "password": settings.password.current()}
         try:
-            connection = await AsyncConnection.connect(
+            connecting = AsyncConnection.connect(
                 "",
                 autocommit=True,
                 prepare_threshold=None,
                 client_encoding="utf8",
                 **cast(dict[str, Any], {**defaults, **settings.parameters, **place}),
             )
+            connection = await readiness.on_selector_loop(connecting)
         except psycopg.Error as error:
             raise refused(error) from error
         link = cls(connection)
@@ -183,15 +184,15 @@ class PostgresConnection:
             if not ready.done():
                 ready.set_result(None)
 
-        loop.add_reader(descriptor, on_ready)
+        readiness.add_reader(descriptor, on_ready)
         if sending:
-            loop.add_writer(descriptor, on_ready)
+            readiness.add_writer(descriptor, on_ready)
         try:
             await ready
         finally:
-            loop.remove_reader(descriptor)
+            readiness.remove_reader(descriptor)
             if sending:
-                loop.remove_writer(descriptor)
+                readiness.remove_writer(descriptor)
 
     @property
     def usable(self) -> bool:
@@ -205,7 +206,7 @@ class PostgresConnection:
         """Make a waiting call fail now. Does not close the descriptor, which the event loop still uses."""
         with (
             suppress(OSError, psycopg.Error),
-            socket.socket(fileno=os.dup(self._connection.fileno())) as copy,
+            socket.socket(fileno=socket.dup(self._connection.fileno())) as copy,
         ):
             copy.shutdown(socket.SHUT_RDWR)
 

@@ -9,11 +9,10 @@ candidates instead; ``tls=1``, or the PEM files ``tls_ca``, ``tls_certificate`` 
 
 from __future__ import annotations
 
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 from incumbent.engines.zookeeper.settings import OPTIONS, ZooKeeperSettings, parse_text
-from incumbent.errors import Unsupported
+from incumbent.system.requirements import require
 
 __all__ = ["OPTIONS", "check_driver", "connect", "open_engine", "read_settings"]
 
@@ -43,7 +42,4 @@ async def open_engine(settings: ZooKeeperSettings, *, look: bool = False) -> Eng
 
 
 def check_driver(_: ZooKeeperSettings) -> None:
-    try:
-        import_module("kazoo")
-    except ImportError as error:
-        raise Unsupported("zookeeper:// needs kazoo: pip install 'incumbent[zookeeper]'") from error
+    require("kazoo.version", "kazoo", "2.11", needed_by="zookeeper://")

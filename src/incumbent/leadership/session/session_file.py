@@ -15,7 +15,6 @@ dead one.
 from __future__ import annotations
 
 import asyncio
-import os
 import stat
 from pathlib import Path
 from typing import Annotated, Final
@@ -23,12 +22,14 @@ from typing import Annotated, Final
 import msgspec
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S, Engine, Ref
-from incumbent.errors import IncumbentError, InvalidInput
+from incumbent.errors import IncumbentError, InvalidInput, Unsupported
 from incumbent.leadership.rules.lease import NS_PER_S
 from incumbent.leadership.support.environment import Environment, log, until_answered
 from incumbent.ports import Clock
 from incumbent.system.atomic_file import write_atomically
+from incumbent.system.capabilities import why_no_resume
 from incumbent.system.clock import boot_id
+from incumbent.system.linux import os
 from incumbent.system.machine_id import machine_id
 from incumbent.system.mounts import kind_of, may_be_shared
 from incumbent.system.process_lock import ProcessLock, holder_of
@@ -110,6 +111,8 @@ class SessionFile:
         Raises InvalidInput(field="resume") if a live process holds the file or the file cannot be used, and Unsupported where a
         death cannot be proven at all.
         """
+        if reason := why_no_resume():
+            raise Unsupported(f"resume= cannot be used: {reason}")
         boot = boot_id()
         lock = await _locked(path)
         try:

@@ -6,8 +6,8 @@ import asyncio
 import ctypes
 import logging
 import os
-import signal
 import threading
+import time
 from contextlib import suppress
 from typing import Final
 
@@ -15,6 +15,7 @@ from incumbent.errors import LeadershipLost
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.supervision.options import OnStuck
 from incumbent.leadership.support.environment import log_aside
+from incumbent.system.process_control import KILL
 
 EXIT_CODE: Final = 75
 """EX_TEMPFAIL: a supervisor may start this process again."""
@@ -40,6 +41,7 @@ class Body:
         self._thread: threading.Thread | None = None
         self._thread_left = asyncio.Event()  # set on the loop
         self._ended = False
+        self._is_raising = False
 
     @property
     def running(self) -> bool:
@@ -53,10 +55,16 @@ class Body:
     def __exit__(self, *_: object) -> None:
         """The work has left this thread, so no exception is raised here from now on. One that is being raised right now is
         dropped: the campaign reports the end of the term itself."""
-        while self._thread is not None:
-            with suppress(LeadershipLost), self._lock:
+        # No lock here: the exception could arrive just after it is taken, and it would never be released.
+        while True:
+            try:
                 self._thread = None
+                while self._is_raising:
+                    time.sleep(0)
                 _raise_in(threading.get_ident(), None)
+                break
+            except LeadershipLost:
+                continue
         with suppress(RuntimeError):  # the loop is closed, so no caller waits
             self._loop.call_soon_threadsafe(self._thread_left.set)
 
@@ -94,9 +102,13 @@ class Body:
                 case OnStuck.EXIT:
                     os._exit(EXIT_CODE)
                 case OnStuck.KILL:  # the other process does this first, unless it has died
-                    os.kill(os.getpid(), signal.SIGKILL)
+                    os.kill(os.getpid(), KILL)
                 case OnStuck.RAISE:
-                    self._raise(reason)
+                    self._is_raising = True
+                    try:
+                        self._raise(reason)
+                    finally:
+                        self._is_raising = False
 
     def _raise(self, reason: Reason) -> None:
         class Forced(LeadershipLost):
@@ -105,11 +117,10 @@ class Body:
             def __init__(self) -> None:
                 super().__init__(reason, "raised because the body did not end")
 
-        if self._thread is not None:
-            assert self._thread.ident is not None
-            _raise_in(self._thread.ident, Forced)
+        if (thread := self._thread) is not None:
+            assert thread.ident is not None
+            _raise_in(thread.ident, Forced)
         # In the event loop's thread only while the body itself runs there: anywhere else the exception would end the event loop.
-        # This thread holds the interpreter's lock from this check until the exception is set.
         elif asyncio.current_task(self._loop) is self.task:
             _raise_in(self._loop_thread, Forced)
         else:

@@ -17,7 +17,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
-from resource import RLIMIT_NOFILE, getrlimit
 from typing import Final, Protocol
 
 import msgspec
@@ -28,7 +27,9 @@ from incumbent.ids import NodeId, name_of
 from incumbent.net.address import Address
 from incumbent.net.connection_slots import ConnectionSlot, ConnectionSlots
 from incumbent.net.tls import Tls, accept, dial
+from incumbent.system import readiness
 from incumbent.system.backoff import Backoff
+from incumbent.system.open_files import descriptors_max
 from incumbent.voter.transport.certificates import examine_certificate
 from incumbent.voter.transport.connection import LIMITS, FrameConnection, NetworkLimits
 from incumbent.voter.transport.formation import examine, id_of
@@ -130,7 +131,7 @@ class Network:
         self._noted_s: dict[
             str, float
         ] = {}  # by host, when the next note about a failed handshake is allowed
-        self._descriptors_max = getrlimit(RLIMIT_NOFILE)[0] - limits.descriptors_kept
+        self._descriptors_max = descriptors_max() - limits.descriptors_kept
         self._closing = False
 
     async def open(self, listener: socket.socket) -> None:
@@ -344,12 +345,12 @@ class Network:
 
     def _listen(self) -> None:
         if self._listener is not None:
-            asyncio.get_running_loop().add_reader(self._listener.fileno(), self._on_strangers)
+            readiness.add_reader(self._listener.fileno(), self._on_strangers)
 
     def _stop_listening(self) -> None:
         listener, self._listener = self._listener, None
         if listener is not None:
-            asyncio.get_running_loop().remove_reader(listener.fileno())
+            readiness.remove_reader(listener.fileno())
             listener.close()
 
     def _on_strangers(self) -> None:
@@ -395,7 +396,7 @@ class Network:
         """New connections wait in the kernel's queue meanwhile."""
         assert self._listener is not None
         loop = asyncio.get_running_loop()
-        loop.remove_reader(self._listener.fileno())
+        readiness.remove_reader(self._listener.fileno())
         loop.call_later(seconds, self._listen)
 
     async def _introduce(self, connection: FrameConnection, sock: socket.socket, host: str) -> None:
