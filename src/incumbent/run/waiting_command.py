@@ -116,10 +116,10 @@ class WaitingCommand:
                 environment["LISTEN_PID"] = str(os.getpid())
                 environment.pop("LISTEN_PIDFDID", None)
         try:
-            os.execvpe(command[0], command, environment)
+            os.execvpe(command[0], command, environment)  # noqa: S606  - the point of this program
         except OSError as error:
             if error.errno != errno.ENOEXEC:
                 raise
             # A script whose first line names no interpreter: as C's execvp, and so every shell and wrapper, does it.
             script = shutil.which(command[0]) or command[0]
-            os.execve("/bin/sh", ["sh", script, *command[1:]], environment)
+            os.execve("/bin/sh", ["sh", script, *command[1:]], environment)  # noqa: S606

@@ -18,10 +18,10 @@ def die_with(parent_pid: int) -> None:
     """End this process when its parent ends for any reason. Outside Linux, a suspended process does not notice."""
     if sys.platform == "linux":
         ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        if os.getppid() != parent_pid:  # it died before that
+            os._exit(1)
     else:
         threading.Thread(target=_exit_after, args=(parent_pid,), name="incumbent-parent", daemon=True).start()
-    if os.getppid() != parent_pid:  # it died before that
-        os._exit(1)
 
 
 def _exit_after(pid: int) -> None:
