@@ -254,6 +254,9 @@ class Gateway:
 
     async def _take_place(self, endpoint: Address, timeout_s: float) -> None:
         """Wait for a free slot at the endpoint. The caller must release it. Raises EngineUnavailable."""
+        if not self._places[endpoint].locked():
+            await self._places[endpoint].acquire()  # returns at once, so it needs no timer
+            return
         try:
             async with asyncio.timeout(timeout_s):
                 await self._places[endpoint].acquire()

@@ -40,6 +40,7 @@ SEQUENCE_MAX: Final = (1 << 31) - (1 << 20)
 """Sequences above this are refused. ZooKeeper's counter has 31 bits and then becomes negative, and other libraries sort the names as text."""
 DIGITS: Final = 16
 PLAIN: Final = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_ :;,+=@!()[]{}~.")
+_ESCAPES: Final = [chr(byte) if byte in PLAIN else f"%{byte:02X}" for byte in range(256)]
 _SEQUENTIAL: Final = re.compile(r"\d{10}$")
 _MEMBER: Final = {
     QueueLayout.KAZOO: re.compile(r"^(.*__lock__)(-?\d{10})$", re.DOTALL),
@@ -102,7 +103,7 @@ class QueuedNode:
 
 def escape(name: str) -> str:
     """The node's name for a group or a cell. Two names never share one (P5). Usual names stay as they are, so that other libraries find them."""
-    escaped = "".join(chr(byte) if byte in PLAIN else f"%{byte:02X}" for byte in name.encode())
+    escaped = name.encode().decode("latin-1").translate(_ESCAPES)
     return f"%2E{escaped[1:]}" if escaped.startswith(".") else escaped
 
 
