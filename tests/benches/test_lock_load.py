@@ -1,0 +1,19 @@
+"""The benchmark of locks under load reads the server's storage, and its relay really delays."""
+
+import pytest
+
+from tests.benches.scripts import printed
+
+
+@pytest.mark.slow
+@pytest.mark.long
+def test_it_reports_storage_and_rates():
+    report = printed(
+        "lock_load.py", "--engine", "redis", "--names", "50", "--burst", "20", "--delay-ms", "20"
+    )
+    few, many, paced, burst = report["cases"]
+    assert [row["n"] for row in report["cases"]] == [5, 45, 20, 20]
+    assert few["records"] > 0
+    assert many["groups"] == 0
+    assert paced["p50_ms"] >= 20
+    assert burst["burst_to_paced"] > 0
