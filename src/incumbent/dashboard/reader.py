@@ -84,7 +84,9 @@ class SharedReader:
     @property
     def health(self) -> EngineHealth:
         if self._health.state == "live" and monotonic() - self._answered_s > QUIET_S_MAX:
-            return EngineHealth("unreachable", "the engine has stopped responding")
+            return EngineHealth(
+                "unreachable", f"There has been no response for over {QUIET_S_MAX:g} seconds."
+            )
         return self._health
 
     @property
@@ -234,11 +236,14 @@ class SharedReader:
         try:
             async with asyncio.timeout(REQUEST_S_MAX):
                 page = await read_page(context, name, group.cells, look_for, noticed)
-        except NotAllowed:
+        except NotAllowed as error:
+            if name in self._tracked and name in self.index.names:
+                # Start again. If the login was revoked, the page must not just become empty.
+                raise EngineError(in_words(error)) from error
             page = None
         except (IncarnationChanged, *TRANSIENT):
             raise
-        except EngineError as error:
+        except IncumbentError as error:
             page = unreadable_page(name, group.cells, in_words(error))
         self._answered()
         if name in self._tracked and self._tracked[name].read_s > began_s:

@@ -86,10 +86,9 @@ function render() {
 function refine(changes) {
   const query = new URLSearchParams(route.query);
   for (const [name, value] of Object.entries(changes)) {
-    if (value && value !== "0") query.set(name, value);
+    if (value) query.set(name, value);
     else query.delete(name);
   }
-  if (changes.q) query.set("q", changes.q);
   history.replaceState(null, "", `#/${route.view === "overview" ? "" : route.view}?${query}`);
   navigate();
 }
@@ -120,7 +119,10 @@ document.addEventListener("keydown", (event) => {
   element("search").focus();
 });
 document.addEventListener("visibilitychange", listen);
-addEventListener("hashchange", navigate);
+addEventListener("hashchange", () => {
+  navigate();
+  if (element("search")) element("search").value = route.query.get("q") ?? "";
+});
 setInterval(() => {
   if (document.hidden) return;
   const silent = performance.now() - Math.max(heardAt, openedAt) > SILENCE_MS_MAX;

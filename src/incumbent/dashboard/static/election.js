@@ -1,6 +1,6 @@
 // The page of one election.
 import { age, capital, card, clock, h, named, pill, table } from "./dom.js";
-import { remedy } from "./overview.js";
+import { kind, remedy } from "./overview.js";
 import { partitions, ring, standby } from "./systems.js";
 import { termTable, timeline } from "./timeline.js";
 
@@ -24,7 +24,7 @@ export function election(data, query, now, status) {
     h("button", { "data-span": ms, "aria-pressed": String(ms === span) }, label)));
   return [
     back,
-    h("div.title", { "data-key": "title" }, heading, pill(row.state, row.label), h("span.kind", null, row.kind),
+    h("div.title", { "data-key": "title" }, heading, pill(row.state, row.label), kind(row),
       h("div.buttons", null,
         data.paused ? button("resume", "Resume") : button("pause", "Pause"),
         row.leader != null && lanes.length > 1 && button("handover", "Hand over"))),

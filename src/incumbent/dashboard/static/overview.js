@@ -33,13 +33,15 @@ export function overview(data, query, now) {
 
 function row(one, now) {
   return h(`li.row.${one.state}`, { "data-key": `=${one.name}` },
-    h("span.what", null, h("a.name", { href: linkTo(one.name) }, one.name), one.kind !== "election" && h("span.kind", null, one.kind)),
+    h("span.what", null, h("a.name", { href: linkTo(one.name) }, one.name), kind(one)),
     h("span.state", null, pill(one.state, one.label)),
     h("span.leader", null, one.leader == null ? h("span.muted", null, "–") : named(one.leader)),
     h("span.muted", null, one.since != null && age(now - one.since)),
     h("span.muted", null, plural(one.candidates, one.kind === "membership" ? "member" : "candidate")),
     one.reason && h("p.reason", null, named(capital(one.reason)), remedy(one)));
 }
+
+export const kind = (one) => one.kind !== "election" && !one.name.startsWith(`${one.kind}/`) && h("span.kind", null, one.kind);
 
 // Backticks mark a command. The text has no user-supplied parts.
 export function remedy(one) {

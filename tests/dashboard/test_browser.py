@@ -1,0 +1,321 @@
+"""The dashboard in headless Chromium. INCUMBENT_TEST_SCREENSHOTS names a folder for the pictures in the docs."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from urllib.parse import urlencode
+
+import pytest
+from playwright.sync_api import expect
+
+from incumbent.cli import main
+from tests.benches.scripts import printed
+from tests.dashboard.processes import WAIT_S, served
+from tests.dashboard.scene import HOSTILE
+from tests.servers import browser as browsers
+from tests.servers.packages import ROOT
+from tests.servers.redis import redis
+
+pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
+
+LOGIN = {"username": "ada", "password": "correct-horse-battery"}
+DESKTOP, PHONE = {"width": 1200, "height": 760}, {"width": 360, "height": 740}
+expect.set_options(timeout=WAIT_S * 1000)
+
+
+@pytest.fixture(scope="module")
+def browser(tmp_path_factory):
+    with browsers.launched(tmp_path_factory.mktemp("browser")) as launched:
+        yield launched
+
+
+@pytest.fixture(scope="module")
+def engine(tmp_path_factory):
+    with redis(tmp_path_factory.mktemp("redis"), persistent=False) as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def scene(engine, tmp_path_factory):
+    arguments = [f"{engine.url()}?accept=advisory", tmp_path_factory.mktemp("scene")]
+    command = [sys.executable, "-m", "tests.dashboard.scene", *arguments]
+    with subprocess.Popen(
+        command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
+    ) as process:
+        try:
+            assert process.stdout.readline() == b"ready\n"
+            yield process
+        finally:
+            process.kill()
+
+
+@pytest.fixture(scope="module")
+def site(engine, scene, tmp_path_factory):
+    users = tmp_path_factory.mktemp("site") / "users"
+    users.write_text("{username}:{password}\n".format(**LOGIN))
+    options = ("--allow-changes", "--credentials-file", users)
+    with served("dashboard", f"{engine.url()}?accept=advisory", *options) as dashboard:
+        yield dashboard.url
+
+
+@contextmanager
+def opened(browser, url, viewport=DESKTOP):
+    """A page that must raise no error, break no CSP rule, and contact no other host."""
+    faults, origin = [], "/".join(url.split("/")[:3])
+    scale = 1.5 if os.environ.get("INCUMBENT_TEST_SCREENSHOTS") else 1
+    with browser.new_context(viewport=viewport, http_credentials=LOGIN, device_scale_factor=scale) as context:
+        page = context.new_page()
+        page.set_default_timeout(WAIT_S * 1000)
+        page.on("pageerror", faults.append)
+        page.on("console", lambda line: "Content Security Policy" in line.text and faults.append(line.text))
+        page.on("request", lambda request: request.url.startswith(origin) or faults.append(request.url))
+        page.goto(url)
+        yield page
+    assert faults == []
+
+
+def show(page, site, name):
+    page.goto(f"{site}#/election?{urlencode({'name': name})}")
+    expect(page.locator("h1")).to_have_text(name)
+
+
+def screenshot(page, name, selector=None):
+    if folder := os.environ.get("INCUMBENT_TEST_SCREENSHOTS"):
+        path = Path(folder, f"dashboard-{name}.png")
+        if selector:
+            page.locator(selector).screenshot(path=path)
+        else:
+            page.screenshot(path=path, full_page=page.viewport_size != PHONE)
+
+
+def accessibility_faults(page):
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(browsers.axe().read_text())
+    found = page.evaluate("axe.run({preload: false, resultTypes: ['violations']})")["violations"]
+    return [(one["id"], [node["html"] for node in one["nodes"]]) for one in found]
+
+
+def section(title):
+    return f'section[data-key="{title}"]'
+
+
+def fact(page, label):
+    return page.locator(".facts div", has=page.get_by_text(label, exact=True)).locator("dd")
+
+
+def test_the_overview_puts_problems_first_and_searches(browser, site):
+    with opened(browser, site) as page:
+        first = page.locator("li.row").first
+        expect(first).to_contain_text("search-indexer")
+        expect(first).to_contain_text("Nobody leads: there is no candidate")
+        expect(first).to_contain_text("Start a candidate")
+        page.get_by_role("searchbox").fill("LOCK web-1")
+        expect(page.locator("li.row a")).to_have_text(["lock/invoice-8841"])
+        page.get_by_role("searchbox").fill("")
+        page.get_by_role("button", name="Problems").click()
+        expect(page.locator("li.row a")).to_have_text(["search-indexer"])
+        page.goto(f"{site}#/?q=web-")
+        page.reload()
+        expect(page.get_by_role("searchbox")).to_have_value("web-")
+
+
+def test_the_timeline_has_lanes_bars_gaps_and_reasons(browser, site):
+    with opened(browser, site) as page:
+        show(page, site, "billing")
+        expect(page.locator(".lane-name")).to_have_text(["web-1", "web-2", "web-3", "No leader"])
+        expect(page.locator(".bar.past")).to_have_count(4)
+        expired = page.get_by_role(
+            "img", name=re.compile("web-2.*for 9 min, ended: lease expired")
+        ).bounding_box()
+        closed = page.get_by_role("img", name=re.compile("web-3.*ended: shut down")).bounding_box()
+        gap = page.get_by_role("img", name="No leader for 2 min 50 s").bounding_box()
+        assert expired["width"] / closed["width"] == pytest.approx(540 / 620, abs=0.02)
+        assert gap["x"] == pytest.approx(closed["x"] + closed["width"], abs=2)
+        page.get_by_role("button", name="1 min").click()
+        expect(page.locator(".bar")).to_have_count(1)
+
+
+def test_data_systems_and_schedules_have_their_views(browser, site):
+    with opened(browser, site) as page:
+        show(page, site, "orders")
+        expect(page.locator(f"{section('Partitions')} tbody tr", has_text="3 of 3")).not_to_have_count(0)
+        screenshot(page, "partitions", section("Partitions"))
+        assert accessibility_faults(page) == []
+        show(page, site, "sessions")
+        expect(page.locator(f"{section('Cache ring')} tbody tr", has_text="web-3")).to_contain_text("50.0%")
+        screenshot(page, "ring", section("Cache ring"))
+        assert accessibility_faults(page) == []
+        show(page, site, "standby/ledger")
+        expect(page.locator("tr", has_text=re.compile(r"Out of sync[4-9]\d records"))).to_have_count(1)
+        expect(page.locator("tr", has_text="Active")).to_contain_text("In sync0 records")
+        screenshot(page, "standby", section("Replicas"))
+        show(page, site, "schedule/reports")
+        expect(page.locator(section("Scheduled work"))).to_contain_text(re.compile("ago.*web-1.*On time"))
+
+
+@pytest.mark.parametrize("theme", ["light", "dark"])
+def test_both_themes_are_accessible(browser, site, theme):
+    with opened(browser, site) as page:
+        page.emulate_media(color_scheme=theme)
+        expect(page.locator("#connection")).to_have_text("Live")
+        red = int(re.search(r"\d+", page.evaluate("getComputedStyle(document.body).backgroundColor"))[0])
+        assert (red < 128) == (theme == "dark")
+        assert accessibility_faults(page) == []
+        screenshot(page, f"overview-{theme}")
+        show(page, site, "billing")
+        assert accessibility_faults(page) == []
+        screenshot(page, f"timeline-{theme}")
+        page.get_by_role("button", name="Pause").click()
+        assert accessibility_faults(page) == []
+        screenshot(page, f"dialog-{theme}")
+        page.evaluate("document.querySelector('label').remove()")
+        assert [name for name, _ in accessibility_faults(page)] == ["label"]  # the check can fail
+
+
+def test_nothing_is_cut_off_on_a_phone(browser, scene, site):
+    cut_off = """[...document.querySelectorAll('html, .card')]
+        .filter((box) => box.scrollWidth > box.clientWidth).map((box) => box.dataset.key)"""
+    with opened(browser, site, PHONE) as page:
+        expect(page.locator("#connection")).to_have_text("Live")
+        screenshot(page, "phone-overview")
+        scene.stdin.write(b"\n")
+        expect(page.get_by_role("link", name=HOSTILE)).to_be_visible()
+        assert page.evaluate(cut_off) == []
+        for name in ("orders", "sessions", "standby/ledger", f"odd/{HOSTILE}", "billing"):
+            show(page, site, name)
+            assert page.evaluate(cut_off) == [], name
+        assert accessibility_faults(page) == []
+        screenshot(page, "phone-timeline")
+
+
+def test_names_stay_text(browser, scene, site):
+    scene.stdin.write(b"\n")
+    with opened(browser, site) as page:
+        page.get_by_role("link", name=HOSTILE).click()
+        expect(page.locator("h1")).to_have_text(f"odd/{HOSTILE}")
+        expect(page.locator(".lane-name").first).to_have_text(f"{HOSTILE}web-1")
+        expect(page.locator(".notice strong")).to_contain_text(f"paused by ada: {HOSTILE}")
+        page.get_by_role("button", name="Resume").click()
+        expect(page.locator("dialog h2")).to_have_text(f"Resume odd/{HOSTILE}")
+        assert page.locator("main script, main img, dialog script, dialog img").count() == 0
+        assert page.evaluate("window.hacked") is None
+
+
+def test_an_operator_needs_only_the_keyboard(browser, site):
+    def tab_to(target):
+        expect(target).to_be_enabled()
+        for _ in range(40):
+            if target.evaluate("(element) => element === document.activeElement"):
+                return
+            page.keyboard.press("Tab")
+        pytest.fail(f"Tab does not reach {target}")
+
+    def change(button, reason):
+        tab_to(page.locator("main").get_by_role("button", name=button, exact=True))
+        page.keyboard.press("Enter")
+        expect(page.get_by_label("Reason")).to_be_focused()
+        page.keyboard.press("Enter")  # a reason is required
+        page.keyboard.type(reason)
+        page.keyboard.press("Enter")
+        expect(page.locator("dialog")).to_be_hidden()
+
+    with opened(browser, site) as page:
+        expect(page.get_by_role("searchbox")).to_be_visible()
+        page.keyboard.type("/outbox")
+        expect(page.locator("li.row")).to_have_count(1)
+        tab_to(page.get_by_role("link", name="outbox-relay"))
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("heading", name="outbox-relay")).to_be_focused()
+        change("Pause", "maintenance")
+        expect(page.locator(".notice")).to_contain_text("paused by ada: maintenance")
+        change("Resume", "finished")
+        change("Hand over: web-3", "rebalancing")
+        expect(fact(page, "Leader")).to_have_text("web-3")
+        change("Drain: web-3", "rebooting")
+        expect(fact(page, "Leader")).to_have_text(re.compile("web-[12]"))
+        reasons = page.locator(f'{section("Changes from this dashboard")} [data-label="Reason"]')
+        expect(reasons).to_have_text(["rebooting", "rebalancing", "finished", "maintenance"])
+
+
+def test_old_data_is_marked_during_an_outage(browser, engine, site):
+    with opened(browser, site) as page:
+        show(page, site, "billing")
+        expect(page.locator("#connection")).to_have_text("Live")
+        engine.stop()
+        try:
+            expect(page.get_by_role("alert")).to_contain_text("The engine is unreachable")
+            expect(page.get_by_role("alert")).to_contain_text("last known state")
+            expect(page.locator("#view")).to_have_class("stale")
+            expect(page.get_by_role("button", name="Pause")).to_be_disabled()
+            screenshot(page, "outage")
+        finally:
+            engine.go_on()
+        expect(page.locator("#connection")).to_have_text("Live")
+        expect(page.get_by_role("alert")).to_be_empty()
+
+
+def test_the_demo_shows_a_kill_a_pause_and_a_partition(browser, tmp_path):
+    """One lease can lapse on a busy machine, so this asserts who does not lead, not who does."""
+    with ExitStack() as running:
+        url = running.enter_context(served("demo", "--web", "--keep", tmp_path / "demo")).url
+        with opened(browser, url) as page:
+            for fault, state, repair in (
+                ("Kill", "Killed", "Restart"),
+                ("Pause", "Paused", "Continue"),
+                ("Partition", "Partitioned", "Reconnect"),
+            ):
+                expect(page.locator(".queue li")).to_have_count(3)
+                while (victim := fact(page, "Leader").inner_text()) == "None":
+                    expect(fact(page, "Leader")).not_to_have_text("None")
+                page.get_by_role("button", name=f"{fault} {victim}").click()
+                expect(page.locator(".demo li", has_text=f"Node {victim}")).to_contain_text(state)
+                expect(fact(page, "Leader")).to_have_text(re.compile(f"^[{'abc'.replace(victim, '')}]$"))
+                expect(page.locator(f'.lane[data-key="={victim}"] .bar.past')).not_to_have_count(0)
+                if fault == "Kill":
+                    page.get_by_role("link", name="Voters").click()
+                    expect(page.locator(f'tr[data-key="={victim}"]')).to_contain_text("Unreachable")
+                    expect(page.locator("tr", has_text="Leader")).to_have_count(1)
+                    assert accessibility_faults(page) == []
+                    screenshot(page, "voters", "#view")
+                    page.go_back()
+                elif fault == "Partition":
+                    expect(page.locator("#connection")).to_have_text("Live")
+                    screenshot(page, "demo")
+                page.get_by_role("button", name=f"{repair} {victim}").click()
+            expect(page.locator(".queue li")).to_have_count(3)
+            running.close()
+            expect(page.locator("#connection")).to_have_text("Disconnected")
+            expect(page.locator("#view")).to_have_class("stale")
+    assert main(["check", *map(str, (tmp_path / "demo").glob("history-*.jsonl"))]) == 0
+
+
+def test_check_writes_one_file_with_the_timeline(browser, tmp_path):
+    name = f"</script>{HOSTILE}"
+    lines = [
+        {"event": "elected", "election": name, "candidate": who, "process": who, "token": token,
+         "time_ns": began * 10**9, "deadline_ns": ended * 10**9}
+        for who, token, began, ended in (("a", 1, 0, 4), ("b", 2, 5, 9), ("c", 3, 8, 12))
+    ]  # fmt: skip
+    (tmp_path / "history").write_text("\n".join(map(json.dumps, lines)))
+    assert main(["check", str(tmp_path / "history"), "--html", str(tmp_path / "page.html")]) == 1
+    with opened(browser, (tmp_path / "page.html").as_uri()) as page:
+        expect(page.get_by_role("heading", name=name, exact=True)).to_be_visible()
+        expect(page.locator(".title")).to_contain_text("Verdict: violated")
+        expect(page.locator(".bar.faulty")).to_have_count(2)
+        expect(page.get_by_role("img", name="No leader for 1.0 s")).to_be_visible()
+        assert page.evaluate("window.hacked") is None
+        assert accessibility_faults(page) == []
+        screenshot(page, "check")
+
+
+def test_the_benchmark_runs():
+    options = ("--elections", "60", "--viewers", "3", "--trials", "2", "--load-seconds", "0.1")
+    start, *timed = printed("dashboard.py", *options)["cases"]
+    assert start["server_peak_mib"] > 0
+    assert [case["n"] for case in timed] == [2, 2, 2]

@@ -1,0 +1,43 @@
+"""`incumbent dashboard` and `incumbent demo --web` reject unsafe options before they listen."""
+
+from __future__ import annotations
+
+import pytest
+
+from incumbent.cli import main
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("dashboard local:///absent --listen 0.0.0.0:0", "needs credentials"),
+        ("dashboard local:///absent --listen [::]:0", "needs credentials"),
+        ("dashboard local:///absent --allow-changes", "needs credentials"),
+        ("dashboard local:///absent --allow-host leaders.test", "needs credentials"),
+        ("dashboard local:///absent --listen http", "--listen"),
+        ("dashboard local:///absent --poll-rate 0", "--poll-rate"),
+        ("dashboard local:///absent --tls-key key.pem", "give both"),
+        ("demo --web --listen 0.0.0.0:0", "not loopback"),
+        ("demo --web --json", "--json"),
+        ("demo ring --web", "elections only"),
+        ("demo --listen 0", "--web"),
+    ],
+)
+def test_an_option_is_rejected(arguments, message, capsys):
+    assert main(arguments.split()) == 2
+    assert message in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("content", ["", "hunter2", "ada:hunter2", ":hunter2-hunter2"])
+def test_bad_credentials_are_rejected_and_not_quoted(content, tmp_path, capsys):
+    (tmp_path / "users").write_text(content)
+    assert main(["dashboard", "local:///absent", "--credentials-file", str(tmp_path / "users")]) == 2
+    error = capsys.readouterr().err
+    assert "--credentials-file" in error
+    assert "hunter2" not in error
+
+
+def test_a_missing_extra_is_named(monkeypatch, capsys):
+    monkeypatch.setattr("incumbent.cli.dashboard.find_spec", lambda name: None)
+    assert main(["dashboard", "local:///absent"]) == 2
+    assert "incumbent[dashboard]" in capsys.readouterr().err

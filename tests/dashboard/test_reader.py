@@ -1,0 +1,186 @@
+"""The shared reader, on a real engine whose calls are recorded, and the index that it fills."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from contextlib import aclosing, asynccontextmanager
+from secrets import token_hex
+
+import pytest
+
+from incumbent.dashboard import reader as readers
+from incumbent.dashboard.documents import ElectionPage, OverviewRow
+from incumbent.dashboard.feed import EventFeed, FeedSources, ViewQuery
+from incumbent.dashboard.index import PAGE_ROWS, ElectionIndex
+from incumbent.dashboard.reader import SharedReader
+from incumbent.engines import registry
+from incumbent.engines.api import CellWrite
+from incumbent.errors import NotAllowed, Unsupported
+from incumbent.leadership.rules import history
+from incumbent.leadership.rules.control import CONTROL_CELL
+from incumbent.leadership.rules.member_value import member_value
+
+
+class Plain:
+    """An engine with none of the optional methods, and none that write."""
+
+    def __init__(self, engine):
+        self.engine, self.guarantees = engine, engine.guarantees
+        self.calls, self.error = 0, None
+
+    async def call(self, method, *arguments):
+        self.calls += 1
+        if self.error:
+            raise self.error
+        return await method(*arguments)
+
+    async def roster(self, group):
+        return await self.call(self.engine.roster, group)
+
+    async def read_cell(self, group, name):
+        return await self.call(self.engine.read_cell, group, name)
+
+    async def close(self):
+        pass
+
+
+class Listing(Plain):
+    prune_group = NotImplemented
+
+    def list_groups(self, prefix=""):
+        if self.error:
+            raise self.error
+        return self.engine.list_groups(prefix)
+
+
+class Announcing(Listing):
+    def __init__(self, engine):
+        super().__init__(engine)
+        self.news = asyncio.Queue()
+
+    async def watch_groups(self, prefix=""):
+        yield None
+        while True:
+            yield await self.news.get()
+
+
+@pytest.fixture
+async def engine(tmp_path, monkeypatch):
+    monkeypatch.setattr(readers, "POLL_S", 0.01)
+    monkeypatch.setattr(readers, "TICK_S", 0.01)
+    opened = await registry.connect(f"local://{tmp_path}")
+    yield opened
+    await opened.close()
+
+
+async def stand(engine, name, candidate):
+    session = await engine.open_session(600, token_hex(16))
+    return (await engine.stand(session, name, token_hex(16), member_value(candidate, b"")))[1]
+
+
+def reader_of(engine):
+    return SharedReader(lambda: asyncio.sleep(0, engine), "", 1000)
+
+
+@asynccontextmanager
+async def reading(engine):
+    reader = reader_of(engine)
+    async with asyncio.TaskGroup() as tasks:
+        running = tasks.create_task(reader.run())
+        await until(lambda: reader.health.state == "live")
+        yield reader
+        running.cancel()
+
+
+async def until(condition):
+    async with asyncio.timeout(40):
+        while not condition():
+            await asyncio.sleep(0.002)
+
+
+def leaders(reader):
+    return {row.name: row.leader for row in reader.index.overview("", "", 0)["rows"]}
+
+
+async def test_polling_finds_new_changed_and_vanished_elections(engine):
+    async with reading(Listing(engine)) as reader:
+        first = await stand(engine, "lock/a", "one")
+        await until(lambda: leaders(reader) == {"lock/a": "one"})
+        second = await stand(engine, "lock/a", "two")
+        assert second.behind == first.member.id
+        await engine.leave(first.member)
+        await until(lambda: leaders(reader) == {"lock/a": "two"})
+        (entry,) = (await engine.roster("lock/a")).members
+        await engine.remove("lock/a", entry.id, entry.order)
+        await until(lambda: leaders(reader) == {})
+
+
+async def test_an_announced_change_needs_no_poll_and_viewers_cause_no_reads(engine, monkeypatch):
+    monkeypatch.setattr(readers, "POLL_S", 600)
+    watched = Announcing(engine)
+    async with reading(watched) as reader:
+        await stand(engine, "jobs", "one")
+        watched.news.put_nowait("jobs")
+        await until(lambda: leaders(reader) == {"jobs": "one"})
+        calls, feed = watched.calls, EventFeed(reader, FeedSources(engine="", examine=list), operations=False)
+        for query in [ViewQuery("overview", search="one"), ViewQuery("election", "jobs")] * 25:
+            async with aclosing(feed.events(query)) as events:
+                view = json.loads((await anext(events))[6:])["view"]
+                assert (view.get("row") or view["rows"][0])["leader"] == "one"
+        assert (watched.calls, feed.viewers, reader.viewed) == (calls, 0, {})
+
+
+async def test_a_leader_that_recorded_no_end_is_not_shown_as_leading(engine):
+    claimed = await stand(engine, "jobs", "one")
+    record = history.encode((history.Record(claimed.token, "one", 1000),))
+    await engine.write_cells("jobs", [CellWrite(history.HISTORY_CELL, record, None)], None)
+    async with reading(Listing(engine)) as reader:
+        assert reader.index.election("jobs")["terms"][0]["leads"]
+        await engine.leave(claimed.member)
+        await until(lambda: leaders(reader) == {"jobs": None})
+        page = reader.index.election("jobs")
+    assert (page["row"].state, page["terms"][0]["leads"]) == ("problem", False)
+    assert page["terms"][0]["ended"] is not None
+
+
+async def test_a_damaged_election_does_not_hide_the_others(engine):
+    await stand(engine, "jobs", "one")
+    await engine.write_cells("damaged", [CellWrite(CONTROL_CELL, b"?", None)], None)
+    async with reading(Listing(engine)) as reader:
+        rows = reader.index.overview("", "", 0)["rows"]
+    assert [(row.name, row.label) for row in rows] == [("damaged", "Unreadable"), ("jobs", "Leading")]
+
+
+async def test_a_revoked_login_is_reported_and_keeps_the_last_state(engine):
+    await stand(engine, "jobs", "one")
+    watched = Announcing(engine)
+    async with reading(watched) as reader:
+        watched.error = NotAllowed("the password is wrong")
+        await until(lambda: reader.health.state == "refused")
+        assert "the password is wrong" in reader.health.error
+        assert leaders(reader) == {"jobs": "one"}
+
+
+async def test_an_engine_that_cannot_list_is_an_error(engine):
+    with pytest.raises(Unsupported, match="cannot list"):
+        await reader_of(Plain(engine)).run()
+
+
+def test_the_index_pages_filters_and_reorders():
+    index = ElectionIndex()
+
+    def put(name, state):
+        index.put(ElectionPage(OverviewRow(name, "election", state, ""), {}, name, ()))
+
+    def names(search="", state="", offset=0):
+        return [row.name for row in index.overview(search, state, offset)["rows"]]
+
+    for number in range(PAGE_ROWS + 1):
+        put(f"job-{number:03}", "ok")
+    put("job-007", "problem")
+    assert names()[:2] == ["job-007", "job-000"]
+    assert names(offset=PAGE_ROWS) == names(offset=10**6) == [f"job-{PAGE_ROWS:03}"]
+    assert names(state="problem") == names("JOB 007") == ["job-007"]
+    assert names("007", "ok") == []
+    assert index.overview("", "", 0)["counts"] == {"problem": 1, "warning": 0, "ok": PAGE_ROWS, "idle": 0}
