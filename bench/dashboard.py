@@ -32,6 +32,7 @@ from incumbent.leadership.rules.member_value import member_value
 from incumbent.system.clock import wall_ms
 
 LOADING_S_MAX = 600.0
+LOAD_SAMPLES = 9
 WATCH_PAGE = """new MutationObserver(() => {
   const paused = document.querySelector("li.row.warning") !== null;
   if (document.querySelector("li.row")) window.appeared ??= performance.now();
@@ -57,13 +58,18 @@ async def fill(url: str, count: int) -> None:
         await engine.close()
 
 
-def commands_per_s(server: Redis, seconds: float) -> int:
+def commands_per_s(server: Redis, seconds: float) -> dict[str, int]:
+    """The maximum is higher if the periodic listing of all elections falls into the measurement."""
+
     def total() -> int:
         return int(re.search(rb"total_commands_processed:(\d+)", server.ask("INFO", "stats"))[1])
 
-    before = total()
-    time.sleep(seconds)
-    return round((total() - before) / seconds)
+    rates = []
+    for _ in range(LOAD_SAMPLES):
+        before, began = total(), time.monotonic()
+        time.sleep(seconds / LOAD_SAMPLES)
+        rates.append(round((total() - before) / (time.monotonic() - began)))
+    return {"median": sorted(rates)[LOAD_SAMPLES // 2], "max": max(rates)}
 
 
 def measure(
@@ -130,7 +136,7 @@ def main() -> None:
     parser.add_argument("--elections", type=int, default=10_000)
     parser.add_argument("--viewers", type=int, default=50)
     parser.add_argument("--trials", type=int, default=20)
-    parser.add_argument("--load-seconds", type=float, default=5.0)
+    parser.add_argument("--load-seconds", type=float, default=9.0)
     options = parser.parse_args()
     with ExitStack() as stack:
         cases = measure(stack, options.elections, options.viewers, options.trials, options.load_seconds)

@@ -121,7 +121,9 @@ async def main(url, directory):
         while len((await read_standby_status(first.engine, "standby/ledger")).in_sync) < 3:
             await asyncio.sleep(0.02)
         active = (await first.election("standby/ledger").leader()).candidate
-        next(task for host, task in zip(HOSTS, replicas, strict=True) if host != active).cancel()
+        follower = next(task for host, task in zip(HOSTS, replicas, strict=True) if host != active)
+        follower.cancel()
+        await asyncio.wait([follower])
 
         async def write_ledger():
             async with StandbyClient("ledger", list(addresses.values())) as client:

@@ -144,6 +144,20 @@ async def test_a_leader_that_recorded_no_end_is_not_shown_as_leading(engine):
     assert page["terms"][0]["ended"] is not None
 
 
+async def test_an_end_that_was_recorded_late_does_not_look_like_two_leaders(engine):
+    records = (
+        history.Record(1, "paused", 1000, 9000, "expired"),
+        history.Record(2, "next", 5000, 6000, "closed", 0),
+    )
+    await engine.write_cells("jobs", [CellWrite(history.HISTORY_CELL, history.encode(records), None)], None)
+    async with reading(Listing(engine)) as reader:
+        terms = reader.index.election("jobs")["terms"]
+    assert [(t["ended"], t["estimated"], t["gap"]) for t in terms] == [
+        (5000, True, None),
+        (6000, False, None),
+    ]
+
+
 async def test_a_damaged_election_does_not_hide_the_others(engine):
     await stand(engine, "jobs", "one")
     await engine.write_cells("damaged", [CellWrite(CONTROL_CELL, b"?", None)], None)

@@ -13,7 +13,7 @@ from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
 
-from incumbent.cli.elections import WORDS, _engines_word
+from incumbent.cli.elections import WORDS, _engines_word, open_engine
 from incumbent.cli.options import find_url, parse_address
 from incumbent.cli.recipes import until_drained
 from incumbent.dashboard.feed import DemoControls, FeedSources
@@ -24,6 +24,7 @@ from incumbent.engines.cluster.doctor import findings
 from incumbent.engines.examination import Severity
 from incumbent.errors import IncumbentError, InvalidInput, Unsupported
 from incumbent.leadership.election import Election
+from incumbent.leadership.support.engine_status import in_words
 from incumbent.net.address import Address, show_address
 from incumbent.net.tls import Tls
 from incumbent.system.interrupt import run_interruptibly
@@ -35,7 +36,8 @@ if TYPE_CHECKING:
 
 POLL_RATE: Final = 100
 POLL_RATE_MAX: Final = 10_000
-VOTERS_TIMEOUT_S: Final = 2.0
+OPEN_TIMEOUT_S: Final = 10.0
+VOTERS_TIMEOUT_S: Final = 10.0
 WARM_S: Final = 10.0
 DRAIN_S: Final = 5.0
 
@@ -108,9 +110,9 @@ async def serve_dashboard(
         if not resolved.parsed.hosts:
             raise InvalidInput("URL", "would start a voter", f"name the running ones: {REMOTE_EXAMPLE}")
         voters = partial(_read_voters, parse_remote(resolved.parsed))
-    open_engine = registry.look if settings.operate is None else registry.connect
+    opener = partial(open_engine, url, OPEN_TIMEOUT_S, read_only=settings.operate is None)
     await serve(
-        SharedReader(lambda: open_engine(url), prefix, poll_rate),
+        SharedReader(opener, prefix, poll_rate),
         FeedSources(engine=str(resolved), examine=examine, voters=voters, demo=demo),
         settings,
         lambda page: print(f"The dashboard is at {page}{route} (Ctrl-C stops it)", flush=True),
@@ -143,9 +145,13 @@ async def _read_voters(remote: RemoteSettings) -> dict[str, Any]:
             tls=None if remote.tls is None else Tls(remote.tls),
             secrets=remote.read_secrets(),
         )
-        reports = await operator.everyone()
-    except IncumbentError as error:
-        return {"nodes": [], "findings": [{"tone": "problem", "text": f"The voters cannot be read: {error}"}]}
+        async with asyncio.timeout_at(operator.deadline):
+            reports = await operator.everyone()
+    except (IncumbentError, TimeoutError) as error:
+        return {
+            "nodes": [],
+            "findings": [{"tone": "problem", "text": f"The voters cannot be read: {in_words(error)}"}],
+        }
     commit = max((one.get("commit", 0) for one in reports.values() if isinstance(one, dict)), default=0)
     return {
         "nodes": [_voter(name, report, commit) for name, report in reports.items()],

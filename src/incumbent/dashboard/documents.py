@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict
+from itertools import zip_longest
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -16,7 +17,7 @@ from incumbent.leadership.rules import control as controls
 from incumbent.leadership.rules import history as histories
 from incumbent.leadership.rules.control import CONTROL_CELL
 from incumbent.leadership.rules.explanation import Statement, StatementCode, explain
-from incumbent.leadership.rules.history import HISTORY_CELL, Record
+from incumbent.leadership.rules.history import HISTORY_CELL, WRITTEN_BY_SUCCESSOR, Record
 from incumbent.leadership.rules.leader import Candidate, candidates_of
 from incumbent.leadership.rules.member_value import candidate_of
 from incumbent.leadership.rules.preference import queue_of
@@ -29,6 +30,8 @@ from incumbent.recipes.standby.status import read_standby_status
 
 CANDIDATES_SHOWN_MAX: Final = 50
 VALUE_CHARS_MAX: Final = 200
+SKEW_MS: Final = 100
+"""Recorded terms may overlap by this much merely because clocks differ."""
 STATES: Final = ("problem", "warning", "ok", "idle")
 """In the order of the overview."""
 LABELS: Final[Mapping[StatementCode, str]] = {
@@ -38,7 +41,7 @@ LABELS: Final[Mapping[StatementCode, str]] = {
     StatementCode.OVERDUE: "Overdue",
 }
 REMEDIES: Final[Mapping[StatementCode, str]] = {
-    StatementCode.NO_CANDIDATES: "Start a candidate, or check the logs of those that should be running.",
+    StatementCode.NO_CANDIDATES: "Start a candidate. If this election is no longer used, remove it with `incumbent prune`.",
     StatementCode.NOBODY_MAY: "Allow a candidate to lead with `incumbent undrain`, or start an eligible one.",
     StatementCode.PAUSED: "End the pause with `incumbent resume`.",
     StatementCode.NO_PROOF: "If this lasts, check the engine with `incumbent doctor`.",
@@ -114,7 +117,7 @@ async def read_page(
             for one, entry in zip(candidates, roster.members, strict=False)
         ],
         "absent": [drained for drained in control.drained if drained not in summary.candidates],
-        "terms": [_term(record, summary.token, unrecorded_end) for record in records],
+        "terms": list(_terms(records, summary.token, unrecorded_end)),
         "why": [statement.text for statement in why[:CANDIDATES_SHOWN_MAX]],
         "jobs": summary.jobs,
         **system.data,
@@ -168,18 +171,27 @@ def _candidate(one: Candidate, order: int, *, has_leader: bool) -> dict[str, Any
     }
 
 
-def _term(record: Record, leading: int | None, unrecorded_end: tuple[int, int] | None) -> dict[str, Any]:
-    leads = record.token == leading and record.ended_ms is None
-    noticed_ms = unrecorded_end[1] if unrecorded_end and unrecorded_end[0] == record.token else None
-    return {
-        "token": str(record.token),  # JavaScript's numbers lose digits above 2**53
-        "candidate": record.candidate,
-        "began": record.began_ms,
-        "ended": noticed_ms if record.ended_ms is None else record.ended_ms,
-        "reason": record.reason,
-        "gap": record.gap_ms,
-        "leads": leads,
-    }
+def _terms(
+    records: Sequence[Record], leading: int | None, unrecorded_end: tuple[int, int] | None
+) -> Iterator[dict[str, Any]]:
+    gap_known = True
+    for record, successor in zip_longest(records, records[1:]):
+        ended_ms, estimated = record.ended_ms, record.reason in (None, *WRITTEN_BY_SUCCESSOR)
+        if ended_ms is None and unrecorded_end is not None and unrecorded_end[0] == record.token:
+            ended_ms = unrecorded_end[1]
+        # A paused leader records its end when it wakes up, but its lease was over before the next term began.
+        late_ms = 0 if successor is None or ended_ms is None else ended_ms - successor.began_ms
+        yield {
+            "token": str(record.token),  # JavaScript's numbers lose digits above 2**53
+            "candidate": record.candidate,
+            "began": record.began_ms,
+            "ended": max(record.began_ms, successor.began_ms) if late_ms > 0 else ended_ms,
+            "estimated": estimated or late_ms > SKEW_MS,
+            "reason": record.reason,
+            "gap": record.gap_ms if gap_known else None,
+            "leads": record.token == leading and record.ended_ms is None,
+        }
+        gap_known = late_ms <= SKEW_MS
 
 
 async def _read_system(context: ClientContext, summary: ElectionSummary, roster: Roster) -> _SystemView:

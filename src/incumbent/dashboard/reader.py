@@ -192,8 +192,9 @@ class SharedReader:
 
     async def _read_pending(self) -> None:
         async def read(group: StoredGroup) -> None:
-            # The change may have created a cell.
-            new = KIND_BY_CELL if not group.cells and kind_of(group.name, ()) is ElectionKind.ELECTION else ()
+            # The change may have created a cell, such as one that shows what the election is used for.
+            may_become = kind_of(group.name, group.cells) in (ElectionKind.ELECTION, ElectionKind.SCHEDULE)
+            new = KIND_BY_CELL if may_become and KIND_BY_CELL.keys().isdisjoint(group.cells) else ()
             await self._read(group, (CONTROL_CELL, HISTORY_CELL, *new))
 
         while await self._has_pending.wait():

@@ -37,7 +37,7 @@ export function timeline(history, span) {
   const grid = () => ticks.map(([at]) => h("i.gridline", { style: `left:${x(at)}%` }));
 
   const bar = (term) => {
-    const length = duration(endOf(term) - term.began);
+    const length = (!term.leads && term.estimated ? "≤ " : "") + duration(endOf(term) - term.began);
     const how = term.leads ? "leads now" : `ended: ${reasonOf(term)}`;
     const label = `${term.candidate}, token ${term.token}, from ${momentOf(history, term.began)} for ${length}, ${how}`;
     const state = term.faulty ? "faulty" : term.leads ? "current" : "past";
@@ -50,15 +50,17 @@ export function timeline(history, span) {
         h("span", null, reasonOf(term))),
     ];
   };
-  const gap = ([from, to], index, all) => {
-    const label = `No leader for ${duration(to - from)} from ${momentOf(history, from)}`;
+  const gap = ([from, to, unknown], index, all) => {
+    const label = `No leader for ${unknown ? "an unknown time before" : `${duration(to - from)} from`} ${momentOf(history, from)}`;
     return [
-      h("div.bar.gap", { style: place(from, to), title: label, role: "img", "aria-label": label }),
+      h(unknown ? "div.bar.gap.unknown" : "div.bar.gap", { style: place(from, to), title: label, role: "img", "aria-label": label }),
       h("div.note", { style: place(to, all[index + 1]?.[0] ?? end), "aria-hidden": "true" },
-        h("span", null, duration(to - from))),
+        h("span", null, unknown ? "unknown" : duration(to - from))),
     ];
   };
-  const gaps = visible.filter((term) => term.gap > 0 && term.began > start).map((term) => [term.began - term.gap, term.began]);
+  const gaps = visible
+    .filter((term) => term !== terms[0] && term.gap !== 0 && term.began > start)
+    .map((term) => [term.began - (term.gap ?? 0), term.began, term.gap == null]);
   if (history.vacant && terms.at(-1).ended != null) gaps.push([terms.at(-1).ended, end]);
 
   const lane = (key, label, content) =>
@@ -98,7 +100,7 @@ export function termTable(history, title = "Terms") {
   if (!history.terms.length) return null;
   const row = (term) => {
     const length = term.leads ? history.now - term.began : term.ended == null ? null : term.ended - term.began;
-    const bound = !term.leads && endTone(term) === "unknown" ? "up to " : "";
+    const bound = !term.leads && term.estimated ? "up to " : "";
     return [
       `${term.token}/${term.began}`,
       named(term.candidate),
