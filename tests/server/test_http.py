@@ -130,9 +130,10 @@ def test_many_names_are_merged_in_the_metrics_but_not_in_the_health_checks(serve
             board(replace(event(EventKind.ELECTED, deadline_s=5), election=name))
             board(replace(event(EventKind.RELEASED, deadline_s=5, reason=Reason.BODY_ENDED), election=name))
     board(event(EventKind.ELECTED, deadline_s=5))
-    assert (len(board.standings()), len(board._terms)) == (NAMES_MAX + 2, 1)
+    assert (len(board.standings()), len(board._terms)) == (2 * NAMES_MAX + 2, 1)
     lines = get(server, "/metrics")[1].splitlines()
-    assert f'incumbent_terms_total{{election="lock/*",candidate=""}} {NAMES_MAX + 50}' in lines
+    assert any(line.startswith('incumbent_terms_total{election="lock/0",') for line in lines)
+    assert 'incumbent_terms_total{election="lock/*",candidate=""} 50' in lines
     assert 'incumbent_terms_total{election="(other)",candidate=""} 51' in lines
     assert get(server, "/leader/e%2F1")[0] == 200
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.ports import Clock
-from incumbent.server.labels import ElectionLabels
+from incumbent.server.labels import NAMES_MAX, ElectionLabels
 from incumbent.system.clock import BoottimeClock
 
 HOLDING = (EventKind.ELECTED, EventKind.EXTENDED, EventKind.JEOPARDY)
@@ -43,7 +43,7 @@ class Board:
     def __init__(self, clock: Clock | None = None) -> None:
         self._clock = clock or BoottimeClock()
         self._lock = threading.Lock()
-        self._labels = ElectionLabels()
+        self._labels = ElectionLabels(locks_max=NAMES_MAX)  # existing alerts may name a lock
         self._totals = defaultdict[tuple[str, str], _Totals](_Totals)  # by labels, which are bounded
         self._terms: dict[tuple[str, str], TermEvent] = {}  # the last event of each term that has not ended
 

@@ -11,17 +11,21 @@ SHARED_PREFIXES: Final = ("lock/", "semaphore/")
 
 
 class ElectionLabels:
-    """Gives the first NAMES_MAX candidates labels of their own. All locks share one. Thread-safe."""
+    """Gives the first NAMES_MAX candidates, and the first `locks_max` locks, labels of their own. Thread-safe."""
 
-    def __init__(self) -> None:
+    def __init__(self, locks_max: int = 0) -> None:
         self._lock = threading.Lock()
-        self._known = set[tuple[str, str]]()
+        self._locks_max = locks_max
+        self._elections = set[tuple[str, str]]()
+        self._locks = set[tuple[str, str]]()  # counted apart, so that they can't displace elections
 
     def of(self, election: str, candidate: str = "") -> tuple[str, str]:
         """Return the labels `election` and `candidate`. The result for the same arguments never changes."""
         if election.startswith(SHARED_PREFIXES):
-            return election.partition("/")[0] + "/*", ""
+            known, limit, shared = self._locks, self._locks_max, election.partition("/")[0] + "/*"
+        else:
+            known, limit, shared = self._elections, NAMES_MAX, OTHER
         with self._lock:
-            if len(self._known) < NAMES_MAX:
-                self._known.add((election, candidate))
-            return (election, candidate) if (election, candidate) in self._known else (OTHER, "")
+            if len(known) < limit:
+                known.add((election, candidate))
+            return (election, candidate) if (election, candidate) in known else (shared, "")
