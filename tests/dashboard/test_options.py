@@ -40,4 +40,4 @@ def test_bad_credentials_are_rejected_and_not_quoted(content, tmp_path, capsys):
 def test_a_missing_extra_is_named(monkeypatch, capsys):
     monkeypatch.setattr("incumbent.cli.dashboard.find_spec", lambda name: None)
     assert main(["dashboard", "local:///absent"]) == 2
-    assert "incumbent[dashboard]" in capsys.readouterr().err
+    assert "pip install starlette uvicorn" in capsys.readouterr().err
