@@ -334,7 +334,7 @@ class Campaign:
         won = await self._queued_candidate.win()
         # The claim and the lease were checked just now. No await from here on: during one, the lease could expire, and a second
         # process could lead.
-        now_ns = self._context.environment.clock.now_ns()
+        now_ns = won.checked_ns  # by a second reading of the clock, the claim could already be too old
         won.term_lease.elected(won.asked_ns, now_ns)
         self._token = won.claimed.token
         assert self._task is not None

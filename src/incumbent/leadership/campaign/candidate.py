@@ -77,6 +77,7 @@ class WonElection:
     term_lease: TermLease
     claimed: Claimed
     asked_ns: int  # when the claim was sent
+    checked_ns: int  # when the claim and the lease were found fresh
 
 
 class TimedAnswer(NamedTuple):
@@ -242,7 +243,7 @@ class QueuedCandidate:
             # Example with a TTL of 6 s: the claim's answer took 3 s. Its session may have expired meanwhile, and another
             # candidate may lead. So this candidate renews, claims again, and begins only if both answers are younger than 2 s.
             if keepalive.over is None and keepalive.lease.is_claim_fresh(asked_ns, now_ns):
-                return WonElection(self.term_lease, claimed, asked_ns)
+                return WonElection(self.term_lease, claimed, asked_ns, now_ns)
             if first_ns is None:
                 first_ns = now_ns
             if not await keepalive.wait_fresh(until_ns=first_ns + ttl_ns):
