@@ -10,6 +10,7 @@ import re
 import socket
 import ssl
 from collections import deque
+from contextlib import suppress
 from typing import Any, Final
 
 from incumbent.system.threads import connect_by_name
@@ -183,7 +184,7 @@ async def connect(host: str, port: int, tls: ssl.SSLContext | None, timeout_s: f
 
 def _keep_alive(link: socket.socket) -> None:
     link.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    if hasattr(socket, "TCP_KEEPIDLE"):  # Linux
+    with suppress(AttributeError, OSError):  # macOS and Wine lack the option
         link.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S)
 
 
