@@ -53,11 +53,13 @@ REDIS: Final[tuple[Mutant, ...]] = (
         "who joins on a Redis is a member before all of it is written",
         SCRIPTS,
         """    call('ZADD', P .. 'm:' .. group, 0, pad(revision) .. ':' .. session)
+    call('ZADD', P .. 'due', time + lasts, group)
     call('HSET', P .. 'v:' .. group, session, value)
     call('HSET', P .. 's:' .. session, 'g:' .. group, revision)
 """,
         """    call('HSET', P .. 's:' .. session, 'g:' .. group, revision)
     call('ZADD', P .. 'm:' .. group, 0, pad(revision) .. ':' .. session)
+    call('ZADD', P .. 'due', time + lasts, group)
     call('HSET', P .. 'v:' .. group, session, value)
 """,
         (on_redis("refusals.py::test_a_missing_right_is_refused_and_named_and_others_lead"),),

@@ -180,7 +180,6 @@ local function join(session, group, value)
     local time = math.floor(revision / 1000)
     sweep(time)
     local changes, last = changed(group), call('HGET', row, 'last') or '0'
-    call('ZADD', P .. 'due', time + lasts, group)
     if pad(floor) > pad(last) then last = floor end
     if pad(revision) > pad(last) then
         call('HSET', row, 'last', revision)
@@ -190,6 +189,7 @@ local function join(session, group, value)
         revision = call('HGET', row, 'last')
     end
     call('ZADD', P .. 'm:' .. group, 0, pad(revision) .. ':' .. session)
+    call('ZADD', P .. 'due', time + lasts, group)
     call('HSET', P .. 'v:' .. group, session, value)
     call('HSET', P .. 's:' .. session, 'g:' .. group, revision)
     return revision, changes
