@@ -1,7 +1,8 @@
-"""Kills, suspends and continues a child process, for demos and tests."""
+"""Kills, suspends and continues a child process."""
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 from typing import Final, Protocol
@@ -29,6 +30,9 @@ if sys.platform == "win32":
         else:
             process.send_signal(number)
 
+    def kill_group(process: Signalled) -> None:
+        process.send_signal(KILL)
+
 else:
     KILL: Final[int] = signal.SIGKILL
     STOP: Final[int] = signal.SIGSTOP
@@ -37,3 +41,7 @@ else:
     def send(process: Signalled, number: int) -> None:
         """Send KILL, STOP or CONTINUE."""
         process.send_signal(number)
+
+    def kill_group(process: Signalled) -> None:
+        """Kill a process that leads its own group, and its members. On Windows, only the process."""
+        os.killpg(process.pid, KILL)

@@ -1,0 +1,82 @@
+"""``make test-platforms``: check the types for macOS and Windows, and run the platform tests as on those systems.
+
+Windows is CPython for Windows under Wine. macOS is its code path on Linux. The servers run on Linux.
+"""
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.platforms import wine
+from tests.servers.etcd import etcd
+from tests.servers.every import EVERY
+from tests.servers.packages import ROOT, fetch_all
+from tests.servers.zookeeper import zookeeper
+
+PYTEST = ("-m", "pytest", "-q", "-p", "no:cacheprovider", "--confcutdir=tests/platforms")
+FILES = ("tests/platforms/test_interface.py", "tests/platforms/outside_linux.py")
+TTL_S = 60
+PARTS = ("types", "macos", "windows")
+
+
+def start_servers(stack):
+    """The URL and a long TTL for each engine that has a server."""
+    root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    for name in EVERY:
+        (root / name).mkdir()
+    urls = {
+        name: stack.enter_context(EVERY[name](root / name)) for name in ("postgresql", "redis", "kubernetes")
+    }
+    ((host, port),) = stack.enter_context(etcd(root / "etcd", 1)).clients.values()
+    urls["etcd"] = f"etcd://{host}:{port}"
+    ensemble = stack.enter_context(zookeeper(root / "zookeeper", 1, f"maxSessionTimeout={TTL_S * 1000}"))
+    urls["zookeeper"] = f"zookeeper://{ensemble.hosts}"
+    return {name: (url, TTL_S) for name, url in urls.items()}
+
+
+def check_types():
+    """The platforms that fail."""
+    return [
+        f"types for {platform}"
+        for platform in ("darwin", "win32")
+        if subprocess.call(
+            [sys.executable, "-m", "mypy", f"--platform={platform}", f"--cache-dir=.mypy_cache/{platform}"],
+            cwd=ROOT,
+        )
+    ]
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="python -m tests.platforms", description=__doc__)
+    parser.add_argument("--only", choices=PARTS)
+    options, words = parser.parse_known_args()
+    parts = [options.only] if options.only else PARTS
+    failed = []
+    with ThreadPoolExecutor(1) as thread, ExitStack() as stack:
+        types = thread.submit(check_types if "types" in parts else list)
+        has_wine = "windows" in parts and not fetch_all(wine.NEEDED)
+        if "windows" in parts and not has_wine and os.environ.get("INCUMBENT_TEST_STRICT"):
+            failed.append("Wine is not available")
+        servers = start_servers(stack) if has_wine or "macos" in parts else {}
+        variables = {"INCUMBENT_TEST_URLS": json.dumps(servers)}
+        if "macos" in parts:
+            print("The code path for macOS, on Linux", flush=True)
+            environment = {**os.environ, **variables, "PYTHONPATH": str(ROOT / "tests/platforms/like_macos")}
+            if subprocess.call([sys.executable, *PYTEST, *FILES, *words], cwd=ROOT, env=environment):
+                failed.append("macOS")
+        if has_wine:
+            print("Python for Windows, under Wine", flush=True)
+            if wine.run_python(*PYTEST, *FILES, *words, variables=variables):
+                failed.append("Windows")
+        failed += types.result()
+    return f"FAILED: {', '.join(failed)}" if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
