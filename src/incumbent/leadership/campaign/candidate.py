@@ -135,6 +135,7 @@ class QueuedCandidate:
         self._grace_ns = grace_ns
         self._is_lock = is_lock
         self._turns = turns
+        self._queued_ns = 0  # how long claims have waited for their turns
         self._on_waiting = on_waiting
         self._waits = False  # this attempt has found another candidate or an operator in its way
         self._refusals = RetryReport(context.engine_status)  # to join
@@ -244,8 +245,9 @@ class QueuedCandidate:
             # candidate may lead. So this candidate renews, claims again, and begins only if both answers are younger than 2 s.
             if keepalive.over is None and keepalive.lease.is_claim_fresh(asked_ns, now_ns):
                 return WonElection(self.term_lease, claimed, asked_ns, now_ns)
-            if first_ns is None:
-                first_ns = now_ns
+            # Waiting for a turn says nothing about the engine's speed.
+            first_ns = now_ns if first_ns is None else first_ns + self._queued_ns
+            self._queued_ns = 0
             if not await keepalive.wait_fresh(until_ns=first_ns + ttl_ns):
                 raise CannotBegin("first, but renewals or claims take longer than TTL/3")
             from_join = None  # the claim may be outdated now; claim again on the fresh lease
@@ -347,7 +349,9 @@ class QueuedCandidate:
             known = await engine.succeed(member, CONTROL_CELL)
             if known is not None:
                 return TimedAnswer(known, asked_ns)
+        queued_ns = self._turns.now_ns()
         with await self._turns.claims.turn() as turn:
+            self._queued_ns += turn.began_ns - queued_ns
             asked_ns, self._seen_at_claim = turn.began_ns, tokens.count
             return TimedAnswer(await self._context.ask(lambda: engine.claim(member, CONTROL_CELL)), asked_ns)
 

@@ -17,8 +17,8 @@ from incumbent.ports import Clock
 
 IN_FLIGHT_MIN: Final = 4
 IN_FLIGHT_START: Final = 16
-IN_FLIGHT_MAX: Final = 256
-"""Calls in flight in one lane."""
+IN_FLIGHT_MAX: Final = 64
+"""Calls in flight in one lane. More would lengthen each pass of the event loop, which delays renewals."""
 RELEASE_SHARE: Final = 2
 """Releases get this many times the limit, so that they keep up with joins."""
 SLOW_PARTS: Final = 10
