@@ -10,7 +10,6 @@ import asyncio
 import json
 import os
 import selectors
-import signal
 import ssl
 import subprocess
 import threading
@@ -27,6 +26,7 @@ from incumbent.engines.kubernetes.refusals import Unauthorized
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput
 from incumbent.system.backoff import Backoff
 from incumbent.system.helper_call import helper_mark
+from incumbent.system.process_control import kill_group
 from incumbent.system.threads import in_thread
 from incumbent.text import get_logger
 
@@ -76,6 +76,10 @@ class ExecPlugin:
 
     def run(self, stop: threading.Event) -> PluginCredential:
         """Blocks. Raises InvalidInput if the command or its output is unusable, and EngineUnavailable if it fails."""
+        if os.name == "nt":  # its pipes cannot be waited for
+            raise self._unusable(
+                "cannot be run on Windows", "put a token or a certificate into the kubeconfig"
+            )
         spec = {"interactive": False, **({} if self.cluster is None else {"cluster": self.cluster})}
         info = json.dumps(
             {"apiVersion": self.api_version, "kind": "ExecCredential", "spec": spec}, default=str
@@ -99,7 +103,7 @@ class ExecPlugin:
             finally:
                 if process.returncode is None:
                     with suppress(ProcessLookupError):
-                        os.killpg(process.pid, signal.SIGKILL)
+                        kill_group(process)
         if process.returncode:
             said = " ".join(errors.decode(errors="replace").split())[-STDERR_CHARS_MAX:]
             raise EngineUnavailable(

@@ -9,6 +9,7 @@ import asyncio
 import re
 import socket
 import ssl
+import sys
 from collections import deque
 from contextlib import suppress
 from typing import Any, Final
@@ -184,8 +185,9 @@ async def connect(host: str, port: int, tls: ssl.SSLContext | None, timeout_s: f
 
 def _keep_alive(link: socket.socket) -> None:
     link.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    with suppress(AttributeError, OSError):  # macOS and Wine lack the option
-        link.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S)
+    if sys.platform != "darwin":
+        with suppress(AttributeError, OSError):  # Wine lacks the option
+            link.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S)
 
 
 def _packed(words: tuple[Word, ...]) -> bytes:
