@@ -1,4 +1,4 @@
-"""``python -m tests.promises``: is docs/reference/promises.md up to date, and has each promise its tests? Exit code 1 if not."""
+"""``python -m tests.promises``: is docs/internals/promises.md up to date, and has each promise its tests? Exit code 1 if not."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page of promises, docs/reference/promises.md, and what stands behind one of them."""
+"""The page of promises, docs/internals/promises.md, and what stands behind one of them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 from tests.promises.evidence import ROOT, Evidence
 from tests.promises.statements import AREAS, PROMISES
 
-PAGE: Final = ROOT / "docs" / "reference" / "promises.md"
+PAGE: Final = ROOT / "docs" / "internals" / "promises.md"
 HEAD: Final = """\
 # Promises
 
