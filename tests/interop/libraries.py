@@ -27,6 +27,28 @@ STEPS = (
     ("-m", "not slow and not timing and not long", "-n", "2"),
     ("-m", "slow and not timing and not long", "-n", "3", "--dist", "loadfile", *INTEGRATION),
 )
+CORE_LIBRARIES = (
+    "msgspec",
+    "hypothesis",
+    "pytest",
+    "pytest-asyncio",
+    "pytest-timeout",
+    "hatchling",
+    "editables",
+)
+CORE = (
+    *("-m", "not timing and not long"),
+    "tests/guardian/test_guardian_processes.py",
+    "tests/guardian/test_watchdog.py",
+    "tests/leadership/test_forced_end.py",
+    "tests/platforms",
+    "tests/run/test_tree.py",
+    "tests/system/test_syscalls.py",
+)
+"""What depends on the build of Python: failover, `on_stuck` and `incumbent run`. It needs no optional library."""
+ANY_SIZE = "not helper_is_small"
+WITHOUT_GIL = f"{ANY_SIZE} and not code-None and not raising_in_a_thread"
+"""Those tests rely on the GIL: C code that holds it, and a thread that forces another one in a tight loop."""
 PYTHON = ("3.11", "3.13")
 LIBRARIES = {
     "apscheduler": ("3.11.0", "3.11.3"),
@@ -45,17 +67,22 @@ LIBRARIES = {
 class Environment:
     python: str
     pins: tuple[str, ...]
+    steps: tuple[tuple[str, ...], ...] = STEPS
+    package: str = "python"
 
     def build(self):
         """Create the environment unless it is cached, and return its `bin` folder."""
 
         def create(directory):
             uv = [sys.executable, "-m", "uv", "--quiet"]
-            python = conda("python", self.python) / "python"
+            python = conda(self.package, self.python) / "python"
             _run([*uv, "venv", "--relocatable", "--python", str(python), str(directory)], ROOT)
             install = [*uv, "pip", "install", "--python", str(directory)]
-            _run([*install, "-r", str(LOCK)], ROOT)
+            libraries = ("-r", str(LOCK)) if self.pins else ("--constraint", str(LOCK), *CORE_LIBRARIES)
+            _run([*install, *libraries], ROOT)
             _run([*install, "--no-deps", "--no-build-isolation", "-e", str(ROOT)], ROOT)
+            if not self.pins:
+                return
             # As overrides, because django-celery-beat's upper bound lags behind Django's releases.
             pins = directory / "pins.txt"
             pins.write_text("\n".join(self.pins))
@@ -68,6 +95,9 @@ class Environment:
 ENVIRONMENTS = {
     name: Environment(PYTHON[at], tuple(f"{library}=={both[at]}" for library, both in LIBRARIES.items()))
     for at, name in enumerate(("oldest", "newest"))
+} | {
+    "3.14": Environment("3.14", (), ((*CORE, "-k", ANY_SIZE),)),
+    "free-threaded": Environment("3.14", (), ((*CORE, "-k", WITHOUT_GIL),), "python-freethreading"),
 }
 
 
@@ -85,10 +115,10 @@ def main():
     fetch_all({f"the {name} versions": each.build for name, each in chosen.items()})
     failed = set()
     for name, each in chosen.items():
-        print(f"\nPython {each.python} with {', '.join(each.pins)}", flush=True)
+        print(f"\n{each.package} {each.python} {' '.join(each.pins)}", flush=True)
         programs = each.build()
         environment = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}"}
-        for step in [words] if words else STEPS:
+        for step in [words] if words else each.steps:
             command = [programs / "python", "-m", "pytest", "-q", *step]
             if subprocess.run(command, cwd=ROOT, env=environment, check=False).returncode:
                 failed.add(name)
