@@ -5,6 +5,7 @@ its sessions.
 
 - `supervisor.Guardian` is the interface in the guarded process.
 - `session_ender` runs in the helper (``python -m incumbent.guardian``).
+- `guests` lets many identical workers share a few helpers.
 - `watchdog_client` and `watchdog` are for `on_stuck="kill"`: a second helper kills the process if its leader's body does not
   stop in time.
 """

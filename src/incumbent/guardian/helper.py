@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import socket
 import subprocess
+import threading
+from contextlib import AsyncExitStack, suppress
 from typing import Final
 
+from msgspec.structs import replace
+
 from incumbent.errors import ProtocolViolation, Unsupported
+from incumbent.guardian.guests import HELPERS_MAX
 from incumbent.guardian.wire import (
     COMMAND_CODEC,
     FRAME_BYTES_MAX,
@@ -15,12 +22,15 @@ from incumbent.guardian.wire import (
     Command,
     GuardianHello,
     GuardianReady,
+    GuardianStays,
     Quit,
     Reply,
 )
 from incumbent.net.framing import FrameReader
+from incumbent.system import siblings
 from incumbent.system.helper_call import call_of
 from incumbent.system.helper_link import DETACHED, linking
+from incumbent.system.linux import is_linux
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -35,8 +45,9 @@ UNREAD_BYTES_MAX: Final = 1 << 20
 class HelperProcess:
     """Made by `start`. It has ended when `hear` returned None, or after `kill`."""
 
-    def __init__(self, process: subprocess.Popen[bytes]) -> None:
-        self.pid = process.pid
+    def __init__(self, process: subprocess.Popen[bytes] | None) -> None:
+        """`process` is None for a guest of a sibling's helper."""
+        self.pid = 0 if process is None else process.pid
         self._process = process
         self._reader = asyncio.StreamReader()
         self._transports: list[asyncio.BaseTransport] = []
@@ -45,29 +56,53 @@ class HelperProcess:
 
     @classmethod
     async def start(cls, hello: GuardianHello) -> HelperProcess:
-        """Start a helper, and wait until it watches this process. Raises Unsupported."""
+        """Start a helper or join a sibling's, and wait until it watches this process. Raises Unsupported."""
+        if is_linux() and not hello.descriptors:  # a supervisor's helper must inherit its pipe
+            with suppress(OSError):
+                hello = replace(hello, surroundings=siblings.surroundings())
+        if not hello.surroundings:
+            return await cls._spawn(hello).greet(hello)
+        for number in range(HELPERS_MAX):
+            if (listener := siblings.listen_as(f"guardian-{number}")) is not None:
+                with listener:
+                    hello = replace(hello, listener_fd=listener.fileno())
+                    helper = cls._spawn(hello)
+                return await helper.greet(hello)
+        if (link := siblings.connect_to(f"guardian-{os.getpid() % HELPERS_MAX}")) is not None:
+            with suppress(Unsupported, ProtocolViolation):
+                return await cls(None).greet(hello, link)
+        return await cls._spawn(hello).greet(hello)
+
+    @classmethod
+    def _spawn(cls, hello: GuardianHello) -> HelperProcess:
         try:
-            helper = cls(spawn_module("incumbent.guardian", pass_fds=hello.descriptors))
+            return cls(spawn_module("incumbent.guardian", pass_fds=hello.descriptors))
         except OSError as error:
             raise Unsupported(
                 f"no guardian process could be started: {error}; only the TTL protects"
             ) from error
+
+    async def greet(self, hello: GuardianHello, link: socket.socket | None = None) -> HelperProcess:
+        protocol = asyncio.StreamReaderProtocol(self._reader)
         try:
-            async with asyncio.timeout(START_TIMEOUT_S):
-                protocol = asyncio.StreamReaderProtocol(helper._reader)
-                async with linking(helper._process, protocol) as (reading, helper._writer):
-                    helper._transports.append(reading)
-                    helper.send(hello)
-                    await helper._until_ready()
+            async with asyncio.timeout(START_TIMEOUT_S), AsyncExitStack() as stack:
+                if self._process is not None:
+                    reading, self._writer = await stack.enter_async_context(linking(self._process, protocol))
+                    self._transports.append(reading)
+                else:
+                    loop = asyncio.get_running_loop()
+                    self._writer, _ = await loop.create_connection(lambda: protocol, sock=link)
+                self.send(hello)
+                await self._until_ready()
         except TimeoutError as error:
-            helper.kill()
+            self.kill()
             raise Unsupported(
                 f"the guardian process did not answer within {START_TIMEOUT_S} s; only the TTL protects"
             ) from error
         except BaseException:
-            helper.kill()
+            self.kill()
             raise
-        return helper
+        return self
 
     def send(self, command: Command) -> None:
         """Send a command without waiting. A dead helper loses it; the next helper gets all commands again."""
@@ -96,29 +131,41 @@ class HelperProcess:
         self.send(Quit())
         try:
             async with asyncio.timeout(QUIT_TIMEOUT_S):
-                while await self.hear() is not None:
-                    pass
+                while (reply := await self.hear()) is not None:
+                    if isinstance(reply, GuardianStays) and self._process is not None:
+                        self._leave_running(self._process)
+                        break
         except (TimeoutError, ProtocolViolation) as error:
             logger.warning("guardian process %d did not end by itself (%s): killed", self.pid, error)
         finally:
             self.kill()  # killing it does not end sessions either
 
     def kill(self) -> None:
-        """Kill the helper. It is a child of this process that was not waited for, so no other process can have its pid."""
-        self._process.kill()
-        self._process.wait()
+        """Kill the helper, or as a guest only disconnect. The helper is a child of this process that was not waited for, so no other process can have its pid."""
+        process = self._process
+        if process is not None:
+            process.kill()
+            process.wait()
         if self._writer is not None and not self._writer.is_closing():
             self._writer.abort()
         for transport in self._transports:
             transport.close()
-        for pipe in (self._process.stdin, self._process.stdout):
+        for pipe in () if process is None else (process.stdin, process.stdout):
             if pipe is not None and not self._transports:
                 pipe.close()  # otherwise its transport closes it
+
+    def _leave_running(self, process: subprocess.Popen[bytes]) -> None:
+        self._process = None
+        try:
+            threading.Thread(target=process.wait, name="incumbent-guardian-reaper", daemon=True).start()
+        except RuntimeError:  # Python is exiting
+            process.returncode = 0
 
     async def _until_ready(self) -> None:
         reply = await self.hear()
         match reply:
-            case GuardianReady():
+            case GuardianReady(pid):
+                self.pid = self.pid or pid
                 return
             case CannotGuard(why):
                 raise Unsupported(f"the guardian cannot watch this process: {why}; only the TTL protects")

@@ -15,6 +15,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
+import socket
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -22,6 +25,7 @@ from typing import Final
 from incumbent.engines.api import Ender
 from incumbent.engines.registry import ender
 from incumbent.errors import InvalidInput, ProtocolViolation, Unsupported
+from incumbent.guardian.guests import Guests
 from incumbent.guardian.proof_reader import ProofReader
 from incumbent.guardian.wire import (
     COMMAND_CODEC,
@@ -33,6 +37,7 @@ from incumbent.guardian.wire import (
     GuardianHello,
     GuardianLogLine,
     GuardianReady,
+    GuardianStays,
     Quit,
     Reply,
     SessionRefused,
@@ -127,6 +132,10 @@ class SessionEnder:
         """End all sessions of the dead process, each after its release delay. Returns whether all have ended."""
         return all(await asyncio.gather(*map(self._end, self._watched.values())))
 
+    async def drop_all(self) -> None:
+        """Close all connections without ending a session."""
+        await asyncio.gather(*(watched.drop() for watched in self._watched.values()))
+
     def _watch(self, watch: WatchSession) -> None:
         # importing an engine of another package may raise anything
         try:
@@ -187,6 +196,32 @@ async def guard(incoming: ByteChannel, outgoing: ByteChannel) -> int:
     """
     reader, replies = CommandReader(incoming), ReplyWriter(outgoing)
     hello, rest = await _first_command(reader)
+
+    async def guard_guest(link: socket.socket, pid: int, on_over: Callable[[], None]) -> None:
+        commands = CommandReader(link)
+        guest, more = await _first_command(commands)
+        if (guest.pid, guest.surroundings, guest.descriptors) == (pid, hello.surroundings, ()):
+            await _guard_process(commands, ReplyWriter(link), guest, more, on_over)
+
+    def on_host_over() -> None:
+        guests.on_process_over()
+        if guests.tasks:
+            replies.write(GuardianStays())
+
+    guests = Guests(hello.listener_fd, guard_guest)
+    code = await _guard_process(reader, replies, hello, rest, on_host_over)
+    await guests.wait()
+    return code
+
+
+async def _guard_process(
+    reader: CommandReader,
+    replies: ReplyWriter,
+    hello: GuardianHello,
+    rest: list[Command],
+    on_over: Callable[[], None],
+) -> int:
+    """Calls `on_over` when the process has died or quit, before its sessions are ended."""
     try:
         process = watch_process(hello.pid, hello.start_ticks)
     except Unsupported as error:
@@ -199,9 +234,12 @@ async def guard(incoming: ByteChannel, outgoing: ByteChannel) -> int:
         return 1
     sessions = SessionEnder(replies, hello.end_timeout_s)
     proofs = None if hello.proofs_fd < 0 else ProofReader(hello.proofs_fd, hello.cgroups, hello.living)
-    replies.write(GuardianReady())
+    replies.write(GuardianReady(os.getpid()))
     sessions.handle(rest)
-    if await _until_quit_or_death(reader, sessions, process):
+    has_quit = await _until_quit_or_death(reader, sessions, process)
+    on_over()
+    if has_quit:
+        await sessions.drop_all()
         return 0
     if proofs is not None and not await _proven(proofs, hello.end_timeout_s):
         return 1

@@ -25,11 +25,13 @@ class GuardianHello(msgspec.Struct, frozen=True, array_like=True, tag="hello"):
     proofs_fd: int = -1  # of a supervisor: where the death of its process trees is proven (`tree_proofs`)
     cgroups: str = ""
     living: tuple[int, ...] = ()
+    surroundings: bytes = b""  # a helper only accepts guests that have the same
+    listener_fd: int = -1  # for guests
 
     @property
     def descriptors(self) -> tuple[int, ...]:
         """What the helper must inherit."""
-        return () if self.proofs_fd < 0 else (self.proofs_fd,)
+        return tuple(fd for fd in (self.proofs_fd, self.listener_fd) if fd >= 0)
 
 
 class WatchSession(msgspec.Struct, frozen=True, array_like=True, tag="watch"):
@@ -59,6 +61,12 @@ Command = GuardianHello | WatchSession | ForgetSession | Quit
 class GuardianReady(msgspec.Struct, frozen=True, array_like=True, tag="ready"):
     """The helper watches the process now."""
 
+    pid: int = 0  # of the helper
+
+
+class GuardianStays(msgspec.Struct, frozen=True, array_like=True, tag="stays"):
+    """The response to `Quit` from a helper that still has guests, and so must not be killed."""
+
 
 class CannotGuard(msgspec.Struct, frozen=True, array_like=True, tag="unable"):
     why: str
@@ -82,7 +90,7 @@ class GuardianLogLine(msgspec.Struct, frozen=True, array_like=True, tag="said"):
     text: str
 
 
-Reply = GuardianReady | CannotGuard | SessionWatched | SessionRefused | GuardianLogLine
+Reply = GuardianReady | GuardianStays | CannotGuard | SessionWatched | SessionRefused | GuardianLogLine
 
 COMMAND_CODEC: Final = FrameCodec[Command](Command)
 REPLY_CODEC: Final = FrameCodec[Reply](Reply)
