@@ -20,7 +20,7 @@ from incumbent.leadership.campaign.candidate import CLAIM_AGAIN_S
 from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.rules.lease import Reason, State
+from incumbent.leadership.rules.lease import Reason, SessionLease, State
 from incumbent.leadership.term import Term
 from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until
@@ -630,5 +630,23 @@ def test_a_member_that_an_unknown_error_hides_is_found_and_left() -> None:
                 await lead_until_lost(cluster.election("e").campaign(), [])
             await until(lambda: not lab.members())
             assert len(lab.store.sessions) == 1
+
+    simulate(story)
+
+
+def test_a_stall_just_after_the_claim_was_checked_does_not_fail_the_campaign(monkeypatch) -> None:
+    async def story(sim: Simulation) -> None:
+        check, stalls = SessionLease.is_claim_fresh, [TTL_S / 2]
+
+        def check_then_stall(lease, asked_ns, now_ns):
+            is_fresh = check(lease, asked_ns, now_ns)
+            if is_fresh and stalls:
+                sim.clock.advance(stalls.pop())
+            return is_fresh
+
+        monkeypatch.setattr(SessionLease, "is_claim_fresh", check_then_stall)
+        async with Lab(sim).connect() as cluster, cluster.election("e").campaign() as term:
+            assert not stalls
+            assert 0 < term.remaining() <= TTL_S / 2
 
     simulate(story)

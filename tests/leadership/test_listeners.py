@@ -156,6 +156,7 @@ async def test_listeners_that_come_and_go_leave_nothing_behind() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_listener_that_hangs_stops_neither_renewals_nor_the_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -357,7 +357,7 @@ async def test_who_waits_for_a_key_is_woken_before_it_is_gone_and_asks_in_time(
 ) -> None:
     """Also where the write stops the loop: he is told before that. What he asks under his lease is answered after it."""
     happened: list[str] = []
-    async with rig(tmp_path) as r:
+    async with rig(tmp_path, timing=PATIENT) as r:
         await r.led()
         await r.driver.submit(LeaseGrant(SEVEN, 60 * 10**9))
         done = await r.driver.submit(put(b"k"))
