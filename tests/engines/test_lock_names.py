@@ -31,6 +31,7 @@ async def token_of(cluster, name):
 
 @pytest.mark.slow
 @pytest.mark.long
+@pytest.mark.timeout(240)
 async def test_released_names_are_removed_and_their_tokens_still_rise(url):
     names = [f"order-{number}" for number in range(NAMES)]
     ttl = 9 if url.startswith("zookeeper") else 60  # the longest that its test server grants
