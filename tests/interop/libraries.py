@@ -58,7 +58,7 @@ LIBRARIES = {
     "django-celery-beat": ("2.8.0", "2.9.0"),
     "kazoo": ("2.11.0", "2.11.0"),
     "psycopg[binary]": ("3.2.1", "3.3.11"),
-    "redis": ("8.0.0", "8.2.1"),
+    "redis": ("5.0.8", "8.2.1"),
 }
 """The oldest and the newest version of each."""
 
