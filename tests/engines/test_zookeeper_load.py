@@ -15,10 +15,11 @@ from kazoo.security import ACL, Id, Permissions, make_digest_acl, make_digest_ac
 
 from incumbent.engines.api import CellWrite, Claimed, Session
 from incumbent.engines.zookeeper import connect, idle_groups, kazoo_connection, session_requests, wire
+from incumbent.engines.zookeeper.cell_steps import ZooKeeperCellStep
 from incumbent.engines.zookeeper.engine import ZooKeeperEngine
 from incumbent.engines.zookeeper.session_connection import SessionConnection
 from incumbent.engines.zookeeper.store import CALLS_MAX, ZooKeeperStore
-from incumbent.errors import InvalidInput, NotAllowed
+from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, OutcomeUnknown
 from tests.engines.test_zookeeper_engine import engine_at, kazoo_of
 from tests.engines.zookeeper_service import PATIENT, ZooKeeperService
 from tests.servers.zookeeper import JVM, ZooKeeper
@@ -34,6 +35,12 @@ def zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ZooKeeperSer
     jvm = (*JVM, "-Dznode.container.checkIntervalMs=100")
     with ZooKeeper(tmp_path_factory.mktemp("zookeeper"), 1, *PATIENT, jvm=jvm).running() as server:
         yield ZooKeeperService(server)
+
+
+@pytest.fixture(autouse=True)
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(session_requests, "HOST_TIMEOUT_MAX_S", 30.0)
+    monkeypatch.setattr(kazoo_connection, "SESSION_S", 60.0)
 
 
 @pytest.fixture
@@ -104,7 +111,6 @@ async def test_a_renewal_passes_calls_that_wait(
     engine: ZooKeeperEngine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(session_requests, "BATCH_MAX", 4)
-    monkeypatch.setattr(session_requests, "HOST_TIMEOUT_MAX_S", 30.0)
     session = await engine.open_session(TTL_S, "a")
     ask, first_sent, batches = SessionConnection.ask, asyncio.Event(), list[int]()
 
@@ -176,7 +182,7 @@ async def test_a_join_during_a_prune_keeps_the_cells(
     write = ZooKeeperStore.write
 
     async def join_then_write(*asked: Any, **options: Any) -> Any:
-        monkeypatch.undo()
+        monkeypatch.setattr(ZooKeeperStore, "write", write)
         await engine.join(session, "g", "r", b"")
         return await write(*asked, **options)
 
@@ -187,6 +193,52 @@ async def test_a_join_during_a_prune_keeps_the_cells(
     assert await engine.prune_group("g", {"large": cell.version})
     assert client.get_children(f"/{path}") == [".incumbent"]
     assert client.get_children(f"/{path}/.incumbent/groups") == []
+
+
+@pytest.mark.parametrize("call", ["prune", "remove", "leave"])
+async def test_a_lost_response_before_an_outage_is_an_unknown_outcome(
+    engine: ZooKeeperEngine, monkeypatch: pytest.MonkeyPatch, call: str
+) -> None:
+    member = await engine.join(await engine.open_session(TTL_S, "a"), "g", "r", b"")
+    (cell,) = await engine.write_cells("unused", [CellWrite("c", b"", None)], None)
+    calls: dict[str, Callable[[], Awaitable[object]]] = {
+        "prune": lambda: engine.prune_group("unused", {"c": cell.version}),
+        "remove": lambda: engine.remove("g", member.id, member.revision),
+        "leave": lambda: engine.leave(member),
+    }
+    owner, method = (session_requests.SessionRequests, "do") if call == "leave" else (ZooKeeperStore, "write")
+    send = getattr(owner, method)
+
+    async def unavailable(*_: Any, **__: Any) -> None:
+        raise EngineUnavailable("no server")
+
+    async def send_and_lose_the_response(*asked: Any, **options: Any) -> None:
+        await send(*asked, **options)
+        patch.setattr(ZooKeeperStore, "fresh", unavailable)
+        raise OutcomeUnknown("no response")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(owner, method, send_and_lose_the_response)
+        with pytest.raises(OutcomeUnknown):
+            await calls[call]()
+    assert ("unused" in await listed(engine)) == (call != "prune")
+    assert bool((await engine.roster("g")).members) == (call == "prune")
+
+
+async def test_a_large_write_survives_a_concurrent_prune(
+    engine: ZooKeeperEngine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (old,) = await engine.write_cells("g", [CellWrite("c", b"old", None)], None)
+    put_apart = ZooKeeperCellStep._put_apart
+
+    async def prune_first(*asked: Any) -> bool:
+        monkeypatch.setattr(ZooKeeperCellStep, "_put_apart", put_apart)
+        assert await engine.prune_group("g", {"c": old.version})
+        return await put_apart(*asked)
+
+    monkeypatch.setattr(ZooKeeperCellStep, "_put_apart", prune_first)
+    (new,) = await engine.write_cells("g", [CellWrite("c", bytes(100_000), None)], None)
+    assert await engine.read_cell("g", "c") == new
 
 
 async def test_the_right_to_create_is_enough_for_locks_and_listing(

@@ -91,7 +91,8 @@ class ZooKeeperCellStep:
         self, before: list[StoredCell], incarnation: int, deadline_s: float
     ) -> tuple[Cell, ...] | None:
         """The cells; None when nothing was done and another attempt may succeed. Raises NotFirst, OutcomeUnknown."""
-        await self._put_apart(before, deadline_s)
+        if not await self._put_apart(before, deadline_s):
+            return None
         try:
             (result,) = await self.store.write(
                 commit(*self._transaction(before, incarnation)), deadline_s=deadline_s
@@ -157,9 +158,9 @@ class ZooKeeperCellStep:
             self.store.paths.change_node(self.group), *map(self._path, self.writes), deadline_s=deadline_s
         )
 
-    async def _put_apart(self, before: list[StoredCell], deadline_s: float) -> None:
+    async def _put_apart(self, before: list[StoredCell], deadline_s: float) -> bool:
         """Create the nodes with large values, before the transaction that names them. Delete those that no transaction names: one that is
-        older than the cell belongs to a writer whose comparison failed, or will fail."""
+        older than the cell belongs to a writer whose comparison failed, or will fail. Returns False if a cell was pruned meanwhile."""
         ops = list[Op]()
         for write, stored in zip(self.writes, before, strict=True):
             if cells.lies_apart(write.value):
@@ -167,12 +168,18 @@ class ZooKeeperCellStep:
                 ops.append(_creation(f"{self._path(write)}/{self.writer.hex()}", write.value or b""))
         for op in ops:  # one by one, because all together may exceed what a server reads in one request
             (result,) = await self._write_or_unavailable(op, deadline_s)
+            if isinstance(result, NoNode):
+                await self._take_back(deadline_s)
+                return False
             if isinstance(result, Exception) and not isinstance(result, NodeExists):
                 raise unexpected(result)
+        return True
 
     async def _sweep(self, write: CellWrite, stored: StoredCell, deadline_s: float) -> None:
         path = self._path(write)
         (found,) = await self.store.read(children(path), deadline_s=deadline_s)
+        if isinstance(found, NoNode):
+            return
         if isinstance(found, Exception):
             raise unexpected(found)
         for name in found[0]:

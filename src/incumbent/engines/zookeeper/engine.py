@@ -42,7 +42,7 @@ from incumbent.engines.zookeeper.sessions import ZooKeeperSessions
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings
 from incumbent.engines.zookeeper.store import ZooKeeperStore
 from incumbent.engines.zookeeper.watches import GroupCursor, QueueCursor, watch_group, watch_turn
-from incumbent.errors import InvalidInput, NotFirst
+from incumbent.errors import EngineUnavailable, InvalidInput, NotFirst, OutcomeUnknown, Overloaded
 
 
 @checked
@@ -124,10 +124,19 @@ class ZooKeeperEngine:
             await members.update(self.store, member, value)
 
     async def leave(self, member: Member) -> None:
+        unknown: OutcomeUnknown | None = None
         async with self.store.turn():
-            if await self._members.leave(member):
-                return
-        await self.remove(member.group, member.id, member.revision)
+            try:
+                if await self._members.leave(member):
+                    return
+            except OutcomeUnknown as error:
+                unknown = error
+        try:
+            await self.remove(member.group, member.id, member.revision)
+        except (EngineUnavailable, Overloaded) as error:
+            if unknown is None:
+                raise
+            raise unknown from error
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         """Returns True also when an answer was lost and the next attempt found the member gone. Removes candidates of other libraries too."""

@@ -22,7 +22,7 @@ from incumbent.engines.zookeeper.store import (
     get,
     unexpected,
 )
-from incumbent.errors import NotAllowed, OutcomeUnknown
+from incumbent.errors import EngineUnavailable, NotAllowed, OutcomeUnknown, Overloaded
 
 GROUPS_PER_PAGE: Final = 200
 
@@ -90,8 +90,12 @@ async def prune_group(store: ZooKeeperStore, group: str, cells: Mapping[str, int
         return True
     try:
         (result,) = await store.write(commit(*absent, ("delete", node), *steps), deadline_s=deadline_s)
-    except OutcomeUnknown:
-        if any(await store.fresh(*map(exists, (node, *cell_paths)))):
+    except OutcomeUnknown as unknown:
+        try:
+            remaining = await store.fresh(*map(exists, (node, *cell_paths)))
+        except (EngineUnavailable, Overloaded) as error:
+            raise unknown from error
+        if any(remaining):
             raise
         return True
     failed = failure(result)

@@ -39,6 +39,7 @@ from incumbent.errors import (
     MemberGone,
     NotFirst,
     OutcomeUnknown,
+    Overloaded,
     Unsupported,
 )
 from incumbent.ids import TOKEN_NATIVE_MAX, make_token
@@ -151,16 +152,20 @@ async def remove(store: ZooKeeperStore, member: Member) -> bool:
     path, deadline_s = store.paths.member(member.group, member.id), store.deadline_s()
     unknown: OutcomeUnknown | None = None
     while True:
-        (stat,) = await store.fresh(exists(path), deadline_s=deadline_s)
-        if not _is(member, stat):
-            return unknown is not None and stat is None
         try:
+            (stat,) = await store.fresh(exists(path), deadline_s=deadline_s)
+            if not _is(member, stat):
+                return unknown is not None and stat is None
             (result,) = await store.write(commit(("delete", path)), deadline_s=deadline_s)
         except OutcomeUnknown as error:
             if store.now_s() >= deadline_s:
                 raise
             unknown = error
             continue
+        except (EngineUnavailable, Overloaded) as error:
+            if unknown is None:
+                raise
+            raise unknown from error
         failed = failure(result)
         if failed is None:
             return True

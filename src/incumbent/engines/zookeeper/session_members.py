@@ -123,7 +123,7 @@ class SessionMembers:
                     raise EngineUnavailable(f"ZooKeeper was lost before the answer: {error}") from error
 
     async def leave(self, member: Member) -> bool:
-        """Returns True when the member is gone, False when the caller has to look. Raises EngineUnavailable, NotAllowed.
+        """Returns True when the member is gone, False when the caller has to look. Raises as `SessionRequests.do`.
 
         Deletes the node without reading it first, so only for a member that this process created: only its own session could have
         created another node of that name, and this process would know.
@@ -136,7 +136,7 @@ class SessionMembers:
             requests.post(wire.delete(store.paths.group(unused)))  # fails if somebody has joined since
         try:
             (deleted,) = await requests.do(wire.delete(store.paths.member(member.group, member.id)))
-        except (SessionGone, OutcomeUnknown):
+        except SessionGone:
             return False
         store.history.committed(asked_after, deleted.zxid)
         self.forget(member)
