@@ -191,7 +191,7 @@ async def test_a_join_during_a_prune_keeps_the_cells(
 
     async def read_then_join(*asked: Any, timeout: float) -> Any:
         found = await read(*asked, timeout=timeout)
-        monkeypatch.undo()
+        monkeypatch.setattr(engine._store, "read", read)
         await joined(engine, "g")
         return found
 

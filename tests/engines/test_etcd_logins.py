@@ -121,7 +121,11 @@ async def test_a_user_with_few_rights_lists_and_watches_its_own_groups(
                 await anext(watch)
 
 
-async def test_a_password_file_is_read_for_every_login(tmp_path: Path) -> None:
+async def test_a_password_file_is_read_for_every_login(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(gateway, "ATTEMPT_S", 30.0)
+    monkeypatch.setattr(gateway, "ATTEMPT_S_MAX", 30.0)
     file = tmp_path / "password"
     with serving(tmp_path, 1, *CHEAP) as service:
         enable_logins(service, "first")

@@ -15,7 +15,7 @@ from tests.engines.etcd_service import serving
 from tests.engines.zookeeper_service import service
 from tests.releases.trees import released_env
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
 
 HOLD = """
 import asyncio, sys
