@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Iterator
+from contextlib import aclosing
 from itertools import count
 from pathlib import Path
 
@@ -14,7 +15,7 @@ from incumbent.engines import registry
 from incumbent.engines.api import CellWrite
 from incumbent.engines.postgres import cleanup_sql, sweeper
 from incumbent.engines.postgres.connection import PostgresConnection, Row
-from incumbent.errors import InvalidInput, NotAllowed
+from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, WatchLost
 from tests.engines.leading import lead, opened
 from tests.engines.lock_names import cycle, cycle_in_worker, new_session
 from tests.engines.test_postgres_functions import RIGHTS
@@ -254,3 +255,25 @@ async def test_urls_in_the_style_of_hosting_providers_connect(server: Postgres, 
         async with opened(f"{url}&schema={schema}&timeout=30") as engine:
             tokens.append(await cycle(engine, await new_session(engine), "g"))
     assert tokens == sorted(set(tokens))
+
+
+async def test_a_call_after_close_fails_instead_of_waiting(url: str) -> None:
+    async with opened(url) as engine:
+        await engine.read_cell("g", "c")
+    async with asyncio.timeout(60):
+        with pytest.raises(EngineUnavailable, match="closed"):
+            await engine.read_cell("g", "c")
+
+
+async def test_a_watch_reports_a_loss_that_happened_while_its_reader_was_busy(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with opened(url) as engine:
+        cursor = (await engine.roster("g")).cursor
+        await lead(engine, ttl=3600)
+        async with aclosing(engine.watch("g", cursor)) as watch:
+            await anext(watch)
+            engine._wakeups._lose()
+            monkeypatch.setattr(engine._wakeups, "wait", lambda *_: pytest.fail("nothing would wake it"))
+            with pytest.raises(WatchLost):
+                await anext(watch)

@@ -289,6 +289,8 @@ class PostgresEngine:
             if changes != seen:
                 seen = changes
                 yield
+                if losses != self._wakeups.losses:  # nothing would set the next event
+                    raise WatchLost("the connection for notifications was lost")
                 continue
             await self._wakeups.wait(news, losses)
             while news.is_set():  # a change was announced: the caller reads the group

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Generic, TypeVar
 
@@ -164,10 +164,11 @@ class PostgresPool:
         self._idle.close()
         for link in self._busy:
             link.abort()
+        # Each call returns its place when it ends. Later calls need a place too, to find the pool closed.
         with suppress(TimeoutError):
-            async with asyncio.timeout(CLOSE_TIMEOUT_S):
-                for _ in range(self._size):  # each call returns its place when it ends
-                    await self._places.acquire()
+            async with asyncio.timeout(CLOSE_TIMEOUT_S), AsyncExitStack() as taken:
+                for _ in range(self._size):
+                    await taken.enter_async_context(self._places)
 
     async def _exchange(self, query: PostgresQuery[Any], call: _Call) -> PostgresReply:
         link = await self._idle.take()
