@@ -189,3 +189,22 @@ async def test_a_renewal_passes_a_full_queue_and_skips_locks(lab: KubernetesLab)
         proceed.set()
         await burst
     assert await lab.leases.get(names.name_of(before)) == before
+
+
+async def test_a_401_after_a_lost_response_leaves_the_outcome_unknown(
+    lab: KubernetesLab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    engine, update, token = await lab.engine(timeout_s=30), Leases.update, lab.api.token
+    _, held = await leading(engine)
+
+    async def lose_response(leases: Leases, lease: names.Lease) -> names.Lease:
+        await update(leases, lease)
+        lab.api.token = "rotated"
+        raise OutcomeUnknown("no answer")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Leases, "update", lose_response)
+        with pytest.raises(OutcomeUnknown):
+            await engine.update(held.member, b"new")
+    lab.api.token = token
+    assert [entry.value for entry in (await engine.roster("e")).members] == [b"new"]
