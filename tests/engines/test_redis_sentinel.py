@@ -11,7 +11,9 @@ import pytest
 import incumbent
 from incumbent.engines import registry
 from incumbent.engines.redis import sentinels
+from incumbent.engines.redis.settings import RedisSettings
 from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, Unsupported, WatchLost
+from incumbent.net.address import Address
 from tests.engines.leading import lead, opened
 from tests.servers.redis import PRIMARY, REPLICA, redis
 from tests.servers.sentinels import (
@@ -30,8 +32,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
 
 
 @pytest.mark.long
-async def test_a_candidate_leads_again_after_a_failover_that_lost_writes(tmp_path: Path) -> None:
+async def test_a_candidate_leads_again_after_a_failover_that_lost_writes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """P46: the token is higher, and the guardian's ender finds the new primary too."""
+    monkeypatch.setattr(sentinels, "STRAGGLERS_S", WAIT_S)  # a slow Sentinel may be the only current one
     terms = asyncio.Queue[incumbent.Term]()
 
     async def work(term: incumbent.Term) -> None:
@@ -130,3 +135,31 @@ async def test_logins_errors_and_the_declared_limit(tmp_path: Path) -> None:
         server.kill("s")
         with pytest.raises(EngineUnavailable, match="no Sentinel names the primary"):
             await registry.connect(url)
+
+
+async def test_an_outdated_sentinel_is_not_followed_while_the_current_one_is_silent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def ask(address: Address) -> tuple[int, Address]:
+        if address[0] not in answers:
+            raise EngineUnavailable("no answer")
+        return answers[address[0]]
+
+    monkeypatch.setattr(sentinels, "STRAGGLERS_S", WAIT_S)
+    monkeypatch.setattr(sentinels, "FOLLOW_EVERY_S", 3600.0)
+    finder = sentinels.Sentinels(RedisSettings.parse("redis://a,b?master_name=jobs&timeout=30"))
+    monkeypatch.setattr(finder, "_ask", ask)
+    with redis(tmp_path, persistent=False) as server:
+        current, former = server.addresses[PRIMARY], ("former", 6379)
+        answers = {"a": (1, former), "b": (2, current)}
+        link = await finder.connect()
+        try:
+            del answers["b"]
+            assert await finder._find_primary() == current
+            assert link.is_open
+            answers["b"] = (0, former)  # all Sentinels were set up again
+            assert await finder._find_primary() == former
+            assert not link.is_open
+        finally:
+            link.close()
+            await finder.close()

@@ -53,7 +53,8 @@ def sentinel_url(server: Redis, *names: str) -> str:
 
 def kill_primary(server: Redis) -> None:
     """Only one Sentinel notices, so the vote is never split."""
-    server.ask("SENTINEL", "SET", NAME, "down-after-milliseconds", "1000", name=SENTINELS[-1])
+    # A replica that was disconnected for ten times this long before is never promoted.
+    server.ask("SENTINEL", "SET", NAME, "down-after-milliseconds", "3000", name=SENTINELS[-1])
     server.kill()
 
 
