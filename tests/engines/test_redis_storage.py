@@ -60,10 +60,11 @@ async def test_a_burst_of_names_completes_and_leaves_a_fixed_amount(
     server: Redis, engine: RedisEngine
 ) -> None:
     session = await engine.open_session(600.0, secrets.token_hex(16))
-    sizes = []
+    sizes, highest = [], 0
     for names in (range(2 * scripts.MARKS_MAX), range(NAMES)):
         tokens = await asyncio.gather(*(turn(engine, session, f"order-{name}") for name in names))
-        assert len(set(tokens)) == len(names)
+        assert min(tokens) > highest  # different names may share a token: both come from the clock
+        highest = max(tokens)
         await until(lambda: turn_and_count(server, engine, session))
         sizes.append(sum(stored(server).values()))
     assert sizes[0] == sizes[1] < 2 * scripts.MARKS_MAX + 20
@@ -117,7 +118,7 @@ async def test_tokens_of_a_deleted_group_rise_after_the_clock_went_back(tmp_path
         server.kill()
         server.environment = clock.environment
         server.start()
-        async with opened(server.url()) as engine:
+        async with opened(f"{server.url()}?timeout=30") as engine:
             session = await engine.open_session(3600.0, secrets.token_hex(16))
             first = await turn(engine, session, "g")
             assert await engine.prune_group("g", {})
