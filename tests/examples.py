@@ -36,13 +36,27 @@ def programs(page: Path) -> Iterator[Program]:
 
 
 def example_files() -> dict[Path, str]:
-    """The last version of each program on its page. Django's only block is a fragment of a settings file."""
+    """The last version of each program on its page. The Django project is maintained by hand."""
     return {
         ROOT / "examples" / page.stem / program.name: program.text
         for page in EXAMPLE_PAGES
         for program in programs(page)
         if page.stem != "django"
     }
+
+
+def deployment_files() -> dict[Path, str]:
+    """The units, settings and manifests that pages show in full."""
+    page = ROOT / "docs/deployment.md"
+    scheduler, voter = blocks(page, "ini")
+    files = {
+        "systemd/scheduler.service": scheduler,
+        "systemd/incumbent.service": voter,
+        "systemd/node.toml": blocks(page, "toml")[0],
+        "kubernetes/deployment.yaml": blocks(page, "yaml")[0],
+        "kubernetes/leader-service.yaml": blocks(ROOT / "docs/frameworks/kubernetes.md", "yaml")[0],
+    }
+    return {ROOT / "examples" / name: text for name, text in files.items()}
 
 
 def blocks(page: Path, *languages: str) -> list[str]:
@@ -72,6 +86,6 @@ async def run(fragment: str, *replaced: tuple[str, str], **names: Any) -> dict[s
 
 
 if __name__ == "__main__":
-    for file, source in example_files().items():
+    for file, source in (example_files() | deployment_files()).items():
         file.parent.mkdir(exist_ok=True)
         file.write_text(source)

@@ -18,7 +18,7 @@ def test_quoted_messages_stand_in_the_source() -> None:
 
 
 def test_reasons_and_errors_exist() -> None:
-    _, _, reasons = PAGE.partition("| reason | cause | do |\n|---|---|---|\n")
+    _, _, reasons = PAGE.partition("| Reason | Cause | What to do |\n|---|---|---|\n")
     named = [
         word
         for row in reasons.split("\n\n")[0].splitlines()[:-1]

@@ -21,7 +21,7 @@ def test_the_tests_of_a_leader_pass(tmp_path) -> None:
     run = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(tmp_path)]
     said = subprocess.run(run, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=50)
     assert said.returncode == 0, said.stdout
-    assert "2 passed" in said.stdout
+    assert "3 passed" in said.stdout
 
 
 @pytest.mark.slow
