@@ -55,6 +55,7 @@ PLACES: Final[tuple[tuple[str, str], ...]] = (
     ("tests/recipes/", "every engine"),
     ("tests/leadership/", "every engine"),
     ("tests/server/", "every engine"),
+    ("tests/platforms/", "every engine"),
     ("tests/guardian/", "guardian"),
     ("tests/cli/test_doctor.py", "every engine"),
     ("tests/cli/test_elections.py", "local"),
