@@ -11,7 +11,7 @@ PARALLEL := -n 4 --dist loadfile
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help setup servers demo test test-long test-versions check docs fix interop bench mutants schedules soak torture explore lock clean
+.PHONY: help setup servers demo test test-long test-versions test-platforms check docs fix interop bench mutants schedules soak torture explore lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -47,6 +47,9 @@ test-long: servers  ## run the tests that are too long for `make test`
 
 test-versions: servers  ## test on the oldest and newest Python and libraries: ARGS="--only oldest"
 	$(BIN)/python -m tests.interop.libraries $(ARGS)
+
+test-platforms: servers  ## test the code for macOS, and Python for Windows under Wine: ARGS="--only windows"
+	$(BIN)/python -m tests.platforms $(ARGS)
 
 interop: servers  ## test engines on old and new servers, and next to other libraries: ARGS="--only etcd"
 	$(BIN)/python -m tests.interop $(ARGS)
