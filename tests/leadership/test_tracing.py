@@ -6,12 +6,15 @@ import sys
 
 import pytest
 from opentelemetry import trace
-from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace import Span, TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from opentelemetry.sdk.trace.sampling import ParentBased
 
 import incumbent
 from incumbent.leadership.support import instruments, tracing
+from incumbent.sim.loop import simulate
+from tests.leadership.lab import Lab
 from tests.releases.processes import until
 
 
@@ -96,3 +99,31 @@ with incumbent.blocking.connect("local://{tmp_path}", ttl=600) as cluster, clust
     assert not [name for name in sys.modules if name.startswith(("opentelemetry", "prometheus"))]
 """
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+@pytest.mark.parametrize(
+    ("owner", "step"), [(trace, "get_tracer_provider"), (ParentBased, "should_sample"), (Span, "end")]
+)
+def test_broken_tracing_affects_neither_campaigns_nor_handovers(spans, monkeypatch, caplog, owner, step):
+    def fail(*_, **__):
+        raise RuntimeError("broken tracing")
+
+    monkeypatch.setattr(owner, step, fail)
+
+    async def story(sim):
+        lab = Lab(sim)
+        async with lab.connect() as one, lab.connect() as two, asyncio.TaskGroup() as group:
+            first = one.election("e", candidate="a")
+            leading = group.create_task(first.run(lambda _: asyncio.Event().wait()))
+            await asyncio.sleep(1)
+            waiting = group.create_task(
+                two.election("e", candidate="b").run(lambda _: asyncio.Event().wait())
+            )
+            await asyncio.sleep(1)
+            assert (await first.handover("b")).ok
+            assert (await first.leader()).candidate == "b"
+            leading.cancel()
+            waiting.cancel()
+
+    simulate(story, seed=1)
+    assert "broken tracing" in caplog.text

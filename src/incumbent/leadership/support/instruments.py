@@ -7,7 +7,6 @@ from typing import Final, Protocol, TypeAlias
 
 from incumbent.leadership.events import TermEvent
 from incumbent.leadership.support import tracing
-from incumbent.leadership.support.environment import log
 
 
 class CampaignReport(Protocol):
@@ -29,8 +28,9 @@ INSTRUMENTS: Final = list[Instrument]()
 def report_campaign(election: str, candidate: str) -> CampaignReport | None:
     """Start the reports of a campaign. None if the application uses no instrument."""
     instruments: list[Instrument] = [*INSTRUMENTS]
-    if tracing.is_enabled():
-        instruments.append(tracing.CampaignSpans)
+    with tracing.logged_failure(election):
+        if tracing.is_enabled():
+            instruments.append(tracing.CampaignSpans)
     return _Reports(instruments, election, candidate) if instruments else None
 
 
@@ -41,10 +41,8 @@ class _Reports:
         self._election = election
         self._reports = list[CampaignReport]()
         for instrument in instruments:
-            try:
+            with tracing.logged_failure(election):
                 self._reports.append(instrument(election, candidate))
-            except Exception:
-                self._log()
 
     def tell(self, event: TermEvent) -> None:
         self._each(lambda report: report.tell(event))
@@ -55,10 +53,5 @@ class _Reports:
 
     def _each(self, call: Callable[[CampaignReport], None]) -> None:
         for report in self._reports:
-            try:
+            with tracing.logged_failure(self._election):
                 call(report)
-            except Exception:
-                self._log()
-
-    def _log(self) -> None:
-        log.exception("%s: recording metrics or spans failed; the election continues", self._election)

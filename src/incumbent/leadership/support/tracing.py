@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.results import Handover, ResultCode
+from incumbent.leadership.support.environment import log
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context
@@ -68,19 +70,38 @@ class CampaignSpans:
 
 async def trace_handover(election: str, token: int, handover: Awaitable[Handover]) -> Handover:
     """Await `handover`, inside a span if tracing is enabled."""
-    if not is_enabled():
+    span = None
+    with logged_failure(election):
+        if is_enabled():
+            attributes = {"incumbent.election": election, "incumbent.token": str(token)}
+            span = _start("incumbent.handover", attributes, None)
+    if span is None:
         return await handover
-    span = _start("incumbent.handover", {"incumbent.election": election, "incumbent.token": str(token)}, None)
     try:
         result = await handover
-        span.set_attributes({"incumbent.result": str(result.code), "incumbent.successor": result.successor})
-        if result.leaderless_s is not None:
-            span.set_attribute("incumbent.leaderless_seconds", result.leaderless_s)
-        if result.code is not ResultCode.DONE:
-            _fail(span, f"not handed over: {result.code}")
+        with logged_failure(election):
+            _describe(span, result)
         return result
     finally:
-        span.end()
+        with logged_failure(election):
+            span.end()
+
+
+@contextmanager
+def logged_failure(election: str) -> Iterator[None]:
+    """Log an error instead of raising it. The SDK passes on the errors of an application's sampler."""
+    try:
+        yield
+    except Exception:
+        log.exception("%s: recording metrics or spans failed; the election continues", election)
+
+
+def _describe(span: Span, result: Handover) -> None:
+    span.set_attributes({"incumbent.result": str(result.code), "incumbent.successor": result.successor})
+    if result.leaderless_s is not None:
+        span.set_attribute("incumbent.leaderless_seconds", result.leaderless_s)
+    if result.code is not ResultCode.DONE:
+        _fail(span, f"not handed over: {result.code}")
 
 
 def _start(name: str, attributes: dict[str, str], parent: Context | None) -> Span:
