@@ -18,7 +18,7 @@ from incumbent.errors import EngineUnavailable, NotAllowed, Unsupported
 from incumbent.leadership.connect import context_of
 from incumbent.leadership.rules import history
 from incumbent.leadership.rules.history import HISTORY_CELL, Record
-from incumbent.recipes import Lock, Membership, Schedule
+from incumbent.recipes import Lock, Membership, Schedule, Semaphore
 from incumbent.run.once_per import OncePer
 from tests.releases.processes import background, until
 
@@ -233,3 +233,11 @@ async def test_prune_keeps_an_election_that_changes_while_it_is_examined(cluster
     monkeypatch.setattr(LocalEngine, "prune_group", late)
     assert (await run("prune", "--json"))["kept"]["in_use"] == 1
     assert await operations.history()
+
+
+@pytest.mark.slow
+async def test_prune_keeps_the_size_of_a_semaphore_while_a_slot_is_held(cluster, run):
+    words = ("prune", "--json", "--older-than", "0", "--include-data", "--prefix", "semaphore/s/queue")
+    async with Semaphore(cluster, "s", 2).hold():
+        assert (await run(*words))["kept"]["in_use"] == 1
+    assert (await run(*words))["removed"] == ["semaphore/s/queue"]

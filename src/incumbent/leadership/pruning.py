@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import Final
 
 from incumbent.engines.api import Cell, Engine, StoredGroup
 from incumbent.errors import EngineError
@@ -23,6 +24,9 @@ from incumbent.leadership.rules.scheduled import read_jobs
 from incumbent.leadership.rules.summary import ElectionKind, kind_of
 from incumbent.leadership.view.dead_members import all_expire_in, read_without_dead
 
+SLOTS_CELL: Final = "slots"
+"""In a semaphore's queue: its number of slots. See `recipes/semaphore.py`."""
+SLOTS_DIGITS_MAX: Final = 3
 _ABSENT = Cell(None, 0)
 
 
@@ -66,10 +70,10 @@ async def _prune_one(
         return KeptFor.IN_USE
     if has_data and not options.include_data:
         return KeptFor.DATA
-    # The nodes of partitions and caches are members there, even while none of them is a candidate.
-    if has_data and await _has_members(engine, f"membership/{group.name}", wait=not options.dry_run):
-        return KeptFor.IN_USE
     cells = {name: await answered(engine.read_cell(group.name, name)) for name in group.cells}
+    for other in _groups_using_data(group.name, cells) if has_data else ():
+        if await _has_members(engine, other, wait=not options.dry_run):
+            return KeptFor.IN_USE
     try:
         control = controls.read(cells.get(CONTROL_CELL, _ABSENT))
         records = histories.read(cells.get(HISTORY_CELL, _ABSENT))
@@ -85,6 +89,14 @@ async def _prune_one(
     if options.dry_run or await answered(as_listing(engine).prune_group(group.name, versions)):
         return None
     return KeptFor.IN_USE
+
+
+def _groups_using_data(group: str, cells: dict[str, Cell]) -> list[str]:
+    """The other groups whose members rely on this group's cells, even while it has no candidate."""
+    slots = cells.get(SLOTS_CELL, _ABSENT).value or b""
+    if kind_of(group, ()) is ElectionKind.SEMAPHORE and slots.isdigit() and len(slots) <= SLOTS_DIGITS_MAX:
+        return [f"{group.removesuffix('/queue')}/{number}" for number in range(int(slots))]
+    return [f"membership/{group}"]  # the nodes of partitions and caches
 
 
 async def _has_members(engine: Engine, group: str, *, wait: bool) -> bool:
