@@ -16,7 +16,7 @@ from incumbent.dashboard.index import PAGE_ROWS, ElectionIndex
 from incumbent.dashboard.reader import SharedReader
 from incumbent.engines import registry
 from incumbent.engines.api import CellWrite
-from incumbent.errors import NotAllowed, Unsupported
+from incumbent.errors import InvalidInput, NotAllowed, Unsupported
 from incumbent.leadership.rules import history
 from incumbent.leadership.rules.control import CONTROL_CELL
 from incumbent.leadership.rules.member_value import member_value
@@ -69,6 +69,7 @@ class Announcing(Listing):
 async def engine(tmp_path, monkeypatch):
     monkeypatch.setattr(readers, "POLL_S", 0.01)
     monkeypatch.setattr(readers, "TICK_S", 0.01)
+    monkeypatch.setattr(readers, "QUIET_S_MAX", 600)  # a stall of this process is not an outage
     opened = await registry.connect(f"local://{tmp_path}")
     yield opened
     await opened.close()
@@ -179,6 +180,11 @@ async def test_a_revoked_login_is_reported_and_keeps_the_last_state(engine):
 async def test_an_engine_that_cannot_list_is_an_error(engine):
     with pytest.raises(Unsupported, match="cannot list"):
         await reader_of(Plain(engine)).run()
+
+
+def test_an_invalid_prefix_is_rejected_at_the_start():
+    with pytest.raises(InvalidInput, match="^--prefix: "):
+        SharedReader(pytest.fail, "x" * 5000, 1)
 
 
 def test_the_index_pages_filters_and_reorders():

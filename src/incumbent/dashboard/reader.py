@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 from incumbent.dashboard.documents import read_page, unreadable_page
 from incumbent.dashboard.index import ElectionIndex
 from incumbent.engines.api import AnnouncingEngine, Engine, StoredGroup
+from incumbent.engines.inputs import check_name
 from incumbent.errors import (
     EngineError,
     IncarnationChanged,
@@ -69,6 +70,8 @@ class _Tracked:
 
 class SharedReader:
     def __init__(self, open_engine: Callable[[], Awaitable[Engine]], prefix: str, poll_rate: int) -> None:
+        if prefix:
+            check_name("--prefix", prefix)  # or the page would report it as the engine's error, forever
         self.index = ElectionIndex()
         self.cluster: Cluster | None = None  # while connected
         self.viewed = Counter[str]()
