@@ -101,6 +101,18 @@ def test_the_schedulers_of_celery_and_apscheduler_are_covered(registry, tmp_path
         assert value(registry, "leads", "beat") == 1
 
 
+def test_a_file_that_cannot_be_removed_does_not_hide_the_leader(registry, tmp_path, monkeypatch, caplog):
+    (tmp_path / "gauge_livesum_7.db").mkdir()
+    monkeypatch.setenv("PROMETHEUS_MULTIPROC_DIR", str(tmp_path))
+    monkeypatch.setattr(prometheus, "process_state", lambda _: prometheus.ProcessState.DEAD)
+    report = report_campaign("e", "a")
+    report.tell(event(EventKind.ELECTED))
+    assert value(registry, "leads", "e") == 1
+    report.close()
+    assert value(registry, "campaigns", "e") == 0
+    assert "dead worker 7 still counts" in caplog.text
+
+
 WORKER = """
 import sys
 import incumbent.blocking

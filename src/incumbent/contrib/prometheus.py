@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Iterator
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -24,6 +23,7 @@ from incumbent.server.labels import ElectionLabels
 from incumbent.server.terms import METRICS
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.process_state import ProcessState, process_state
+from incumbent.text import get_logger
 
 try:
     from prometheus_client import REGISTRY, CollectorRegistry, Counter, Gauge, Histogram, Metric
@@ -32,6 +32,8 @@ except ImportError as error:
     raise Unsupported("metrics need prometheus_client: pip install prometheus-client") from error
 
 __all__ = ["ElectionCollector", "instrument"]
+
+logger = get_logger(__name__)
 
 BUCKETS_S: Final = (0.001, 0.005, 0.025, 0.1, 0.5, 1, 2.5, 5, 10, 60, 600, 3600, 86400)
 """From an uncontended lock to a term of a day."""
@@ -149,8 +151,12 @@ class _Series:
         for path in Path(self._directory).glob("gauge_livesum_*.db"):
             pid = path.stem.rpartition("_")[2]
             if pid.isdecimal() and process_state(int(pid)) is ProcessState.DEAD:
-                with suppress(FileNotFoundError):  # another worker was faster
+                try:
                     mark_process_dead(pid, self._directory)  # type: ignore[no-untyped-call]
+                except FileNotFoundError:
+                    continue  # another worker was faster
+                except OSError as error:
+                    logger.warning("the dead worker %s still counts in the metrics: %s", pid, error)
 
 
 class _CampaignMetrics:
