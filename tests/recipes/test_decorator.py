@@ -11,6 +11,7 @@ import incumbent
 import incumbent.blocking
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, LockTaken, Unsupported
 from incumbent.recipes import Lock, blocking, held_term, locked
+from incumbent.recipes.decorator import LockTarget
 from incumbent.sim.loop import simulate
 from tests.examples import ROOT, run, sections
 from tests.leadership.lab import Lab, cut
@@ -189,3 +190,15 @@ def test_mistakes_are_reported_when_decorating(options, function, message):
 def test_other_mistakes_are_reported_before_the_engine_is_asked(cluster, name, message):
     with pytest.raises(InvalidInput, match=message):
         locked(cluster, name)(plain)(object())
+
+
+@pytest.mark.parametrize("name", ["{order}", "{order!r}"])
+@pytest.mark.parametrize("order", [(1, object()), plain, object().__eq__, {"a", "b"}])
+def test_a_name_that_would_differ_between_processes_is_rejected(name, order):
+    with pytest.raises(InvalidInput, match="^name: would contain a (memory address|set)"):
+        locked(LAZY, name)(plain)(order)
+
+
+def test_text_that_looks_like_an_address_is_a_valid_name():
+    target = LockTarget(plain, LAZY, "{order[0]}-{order[0]!s:.2}-{order[1]:03}", waits=True)
+    assert target.find([("<a at 0x1>", 7)], {}, None)[1] == "<a at 0x1>-<a-007"

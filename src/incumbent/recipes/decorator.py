@@ -28,6 +28,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 ClusterSource: TypeAlias = Cluster | BlockingCluster | Callable[..., Cluster | BlockingCluster]
 Arguments: TypeAlias = Mapping[str, Any]
 IF_TAKEN: Final = ("wait", "skip", "raise")
+ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+>")
+"""As in the default text of objects, functions and methods."""
 
 
 class SkippingDecorator(Protocol):
@@ -226,18 +228,24 @@ class LockTarget:
 
 
 class NameFormatter(Formatter):
-    """Rejects objects that print their memory address: every process would take a different lock."""
+    """Rejects values whose text differs between processes, because each process would take a different lock."""
 
     def convert_field(self, value: Any, conversion: str | None) -> Any:
-        kind = type(value)
-        methods = ("__format__", "__str__", "__repr__") if conversion is None else ("__str__", "__repr__")
-        if all(getattr(kind, method) is getattr(object, method) for method in methods):
+        if isinstance(value, (set, frozenset)):
+            raise InvalidInput("name", "would contain a set, which has no fixed order", "use a sorted list")
+        return self._checked(value, super().convert_field(value, conversion)) if conversion else value
+
+    def format_field(self, value: Any, format_spec: str) -> Any:
+        return self._checked(value, super().format_field(value, format_spec))
+
+    def _checked(self, value: object, text: str) -> str:
+        if not isinstance(value, (str, bytes)) and ADDRESS.search(text):
             raise InvalidInput(
                 "name",
-                f"would contain the address of a {kind.__name__}",
+                f"would contain a memory address, from a value of type {type(value).__name__}",
                 "use an attribute, as in {order.id}",
             )
-        return super().convert_field(value, conversion)
+        return text
 
 
 def _checked_function(function: object) -> Callable[..., Any]:
