@@ -67,7 +67,7 @@ class Compose:
         }
         peers = {f"{voter}:7400": f"127.0.0.1:{self._ports[voter]}" for voter in "abc"}
         secrets = {
-            secret["target"]: str(self._directory / self._file["secrets"][secret["source"]]["file"])
+            secret["target"]: self._file["secrets"][secret["source"]]["file"]
             for secret in self._file["services"][name]["secrets"]
         }
         places = own | peers | secrets
@@ -110,6 +110,8 @@ def test_the_compose_services_elect_a_leader(tmp_path: Path) -> None:
             time.sleep(0.05)
         processes[-1].terminate()
         processes[-1].wait(30)
+    # The paths of the certificates are relative here, and the guardian runs in another directory.
+    assert "cannot be used" not in compose.log
 
 
 @pytest.mark.slow

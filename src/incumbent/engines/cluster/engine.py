@@ -101,7 +101,9 @@ class ClusterEngine:
         self._link = link
         self._cluster = cluster
         self._voters = voters
-        self._tls = None if tls is None else (str(tls.certificate), str(tls.key), str(tls.ca))
+        self._tls: tuple[str, str, str] | None = None
+        if tls is not None:  # the guardian reads these files, and runs in another directory
+            self._tls = (str(tls.certificate.absolute()), str(tls.key.absolute()), str(tls.ca.absolute()))
         self._call_timeout_s = call_timeout_s
         self._owner = OwningProcess()
         self._closed = False
