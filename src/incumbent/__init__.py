@@ -1,11 +1,13 @@
-"""Leader election for Python: at most one leader, replaced safely, with a fencing token.
+"""Leader election and distributed locks for Python.
+
+At most one process leads at a time, and another takes over if it fails::
 
     async with incumbent.connect("local:///var/lib/app", ttl=5.0) as cluster:
-        async with cluster.election("scheduler").campaign() as term:   # waits until elected
-            await work(fencing_token=term.token)                       # cancelled before the lease can expire
+        async with cluster.election("scheduler").campaign() as term:  # waits until elected
+            await work(fencing_token=term.token)  # cancelled before the lease can expire
 
-See also `incumbent.blocking` (for threads), `incumbent.recipes` (locks, schedules and more), `incumbent.fencing`,
-`incumbent.errors` and `incumbent.testing`.
+See also `incumbent.blocking` (for threads), `incumbent.recipes` (locks, schedules and more),
+`incumbent.fencing`, `incumbent.errors` and `incumbent.testing`.
 """
 
 from __future__ import annotations

@@ -1,10 +1,12 @@
-"""Leader election for threads: the same as `incumbent`, on an event loop in a daemon thread.
+"""Leader election for code that doesn't use asyncio.
 
-with incumbent.blocking.connect("local:///var/lib/app", ttl=5.0) as cluster:
-    with cluster.election("scheduler").campaign() as term:      # waits until elected
-        while True:
-            term.check()                                        # raises LeadershipLost: stop
-            work(fencing_token=term.token)
+The API is the same as that of `incumbent`. Leases are renewed by an event loop in a daemon thread::
+
+    with incumbent.blocking.connect("local:///var/lib/app", ttl=5.0) as cluster:
+        with cluster.election("scheduler").campaign() as term:  # waits until elected
+            while True:
+                term.check()  # raises LeadershipLost
+                work(fencing_token=term.token)
 """
 
 from __future__ import annotations

@@ -19,12 +19,15 @@ _TEXT: Final = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?|\.[0-9]+)\s*([a-z]*)\s*", re
 
 
 class TimeDelta(Protocol):
-    """The part of `datetime.timedelta` that is used here."""
+    """Any object with a `total_seconds` method, such as a `datetime.timedelta`."""
 
-    def total_seconds(self) -> float: ...
+    def total_seconds(self) -> float:
+        """Return the duration in seconds."""
+        ...
 
 
 Duration: TypeAlias = float | str | TimeDelta
+"""A number of seconds, a string such as ``"5s"`` or ``"500 ms"``, or a `datetime.timedelta`."""
 
 
 def seconds(field: str, value: Duration, least: float | None = None, most: float = math.inf) -> float:

@@ -1,40 +1,45 @@
-"""All errors that incumbent raises, as one tree.
+"""The exceptions that incumbent raises.
+
+They form this hierarchy::
 
     IncumbentError
-    ├── InvalidInput            a value of the caller was wrong: nothing was done
-    ├── Unsupported             this engine or platform cannot do that: nothing was done
-    ├── EngineError             the engine failed, or the way to it
-    │   ├── EngineUnavailable       no answer, or no quorum, in time: certainly not done
-    │   ├── Overloaded              a limit is reached: certainly not done, try later
-    │   ├── SessionGone             the session has ended
-    │   ├── MemberGone              the member left, was removed, or its session ended
-    │   ├── NotFirst                a write by a member that is not, or no longer, the first of its group
-    │   ├── VersionConflict         a cell has another version than the write expected
-    │   ├── IncarnationChanged      the engine was restored or replaced: its old terms are over
-    │   ├── NotAllowed              the access rules do not admit this client: not done, and trying again does not help
-    │   ├── WatchLost               a watch ended: read again, then watch from there
-    │   ├── Compacted               the history before the requested revision is deleted
-    │   ├── IdentityMismatch        the peer or the data directory belongs to another cluster, node or disk
-    │   ├── ProtocolViolation       a frame that no correct peer sends
-    │   ├── StorageFailed           a write or fsync failed: the process must stop
-    │   ├── StorageCorrupt          a damaged record with intact ones behind it: the node must not vote
-    │   └── StateDiverged           the state of a node differs from the majority, or there is no majority
-    ├── LeadershipLost          the term is over; `reason` says why
-    ├── LeaseTooShort           this process leads, but not for as long as the section needs: nothing was done
-    ├── LockTaken               somebody else holds the lock: the decorated function was not called
-    ├── StaleToken              a resource refused a write, because it has seen a newer leader
-    ├── NotOwner                this node does not serve the key or partition
-    ├── OutcomeUnknown          it may have been done or not: never treat it as failed
-    └── InvariantViolated       a bug in incumbent: the node stops instead of going on with a wrong state
+    ├── InvalidInput
+    ├── Unsupported
+    ├── EngineError
+    │   ├── EngineUnavailable
+    │   ├── Overloaded
+    │   ├── SessionGone
+    │   ├── MemberGone
+    │   ├── NotFirst
+    │   ├── VersionConflict
+    │   ├── IncarnationChanged
+    │   ├── NotAllowed
+    │   ├── WatchLost
+    │   ├── Compacted
+    │   ├── IdentityMismatch
+    │   ├── ProtocolViolation
+    │   ├── StorageFailed
+    │   ├── StorageCorrupt
+    │   └── StateDiverged
+    ├── LeadershipLost
+    ├── LeaseTooShort
+    ├── LockTaken
+    ├── StaleToken
+    ├── NotOwner
+    ├── OutcomeUnknown
+    └── InvariantViolated
 
-Errors of other libraries are translated where they enter, with ``raise … from``.
+Errors from drivers and other libraries are translated into these. The original is in `__cause__`.
 """
 
 from __future__ import annotations
 
 
 class IncumbentError(Exception):
-    """The base of all errors of incumbent. Its text is one printable line, whatever names of other processes stand in it."""
+    """The base class of all incumbent's exceptions.
+
+    The message is always one printable line, even if it includes names chosen by other processes.
+    """
 
     def __str__(self) -> str:
         text = super().__str__()
@@ -46,7 +51,13 @@ class IncumbentError(Exception):
 
 
 class InvalidInput(IncumbentError):
-    """A value was wrong, and nothing was done. `field` names the value, and `fix` says what is right."""
+    """An argument or setting is invalid. Nothing was done.
+
+    Attributes:
+        field: The name of the argument or setting.
+        problem: What is wrong with it.
+        fix: How to correct it.
+    """
 
     def __init__(self, field: str, problem: str, fix: str) -> None:
         super().__init__(f"{field}: {problem}; {fix}")
@@ -56,23 +67,23 @@ class InvalidInput(IncumbentError):
 
 
 class Unsupported(IncumbentError):
-    """This engine or platform cannot do what was requested. Nothing was done."""
+    """The engine or platform doesn't support the operation. Nothing was done."""
 
 
 class EngineError(IncumbentError):
-    """The engine failed, or the connection to it."""
+    """The base class for failures of the engine or of the connection to it."""
 
 
 class EngineUnavailable(EngineError):
-    """The engine did not answer, or had no quorum, in time. Nothing was done, so it is safe to try again."""
+    """The engine was unreachable or had no quorum. Nothing was done, so it is safe to retry."""
 
 
 class Overloaded(EngineError):
-    """A limit is reached. Nothing was done. Try again later, with growing pauses."""
+    """A limit has been reached. Nothing was done. Retry later, with backoff."""
 
 
 class SessionGone(EngineError):
-    """The session has ended, and with it everything that it held."""
+    """The session has ended, and everything that it held has been released."""
 
 
 class MemberGone(EngineError):
@@ -80,28 +91,32 @@ class MemberGone(EngineError):
 
 
 class NotFirst(EngineError):
-    """The member that wrote is not, or no longer, the first of its group."""
+    """A guarded write was rejected, because the writer is not the first member of its group."""
 
 
 class VersionConflict(EngineError):
-    """A cell has another version than the write expected. Nothing was written. Read again and decide."""
+    """A cell's version differs from the expected one. Nothing was written. Read the cell again before
+    retrying.
+    """
 
 
 class IncarnationChanged(EngineError):
-    """The engine was restored from a backup or replaced. All terms from before are over."""
+    """The engine was restored from a backup or replaced. All earlier terms have ended."""
 
 
 class NotAllowed(EngineError):
-    """The access rules do not admit this client to the election, or to operating the cluster. Nothing was done, and trying again
-    does not help until the rules change."""
+    """This client lacks permission to use the election or to operate the cluster.
+
+    Nothing was done, and retrying won't help until the access rules change.
+    """
 
 
 class WatchLost(EngineError):
-    """A watch ended unexpectedly. Read again, then watch from what you read."""
+    """A watch ended unexpectedly. Read the current state, and start a new watch from there."""
 
 
 class Compacted(EngineError):
-    """The history before the requested revision is deleted. Read the present state, then watch from there."""
+    """The requested history has been deleted. Read the current state, and continue from there."""
 
 
 class IdentityMismatch(EngineError):
@@ -109,24 +124,33 @@ class IdentityMismatch(EngineError):
 
 
 class ProtocolViolation(EngineError):
-    """A frame that no correct peer sends: unknown, malformed or too large."""
+    """A peer sent a frame that is unknown, malformed or too large."""
 
 
 class StorageFailed(EngineError):
-    """A write or fsync failed. Nobody knows what the disk holds, so this process must stop."""
+    """A write or fsync failed. The contents of the disk are now unknown, so the process must stop."""
 
 
 class StorageCorrupt(EngineError):
-    """A damaged record has intact ones behind it, so acknowledged data is damaged. The node must not vote."""
+    """Acknowledged data is damaged: a corrupt record is followed by intact ones. The node must not vote."""
 
 
 class StateDiverged(EngineError):
-    """The nodes of a cluster have different states. A node raises it when a majority has another state, and stops. Clients get
-    it when no state has a majority: nothing was done, and nothing is acknowledged until an operator restores a backup."""
+    """The nodes of a cluster have different states.
+
+    A node raises this and stops when its state differs from the majority's. Clients receive it when no state
+    has a majority. In that case nothing was done, and nothing is acknowledged until an operator restores a
+    backup.
+    """
 
 
 class LeadershipLost(IncumbentError):
-    """The term is over. `reason` is an `incumbent.Reason`."""
+    """The term has ended, so this process must stop acting as the leader or lock holder.
+
+    Attributes:
+        reason: Why it ended, as an `incumbent.Reason`.
+        detail: The engine's own message, if there is one.
+    """
 
     def __init__(self, reason: str, detail: str = "") -> None:
         super().__init__(f"leadership lost: {reason}" + (f" ({detail})" if detail else ""))
@@ -135,8 +159,14 @@ class LeadershipLost(IncumbentError):
 
 
 class LeaseTooShort(IncumbentError):
-    """This process leads, but less time of its lease is left than `term.guard(min_remaining=…)` asked for. The section was not
-    entered. It can be after the next confirmed renewal. Both fields are in seconds."""
+    """This process leads, but its lease has less time left than `Term.guard` required.
+
+    The block was not entered. It can succeed after the next renewal.
+
+    Attributes:
+        remaining: The seconds that were left.
+        min_remaining: The seconds that were required.
+    """
 
     def __init__(self, remaining: float, min_remaining: float) -> None:
         super().__init__(f"{remaining:.3f} s of leadership are left, {min_remaining:.3f} s are needed")
@@ -156,8 +186,17 @@ class LockTaken(IncumbentError):
 
 
 class StaleToken(IncumbentError):
-    """A resource refused a write, because it has seen a higher token, or the same token from another holder. So the writer is no
-    longer the leader. `holder` and `highest_holder` are "" when unknown."""
+    """A resource rejected a write, because the writer is no longer the leader.
+
+    The resource has seen a higher fencing token, or the same token from another holder.
+
+    Attributes:
+        name: The name of the fence.
+        token: The rejected token.
+        highest: The highest token that the resource has accepted.
+        holder: The writer's name, or an empty string if unknown.
+        highest_holder: The name of the holder of `highest`, or an empty string if unknown.
+    """
 
     def __init__(
         self, name: str, token: int, highest: int, holder: str = "", highest_holder: str = ""
@@ -172,8 +211,14 @@ class StaleToken(IncumbentError):
 
 
 class NotOwner(IncumbentError):
-    """This node does not serve the key or partition now. `address` and `epoch` say which node does, as far as this one knows: "" for none. With
-    `behind` the request comes from a newer view than this node has. A node of a cache gives its `view`, for the client's KeyRouter."""
+    """This node doesn't currently serve the key or partition.
+
+    Attributes:
+        address: The owner's address as far as this node knows, or an empty string.
+        epoch: The owner's epoch.
+        behind: Whether the request came from a newer view than this node has.
+        view: A cache node's encoded view. Pass it on to the client's `KeyRouter`.
+    """
 
     def __init__(
         self, key: bytes, address: str, epoch: int, *, behind: bool = False, view: bytes = b""
@@ -191,12 +236,14 @@ class NotOwner(IncumbentError):
 
 
 class OutcomeUnknown(IncumbentError):
-    """The request was sent, and no answer came. It may have been done or not. Read the present state before you decide, and
-    never assume failure."""
+    """A request was sent but no response arrived, so it may or may not have taken effect.
+
+    Never treat this as a failure. Read the current state before you decide what to do.
+    """
 
 
 class InvariantViolated(IncumbentError):
-    """A bug in incumbent. The node stops instead of going on with a wrong state."""
+    """A bug in incumbent was detected. The node stops rather than continue with a wrong state."""
 
 
 def invariant(condition: object, what: str, **facts: object) -> None:

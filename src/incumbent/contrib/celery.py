@@ -1,4 +1,6 @@
-"""Leader election for `celery beat`: run a beat on every host, and only the leader sends tasks.
+"""Leader election for ``celery beat``: run a beat on every host, and only the leader sends tasks.
+
+Enable it in the app's settings::
 
     app.conf.beat_scheduler = "incumbent.contrib.celery:Scheduler"
     app.conf.incumbent_url = "postgresql://db/app"
@@ -47,11 +49,16 @@ BACKDATED_S_MIN: Final = 29 * 365 * 86400
 
 
 class Scheduler:
-    """Wraps the scheduler named by `incumbent_scheduler` (default: Celery's), so that only the leader sends.
+    """Wraps another beat scheduler, so that only the leader sends tasks.
 
-    The other settings are `incumbent_url` (default: $INCUMBENT_URL, then a Django project's database),
-    `incumbent_election` ("celery-beat") and `incumbent_ttl` (5 seconds). Raises InvalidInput, Unsupported or
-    NotAllowed for a configuration error.
+    It reads these Celery settings:
+
+    - `incumbent_url`: the engine's URL. The default is ``$INCUMBENT_URL``, then a Django project's database.
+    - `incumbent_scheduler`: the scheduler to wrap. The default is Celery's own.
+    - `incumbent_election`: the election's name. The default is ``"celery-beat"``.
+    - `incumbent_ttl`: the TTL. The default is 5 seconds.
+
+    A configuration error raises `InvalidInput`, `Unsupported` or `NotAllowed`.
     """
 
     def __new__(cls, app: Any, **options: Any) -> Any:

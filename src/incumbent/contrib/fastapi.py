@@ -1,10 +1,12 @@
-"""A lifespan for FastAPI, Starlette and other ASGI frameworks: a background task on one worker of all hosts.
+"""A lifespan for FastAPI, Starlette and other ASGI frameworks that runs a background task on one worker.
+
+For example::
 
     async def clean_up(term): ...
 
     app = FastAPI(lifespan=leader_lifespan("postgresql://db/app", "clean-up", clean_up))
 
-Each worker process is a candidate, and serves requests whether it leads or not.
+Each worker process on each host is a candidate, and serves requests whether it leads or not.
 """
 
 from __future__ import annotations
@@ -42,19 +44,26 @@ def leader_lifespan(
     ttl: Duration = 5.0,
     fenced: bool = False,
 ) -> Callable[[object], AbstractAsyncContextManager[None]]:
-    """Return a lifespan that runs ``work(term)`` while this worker is the leader of `election`.
-
-    `ttl` is passed to `incumbent.connect`, and `fenced` to `Cluster.election`.
+    """Return a lifespan that runs ``work(term)`` while this worker is the leader.
 
     - `work` is cancelled when leadership is lost, and called again in the next term.
     - If `work` returns, this worker remains the leader, so that no other worker repeats it.
     - If `work` raises, the error is logged and another worker takes over.
     - An unreachable engine does not prevent the worker from serving requests.
 
-    To nest it in another lifespan, use ``async with leader_lifespan(…)(app):``.
+    To nest it in another lifespan, use ``async with leader_lifespan(...)(app):``. If the engine rejects the
+    first connection permanently, the lifespan raises `NotAllowed` or one of the errors below at start-up.
 
-    Raises InvalidInput for an invalid argument, and Unsupported for a missing driver. The lifespan raises
-    those or NotAllowed at start-up if the engine rejects the first connection permanently.
+    Args:
+        url: The engine's URL.
+        election: The election's name.
+        work: An async function that takes the `Term`.
+        ttl: Passed to `incumbent.connect`.
+        fenced: Passed to `Cluster.election`.
+
+    Raises:
+        InvalidInput: An argument is invalid.
+        Unsupported: The engine's driver is not installed.
     """
     _check_work(work)
     check_name("election", election)

@@ -1,11 +1,13 @@
-"""Traffic of a Kubernetes Service for the leader only.
+"""Routes the traffic of a Kubernetes Service to the leader only.
+
+For example::
 
     async def work(term):
         async with leader_endpoint("kubernetes://my-app", "scheduler", term):
             await serve()
 
-The leader writes its address into one EndpointSlice, which carries the token of the term. So a former leader that was cut off
-cannot take the traffic back.
+The leader writes its address and fencing token into an EndpointSlice, so a partitioned former leader can't
+take the traffic back.
 """
 
 from __future__ import annotations
@@ -50,11 +52,20 @@ LEAVE_S_MAX: Final = 1.0
 async def leader_endpoint(
     url: str, name: str, term: Term, *, address: str | None = None
 ) -> AsyncIterator[None]:
-    """Make `address` (default: $POD_IP) the only endpoint of the EndpointSlice `name` during the block.
+    """Make this process the only endpoint of an EndpointSlice during the ``async with`` block.
 
-    The slice must exist, and its ports are left unchanged. Temporary errors are retried until the term ends.
-    Raises InvalidInput, NotAllowed or Unsupported if the API server rejects the update, and StaleToken if a
-    later leader has already written the slice.
+    Temporary errors are retried until the term ends.
+
+    Args:
+        url: A ``kubernetes://`` URL.
+        name: The name of an existing EndpointSlice. Its ports are left unchanged.
+        term: The current term.
+        address: The IP address to publish. The default is ``$POD_IP``.
+
+    Raises:
+        StaleToken: A later leader has already written the slice.
+        InvalidInput: The address is unknown, or the API server rejected the update. A rejection can also
+            raise `NotAllowed` or `Unsupported`.
     """
     address = address or os.environ.get("POD_IP")
     if not address:

@@ -1,8 +1,10 @@
 """Adds the metrics of this process's elections, locks and schedules to a `prometheus_client` registry.
 
-from incumbent.contrib.prometheus import instrument
+Call `instrument` at start-up, before the first campaign::
 
-instrument()  # at start-up, before the first campaign
+    from incumbent.contrib.prometheus import instrument
+
+    instrument()
 """
 
 from __future__ import annotations

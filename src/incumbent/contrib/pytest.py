@@ -1,14 +1,14 @@
-"""A fixture for tests of a program that leads: an engine in memory, with faults to order.
+"""A pytest fixture that provides an in-memory engine, with faults that you trigger yourself.
+
+It works for both blocking and async code::
 
     from incumbent.contrib.pytest import election_engine  # in conftest.py
 
     def test_the_work_ends(election_engine):
         with incumbent.blocking.connect(election_engine.url) as cluster, pytest.raises(incumbent.LeadershipLost):
             with cluster.election("scheduler").campaign() as term:
-                election_engine.pass_time(10)           # as if the process had been stopped for 10 s
-                work(term)                              # has to notice
-
-It is a plain fixture, for blocking and asyncio code.
+                election_engine.pass_time(10)  # as if the process had been paused for 10 s
+                work(term)  # must notice the loss
 """
 
 from __future__ import annotations
@@ -26,7 +26,15 @@ __all__ = ["election_engine"]
 
 @pytest.fixture
 def election_engine(monkeypatch: pytest.MonkeyPatch) -> Iterator[memory.MemoryEngine]:
-    """An engine that only this test uses. Programs connect to its `url` as to any other."""
+    """Provide an engine for this test only. Connect to its `url` as you would to any other engine.
+
+    It can inject these faults:
+
+    - ``pass_time(duration)`` advances the clock, as if the whole process had been paused.
+    - ``end_leases()`` ends every client's session, and with it any leadership.
+    - ``with cut_off():`` partitions the current clients from the engine. Clients that connect later are not
+      affected.
+    """
     engine = memory.MemoryEngine()
     # Only during a test: with this scheme every process of a real service would lead.
     monkeypatch.setitem(registry.BUILT_IN, memory.SCHEME, memory.__name__)

@@ -1,11 +1,14 @@
-"""The engine protocol: what every engine must do. No method is optional.
+"""The protocol that every engine implements.
 
-An engine keeps *groups* (ordered lists of members, each bound to a session) and *cells* (small versioned values). It never
-waits, renews by itself, backs off or gives up: `leadership` does that for all engines. Every method may raise
-EngineUnavailable (certainly not done) or OutcomeUnknown (sent, no answer). The caller retries both with the same
-arguments; request ids let the engine recognise a retry.
+An engine stores *groups* (ordered lists of members, each bound to a session) and *cells* (small versioned
+values). It never waits, renews, backs off or gives up by itself, because the library does that for all
+engines.
 
-`incumbent.engines.conformance` tests an engine against this protocol. `Guarantees` declares how engines differ.
+Every method can raise `EngineUnavailable` (the request had no effect) or `OutcomeUnknown` (it was sent, but
+there was no response). The caller retries both with the same arguments, and request IDs let the engine
+recognize a retry.
+
+`incumbent.testing` checks an engine against this protocol, and `Guarantees` declares how engines differ.
 """
 
 from __future__ import annotations
@@ -27,33 +30,53 @@ TTL_MIN_S = 0.05
 TTL_MAX_S = 3600.0
 
 Ref: TypeAlias = bytes
-"""A reference to a session: any process can end the session with it. Serialisable, versioned, at most 4 KiB, SECRET."""
+"""A serializable, versioned reference to a session, of at most 4 KiB.
+
+Keep it secret, because any process can end the session with it.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Guarantees:
-    """What an engine promises, as data: a caller can require it, and is refused by an engine that lacks it."""
+    """The guarantees that an engine declares. Pass their names to ``connect(require=...)`` to insist on them."""
 
-    linearizable: bool  # all observers see claims and guarded writes in one order
-    fenced: bool  # tokens only rise, over crashes, restarts and failover of the engine
-    survives_partition: bool  # at most one side of a partition elects
-    survives_pause: bool  # a paused holder's late acts carry a lower token
-    survives_clock_step: bool  # no decision depends on the wall clock
-    survives_failover: bool  # of the engine's own servers, without losing what was acknowledged
-    fifo: bool  # members lead in the order in which they joined
-    fifo_with_foreign: bool  # also among candidates of other libraries
-    detects_process_death: bool  # a dead process's session ends before its TTL, without a guardian
-    server_clock: str  # "monotonic" | "wall" | "observer"
-    renew_writes: str  # "one" | "per election"
-    token_source: str  # for people: where the token's number comes from
+    linearizable: bool
+    """All observers see claims and guarded writes in the same order."""
+    fenced: bool
+    """Tokens always increase, even across crashes, restarts and failovers of the engine."""
+    survives_partition: bool
+    """At most one side of a network partition elects a leader."""
+    survives_pause: bool
+    """A paused holder's late writes carry a lower token."""
+    survives_clock_step: bool
+    """No decision depends on the wall clock."""
+    survives_failover: bool
+    """A failover of the engine's own servers loses nothing that was acknowledged."""
+    fifo: bool
+    """Members lead in the order in which they joined."""
+    fifo_with_foreign: bool
+    """That order also holds among other libraries' candidates."""
+    detects_process_death: bool
+    """A dead process's session ends before its TTL, even without a guardian."""
+    server_clock: str
+    """The clock that expires sessions: ``"monotonic"``, ``"wall"`` or ``"observer"``."""
+    renew_writes: str
+    """The writes that a renewal needs: ``"one"`` or ``"per election"``."""
+    token_source: str
+    """A description of where tokens come from."""
     cell_bytes_max: int
+    """The maximum size of a cell."""
 
 
 @dataclass(frozen=True, slots=True)
 class Session:
+    """An open session, as returned by `Engine.open_session`."""
+
     ref: Ref
-    ttl: float  # seconds that the holder may rely on. The engine itself waits ttl + release_delay
-    lag: float = 0.0  # seconds: the grantor may count from up to this much before its acknowledgement
+    ttl: float
+    """The seconds that the holder can rely on. The engine itself waits for the TTL plus the release delay."""
+    lag: float = 0.0
+    """The engine may start counting the TTL up to this many seconds before it acknowledges a renewal."""
 
     def __repr__(self) -> str:  # the ref is a secret
         return f"Session(ttl={self.ttl}, lag={self.lag})"
@@ -61,7 +84,10 @@ class Session:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A session has one member in a group. `revision` is the join revision; the engine compares it in every later call."""
+    """A session's entry in a group. A session has at most one in each group.
+
+    `revision` is the revision at which it joined, and the engine compares it in every later call.
+    """
 
     group: str
     id: str
@@ -70,7 +96,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """Proves that this live member was first at one moment. 0 < `token` < 2**63."""
+    """Proof that a live member was first at one moment. The token is between 1 and ``2**63 - 1``."""
 
     member: Member
     token: int
@@ -80,9 +106,14 @@ class Claimed:
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    behind: str  # the id of the member to wait for
-    cursor: object  # opaque: watching from here leaves no gap
-    retry_after: float | None  # seconds: claim again by then. None: the engine announces expiry
+    """The result of a claim by a member that is not first."""
+
+    behind: str
+    """The ID of the member to wait for."""
+    cursor: object
+    """An opaque position from which a watch misses no change."""
+    retry_after: float | None
+    """Claim again within this many seconds. None if the engine reports expiry itself."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,9 +121,11 @@ class Entry:
     """A member as others see it."""
 
     id: str
-    order: int  # the join revision; the token it would lead with is made from it where the engine says so
+    order: int
+    """The revision at which it joined. Some engines derive its token from this."""
     value: bytes
-    ours: bool  # False: a candidate of another library
+    ours: bool
+    """False for another library's candidate."""
     expires_in: float | None = field(default=None, compare=False)
     """Set only by engines whose clients expire sessions (`server_clock="observer"`), for a member that may
     already be dead: the seconds until this client can drop it, unless it renews. This is a hint that waiting
@@ -105,20 +138,28 @@ class Roster:
 
     cursor: object
     members: tuple[Entry, ...]
-    token: int | None = None  # of the first member, once it may claim; None when the group is empty
+    token: int | None = None
+    """The first member's token, once it can claim. None if the group is empty."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cell:
+    """A small versioned value that is stored with a group."""
+
     value: bytes | None
-    version: int  # 0 = absent; rises with every write of this cell, also over deletion and re-creation
+    version: int
+    """0 if the cell is absent. It increases with every write, even across deletion and re-creation."""
 
 
 @dataclass(frozen=True, slots=True)
 class CellWrite:
+    """One write in a call of `Engine.write_cells`."""
+
     name: str
-    value: bytes | None  # None deletes the value; the version rises all the same
-    expected_version: int | None  # None = whatever is there
+    value: bytes | None
+    """The new value. None deletes the value, and still increases the version."""
+    expected_version: int | None
+    """The version that the cell must have, or None to write unconditionally."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,25 +167,31 @@ class StoredGroup:
     """A group for which the engine stores something: members, cells, or only its own bookkeeping."""
 
     name: str
-    cells: tuple[str, ...]  # the names of its cells, including deleted ones whose version is still stored
+    cells: tuple[str, ...]
+    """The names of its cells, including deleted ones whose version is still stored."""
 
 
 class Engine(Protocol):
-    """See the module's docstring. Times are seconds (float). All calls are safe to cancel.
+    """The methods that every engine must implement. Times are in seconds, and all calls are safe to cancel.
 
-    What engines get wrong most often:
+    These requirements are the easiest to get wrong:
 
-    - A claim is one decision. "I am alive" and "no member is before me", proven in two steps, elect two leaders.
-    - The cell of a claim is read in the claim's own step or after it, never before: an acknowledged pause must be in it.
+    - A claim is one atomic decision. Checking that the member is alive and that it is first in two steps can
+      elect two leaders.
+    - A claim's cell is read in the same step or later, never earlier, so that it includes an acknowledged
+      pause.
     - A guarded write checks that the member is first, not only that it is alive.
-    - A lost answer is OutcomeUnknown. A repeated request must find what its first attempt did.
-    - `leave` compares the revision, so that a late repetition does not remove a member that joined again.
-    - A cursor is taken in the same step as the answer that it comes with. Otherwise a change between the two wakes no watcher.
-    - Tokens rise permanently: over joining again, restarts, and the deletion of everything in the group.
+    - A lost response raises `OutcomeUnknown`, and a retry must find what the first attempt did.
+    - `leave` compares the revision, so that a late retry doesn't remove a member that has rejoined.
+    - A cursor is taken in the same step as the result that it comes with. Otherwise a change between the two
+      wakes no watcher.
+    - Tokens always increase, across rejoining, restarts and the deletion of everything in the group.
     """
 
     @property
-    def guarantees(self) -> Guarantees: ...
+    def guarantees(self) -> Guarantees:
+        """The guarantees that this engine provides."""
+        ...
 
     async def open_session(self, ttl: float, request_id: str, *, release_delay: float = 0.0) -> Session:
         """Open a session, or find the live session that the same `request_id` (at least 128 random bits as text) opened.
@@ -180,8 +227,11 @@ class Engine(Protocol):
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None
     ) -> tuple[Member, Claimed | Waiting]:
-        """`join`, then `claim`, in one round trip where the engine can; `engines.trips` does it in two. Idempotent, and raises
-        what both raise. After EngineUnavailable, or an error that a retry cannot mend (InvalidInput), there is no member."""
+        """Perform `join` and then `claim`, in one round trip if possible. `engines.trips` does it in two.
+
+        This is idempotent, and raises the errors of both. After `EngineUnavailable` or a permanent error such
+        as `InvalidInput`, no member is left behind.
+        """
         ...
 
     async def update(self, member: Member, value: bytes) -> None:
@@ -228,11 +278,15 @@ class Engine(Protocol):
 
 @runtime_checkable
 class SucceedingEngine(Protocol):
-    """What an engine may do besides: tell a candidate that was woken that it is first, sooner than by a `claim`."""
+    """Optional: tell a woken candidate that it is first, faster than `claim` can."""
 
     async def succeed(self, member: Member, cell: str | None = None) -> Claimed | None:
-        """What a claim answered at one moment since the member in front left, after the session's last acknowledged renewal was sent. So
-        the cell has everything that was written before that member left. None: only `claim` can tell. Raises no EngineError."""
+        """Return a claim that is already known, or None if `claim` is needed. Never raises `EngineError`.
+
+        The result must have been true at some moment after the member in front left, and after the session's
+        last acknowledged renewal was sent. Its cell therefore includes everything written before that member
+        left.
+        """
         ...
 
 
@@ -270,7 +324,7 @@ class AnnouncingEngine(Protocol):
 
 
 class Ender(Protocol):
-    """Ends sessions by reference. The guardian, a process of its own, imports nothing else of an engine."""
+    """Ends sessions by reference. This is the only part of an engine that the guardian process imports."""
 
     async def prepare(self, ref: Ref) -> None:
         """Connect now, so that `end` is quick. Does not touch the session."""
@@ -280,4 +334,6 @@ class Ender(Protocol):
         """As Engine.end_session. Retries until the engine answers; the caller sets a timeout."""
         ...
 
-    async def close(self) -> None: ...
+    async def close(self) -> None:
+        """Close the connections."""
+        ...

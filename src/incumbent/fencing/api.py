@@ -1,8 +1,10 @@
-"""The interface of every fence, whatever resource it protects.
+"""The interface that all fences share.
 
-fence.prime(term.token)                  # a new leader raises the fence before it reads
-with fence.write(term.token) as sink:    # check the token, write, and raise the fence: one step
-    ...                                  # `sink` depends on the resource: a cursor, a file, …
+A fence stores the highest token that a resource has accepted, and rejects writes with a lower one::
+
+    fence.prime(term.token)  # lock out earlier leaders before you read
+    with fence.write(term.token) as sink:  # check the token and write, atomically
+        ...  # `sink` depends on the resource, such as a cursor or a file
 """
 
 from __future__ import annotations
@@ -14,43 +16,60 @@ from incumbent.fencing.refusals import Refusals
 
 
 class Fence(Protocol):
-    """The fence of one election at one resource."""
+    """Protects one resource from the former leaders of one election."""
 
     @property
     def name(self) -> str:
-        """The election's name. For a semaphore with the slot's number, as in `name#0`: each slot has tokens of its own."""
+        """The election's name. For a semaphore it includes the slot, as in ``name#0``, because each slot has
+        its own tokens.
+        """
         ...
 
     @property
     def exclusive(self) -> bool:
-        """Whether the block of `write` runs under the resource's lock, so that no other write comes in between. If not, the fence
-        collects the block's writes and does them in one step at the block's end."""
+        """Whether a `write` block runs under the resource's lock, so that no other write can interleave.
+
+        If not, the fence collects the block's writes and executes them atomically when it ends.
+        """
         ...
 
     @property
     def refusals(self) -> Refusals:
-        """The writes that this object refused."""
+        """The writes that this object has rejected: their `count`, and the `latest` ones."""
         ...
 
     def write(self, token: int, holder: str = "") -> AbstractContextManager[Any]:
-        """A context manager: the block's writes are done under `token`, or not at all.
+        """Return a context manager whose writes only take effect if `token` is accepted.
 
-        `holder` is the candidate's name, if it is known: the fence refuses an equal token of another holder. When the block raises,
-        its writes are undone, and the fence is not raised. A successful write raises the fence to `token`.
+        A successful write raises the fence to `token`. If the block raises an exception, its writes are
+        undone and the fence is unchanged.
 
-        Raises StaleToken, InvalidInput, or EngineUnavailable (the resource did not answer in time): nothing was written.
-        OutcomeUnknown: the write may have been done.
+        Args:
+            token: The fencing token, ``term.token``.
+            holder: The candidate's name, if known. The fence rejects an equal token from another holder.
+
+        Raises:
+            StaleToken: The fence has seen a newer leader. Nothing was written.
+            InvalidInput: An argument is invalid. Nothing was written.
+            EngineUnavailable: The resource didn't respond in time. Nothing was written.
+            OutcomeUnknown: The write may have taken effect.
         """
         ...
 
     def prime(self, token: int, holder: str = "") -> None:
-        """Raise the fence durably without a write: from then on the fence refuses lower tokens. Raises as `write` does."""
+        """Durably raise the fence to `token` without writing, so that lower tokens are rejected from now on.
+
+        Errors are the same as for `write`.
+        """
         ...
 
     def highest(self) -> int:
-        """The highest accepted token; 0 before the first one."""
+        """Return the highest accepted token, or 0 if there is none yet."""
         ...
 
     def refused(self) -> int:
-        """How many writes the fence refused, in all processes. Each came from a leader that did not know that its term had ended."""
+        """Return the number of rejected writes across all processes.
+
+        Each came from a leader that didn't know that its term had ended.
+        """
         ...

@@ -1,4 +1,4 @@
-"""ASGI middleware that refuses requests of a former leader. It needs asyncio; the fences do not."""
+"""ASGI middleware that rejects requests from a former leader. It requires an asyncio event loop."""
 
 from __future__ import annotations
 
@@ -43,18 +43,26 @@ POLICY_VIOLATION: Final = 1008
 
 
 class Fenced:
-    """``app = Fenced(app, fence)`` The same as `incumbent.fencing.wsgi.Fenced`, for ASGI.
+    """The ASGI version of `incumbent.fencing.wsgi.Fenced`: ``app = Fenced(app, fence)``.
 
-    `allows`, an async function, is asked with the scope before the fence is: a request for which it is False is answered 403, and raises
-    nothing. Without it authenticate clients outside of this middleware, because every request with a higher token raises the fence.
+    The accepted token is in ``scope["incumbent.fencing"]``. Requests are checked one at a time, in a separate
+    thread. Lifespan events pass through.
 
-    The admitted token is in ``scope["incumbent.fencing"]``. The middleware checks one request at a time, in a thread of its own. A
-    request that has waited for `wait_s` is answered 503.
+    Args:
+        app: The application to wrap.
+        fence: The fence that stores the highest token.
+        exclusive: Hold the fence's lock until the response has been sent.
+        required: Which requests must carry a token: ``"writes"``, ``"always"`` or ``"never"``.
+        pass_websockets: Let WebSockets through unchecked, in which case the application must check each
+            message. By default they are rejected, because a check on opening doesn't cover later messages.
+        wait_s: How long a request waits for the fence before it gets a 503. The default is 5 seconds.
+        allows: An async function that receives the scope before the token is checked. If it returns False,
+            the response is 403 and the fence is unchanged. Without it, authenticate clients before this
+            middleware, because any request with a higher token raises the fence.
 
-    Lifespan events pass. WebSockets are refused, because a check when one opens does not cover its later messages. With
-    ``pass_websockets=True`` they pass unchecked, and the application must check each message. The event loop must be asyncio's.
-
-    Raises InvalidInput; Unsupported when the fence has no lock to hold.
+    Raises:
+        InvalidInput: An argument is invalid.
+        Unsupported: `exclusive` is set, and the fence has no lock.
     """
 
     def __init__(

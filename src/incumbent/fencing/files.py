@@ -1,14 +1,19 @@
-"""A fence for one file: refuses writes of a former leader. Each write replaces the whole file.
+"""A fence for one file, which rejects a former leader's writes. Each write replaces the whole file.
+
+It uses these files::
 
     state.json              the data
-    state.json.fence        the highest accepted token of each election; durable before the data that it protects
-    state.json.lock         a process holds its flock while it checks and writes; never deleted, so that all lock the same file. A process would
-                            lose fcntl's locks when it closes any descriptor of the file
-    state.json.new, state.json.fence.new    unfinished; after a crash the next write overwrites them
+    state.json.fence        the highest accepted token of each election
+    state.json.lock         locked during a write; never deleted, so that all processes lock the same file
+    state.json.new          unfinished files, which the next write overwrites after a crash
+    state.json.fence.new
 
-The steps of a write: lock; check the token; write the new data beside the old and sync it; raise the fence (sync, rename, sync the
-directory); rename the data into place and sync the directory. A crash before the last step leaves a raised fence and the old data,
-as after `prime`.
+A write takes the lock, checks the token, and writes and syncs the new data next to the old. It then raises
+the fence durably, and finally renames the data into place and syncs the directory. A crash before the last
+step leaves a raised fence and the old data, as after `prime`.
+
+The lock uses ``flock``, because a process loses its ``fcntl`` locks when it closes any descriptor of the
+file.
 """
 
 from __future__ import annotations
@@ -37,12 +42,20 @@ PATH_BYTES_MAX: Final = 3072
 
 
 class Fence:
-    """The fence of one election for one file. The file may be missing. Its directory must exist, on a local disk.
+    """Protects one file from the former leaders of one election.
 
-    Back up and move ``path.lock`` and ``path.fence`` together with the file. `wait_s` limits how long a write waits for another one.
-    Threads may share this object, and a forked child may use its copy.
+    Back up and move ``path.lock`` and ``path.fence`` together with the file. Threads can share the fence, and
+    a forked child can use its copy.
 
-    Raises InvalidInput, also on a network file system: locks there are not reliable (P50).
+    Args:
+        path: The file, which need not exist. Its directory must exist, on a local disk.
+        name: The election's name.
+        wait_s: How long a write waits for another one. The default is 5 seconds.
+        on_refused: A function to call for each rejected write.
+
+    Raises:
+        InvalidInput: An argument is invalid, or the path is on a network file system, where locks are
+            unreliable.
     """
 
     exclusive: Final = True
@@ -63,13 +76,24 @@ class Fence:
 
     @contextmanager
     def write(self, token: int, holder: str = "") -> Iterator[Draft]:
-        """``with fence.write(term.token) as file: file.write(data)`` Replaces the file's contents by `data`, or leaves the file as it is.
+        """Atomically replace the file's contents if `token` is accepted.
 
-        The fence accepts a token that is not below the highest accepted one. When the block raises, neither the file nor the fence
-        changes. The block runs under the lock, so it may read the file first.
+        For example::
 
-        Raises StaleToken, InvalidInput, StorageCorrupt, Overloaded, and EngineUnavailable (the lock was not free in time, or the disk
-        is full): the file is unchanged. OutcomeUnknown: the system did not confirm that a rename is durable.
+            with fence.write(term.token) as file:
+                file.write(data)
+
+        The token is accepted unless it is lower than the highest one so far. The block runs under the lock,
+        so it can read the file first. If it raises an exception, neither the file nor the fence changes.
+        After any of the following errors except the last, the file is unchanged.
+
+        Raises:
+            StaleToken: The fence has seen a newer leader.
+            InvalidInput: An argument is invalid.
+            StorageCorrupt: The fence's file is damaged.
+            Overloaded: A limit has been reached.
+            EngineUnavailable: The lock was not free in time, or the disk is full.
+            OutcomeUnknown: The system didn't confirm that a rename is durable.
         """
         check_token(token)
         check_holder(holder)
@@ -92,16 +116,16 @@ class Fence:
                 draft.close()
 
     def prime(self, token: int, holder: str = "") -> None:
-        """Raise the fence without a write, durably. Raises as `write` does."""
+        """Durably raise the fence to `token` without writing. Errors are the same as for `write`."""
         with self.write(token, holder):
             pass
 
     def highest(self) -> int:
-        """The highest token accepted so far; 0 before the first. Raises StorageCorrupt, EngineUnavailable."""
+        """Return the highest accepted token, or 0. Can raise `StorageCorrupt` or `EngineUnavailable`."""
         return self._held().seen.token
 
     def refused(self) -> int:
-        """How many writes were refused so far, by any process. Raises StorageCorrupt, EngineUnavailable."""
+        """Return the number of rejected writes across all processes. Errors are the same as for `highest`."""
         return self._held().refused
 
     def _held(self) -> StoredFence:
@@ -121,7 +145,7 @@ class Fence:
 
 
 class Draft:
-    """The file's new contents. Without any call of `write`, not even with ``b""``, the file stays as it is."""
+    """The new contents of a fenced file. If you never call `write`, the file is left unchanged."""
 
     def __init__(self, path: Path, making: Path) -> None:
         self._path = path
@@ -133,7 +157,9 @@ class Draft:
     def write(self, data: bytes) -> None:
         """Append to the new contents.
 
-        Raises InvalidInput (too much, or a forked child) and EngineUnavailable (the disk takes no more).
+        Raises:
+            InvalidInput: The contents exceed 1 GiB, or this is a forked child.
+            EngineUnavailable: The data can't be written, for example because the disk is full.
         """
         if os.getpid() != self._pid:
             fix = "only the process that began the write goes on with it"

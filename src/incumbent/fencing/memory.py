@@ -17,9 +17,17 @@ from incumbent.fencing.turn import WAIT_S, Turn, check_wait
 
 
 class Fence:
-    """The fence of one election in this process. Make one object, and give it to every thread.
+    """Protects data in this process's memory from former leaders. Share one object between all threads.
 
-    `wait_s` limits how long a write waits for another one. Raises InvalidInput. The methods: `incumbent.fencing.api`.
+    It implements `incumbent.fencing.api.Fence`.
+
+    Args:
+        name: The election's name.
+        wait_s: How long a write waits for another one. The default is 5 seconds.
+        on_refused: A function to call for each rejected write.
+
+    Raises:
+        InvalidInput: An argument is invalid.
     """
 
     exclusive: Final = True
@@ -35,7 +43,10 @@ class Fence:
 
     @contextmanager
     def write(self, token: int, holder: str = "") -> Iterator[None]:
-        """``with fence.write(term.token): …`` One block runs at a time. A block that raises must undo its own changes."""
+        """Run the block if `token` is accepted: ``with fence.write(term.token):``.
+
+        Only one block runs at a time. A block that raises an exception must undo its own changes.
+        """
         check_token(token)
         check_holder(holder)
         if os.getpid() != self._pid:
@@ -54,9 +65,9 @@ class Fence:
             pass
 
     def highest(self) -> int:
-        """The highest accepted token; 0 before the first one."""
+        """Return the highest accepted token, or 0 if there is none yet."""
         return self._seen.token
 
     def refused(self) -> int:
-        """How many writes the fence refused."""
+        """Return the number of rejected writes."""
         return self.refusals.count

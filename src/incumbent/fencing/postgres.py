@@ -1,7 +1,7 @@
-"""A fence for PostgreSQL: refuses writes of a former leader by one statement in the transaction of the write.
+"""A fence for PostgreSQL, which rejects a former leader's writes with one statement in their transaction.
 
-It works with every driver that follows PEP 249, such as psycopg. The highest accepted token is in the database that it protects: as
-durable as the data, shared by all clients, and part of every failover and backup.
+It works with any PEP 249 driver, such as psycopg. The highest accepted token is stored in the protected
+database, so it is as durable as the data, shared by all clients, and included in failovers and backups.
 """
 
 from __future__ import annotations
@@ -33,19 +33,25 @@ ROLLBACK: Final = "40"
 
 
 class Fence(SqlFence[Any]):
-    """The fence of one election in one database.
+    """Protects a PostgreSQL database from the former leaders of one election.
 
-    `write` makes a transaction; `check` is for a transaction of your own.
+    Use `write` to start a fenced transaction, or `check` inside a transaction of your own. The fence's table
+    must exist: call `create_table`, or add the SQL in `schema` to your migrations. Threads can share the
+    fence if they can share the connection.
 
-    - `connection`: a connection of a PEP 249 driver, in autocommit mode or not, that you close yourself; or a function that opens one.
-      The fence opens a new connection after it has lost one. Call `close` at the end.
-    - `paramstyle`: how the driver takes parameters: "format" (psycopg), "pyformat", "qmark", "named" or "dollar".
-    - `wait_s`: how long a write waits for another writer's transaction, and for any other lock in its block.
+    Args:
+        connection: A PEP 249 connection, with or without autocommit, that you close yourself. You can also
+            pass a function that opens one. The fence then reconnects when needed, and you must call `close`.
+        name: The election's name.
+        paramstyle: The driver's parameter style: ``"format"`` (psycopg), ``"pyformat"``, ``"qmark"``,
+            ``"named"`` or ``"dollar"``.
+        table: The table that stores the tokens. The default is ``incumbent_fence``.
+        wait_s: How long a write waits for another writer's transaction, or for any other lock in its block.
+            The default is 5 seconds.
+        on_refused: A function to call for each rejected write.
 
-    Threads may share the fence if they may share the connection. The table must exist: call `create_table`, or add `schema` to your
-    migrations.
-
-    Raises InvalidInput.
+    Raises:
+        InvalidInput: An argument is invalid.
     """
 
     def __init__(
@@ -76,9 +82,11 @@ class Fence(SqlFence[Any]):
         self._error: type[Exception] = getattr(connection, "Error", Exception)  # PEP 249, optional extensions
 
     def close(self) -> None:
-        """Close the connection that the fence opened. A later call opens a new one. A connection that was given stays open.
+        """Close the connection if the fence opened it. The next use opens a new one.
 
-        Raises InvalidInput in a forked child, EngineUnavailable while a block of another thread goes on.
+        Raises:
+            InvalidInput: It was called in a forked child.
+            EngineUnavailable: Another thread is still in a `write` block.
         """
         self._refuse_fork()
         with self._turn.taken(self._wait_s):
@@ -96,14 +104,19 @@ class Fence(SqlFence[Any]):
                 raise EngineUnavailable(f"{self.name}: the table cannot be created: {error}") from error
 
     def check(self, cursor: SqlCursor, token: int, holder: str = "") -> None:
-        """Check the token in the transaction that `cursor` is in, before your writes. If it raises, roll back.
+        """Check the token in the cursor's current transaction. Call this before you write, and roll back if
+        it raises.
 
-        The transaction commits or rolls back the raised fence together with your writes. So do not go back to a savepoint from before
-        the check. Other writers wait for the end of your transaction, up to their lock_timeout. A rollback also undoes the count of
-        refusals in the database; `refusals` keeps its own count.
+        The fence is committed or rolled back together with your writes, so don't roll back to a savepoint
+        from before the check. Other writers wait for your transaction, up to their ``lock_timeout``. A
+        rollback also undoes the database's count of rejected writes, but `refusals` keeps its own.
 
-        Raises StaleToken, InvalidInput, and what the driver raises: a serialization failure (40001), if your transaction's snapshot
-        is older than a newer leader's write.
+        Driver errors propagate. In particular, you get a serialization failure (40001) if your transaction's
+        snapshot is older than a newer leader's write.
+
+        Raises:
+            StaleToken: The fence has seen a newer leader.
+            InvalidInput: An argument is invalid.
         """
         self._check.run(cursor, token, holder)
 

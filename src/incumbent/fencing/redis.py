@@ -1,10 +1,11 @@
-"""A fence for Redis: refuses writes of a former leader. One script checks the token and writes.
+"""A fence for Redis, which checks the token and writes in one script.
 
-The highest accepted token is in a hash beside the data. With a hash tag both are on the same node of a Redis cluster. The script compares
-tokens as texts of 19 digits, because Lua's numbers are doubles and lose digits above 2**53 (P35).
+The highest accepted token is stored in a hash next to the data. With a hash tag, both are on the same node of
+a Redis Cluster. The script compares tokens as 19-digit strings, because Lua's numbers lose precision above
+``2**53``.
 
-The fence is as durable as the data in that Redis. A failover to a replica that lacks the last writes loses these writes together with
-their tokens. See docs/fencing.md.
+The fence is only as durable as the data. A failover to a lagging replica loses the latest writes together
+with their tokens.
 """
 
 from __future__ import annotations
@@ -29,12 +30,18 @@ _WRONG: Final = ("ERR ", "WRONGTYPE ")
 
 
 class Check:
-    """The check of one election's fence without a connection: for redis.asyncio, the client of a Redis cluster, or any other.
+    """Builds fenced Redis commands for any client, such as `redis.asyncio` or a Redis Cluster client.
 
-    Execute the words that `command` or `script` returns, and give the reply to `read`. A client that repeats a command after a lost
-    answer may write twice: turn its retries off, or write only what may be written twice.
+    Execute the arguments that `command` or `script` returns, and pass the reply to `read`. A client that
+    retries after a lost response can write twice, so disable its retries or keep your writes idempotent.
 
-    `tag` is the hash tag of all keys, without braces; a Redis cluster needs it. Raises InvalidInput.
+    Args:
+        name: The election's name.
+        tag: The hash tag of all keys, without braces. Redis Cluster requires it.
+        on_refused: A function to call for each rejected write.
+
+    Raises:
+        InvalidInput: An argument is invalid.
     """
 
     def __init__(self, name: str, *, tag: str | None = None, on_refused: OnRefused | None = None) -> None:
@@ -50,7 +57,11 @@ class Check:
         """The fence's key: a hash with `token`, `holder` and `refused`."""
 
     def command(self, token: int, holder: str = "", batch: Batch | None = None) -> Sequence[Value]:
-        """The words of an EVAL that checks the token and executes the commands of `batch`. Raises InvalidInput."""
+        """Return the arguments of an EVAL that checks the token and executes the commands in `batch`.
+
+        Raises:
+            InvalidInput: The token or holder is invalid.
+        """
         calls = batch or Batch(self.tag)
         keys = (self.key, *calls.keys)
         return ("EVAL", script_for(None), len(keys), *keys, *self._who(token, holder), *calls.words)
@@ -58,9 +69,13 @@ class Check:
     def script(
         self, token: int, body: str, keys: Sequence[Value] = (), args: Sequence[Value] = (), holder: str = ""
     ) -> Sequence[Value]:
-        """The words of an EVAL that checks the token and runs `body`: Lua code with `keys` in KEYS and `args` in ARGV.
+        """Return the arguments of an EVAL that checks the token and runs the Lua code in `body`.
 
-        Give data as `args`, never in the text: the server keeps every different text. Raises InvalidInput.
+        The code finds `keys` in KEYS and `args` in ARGV. Always pass data in `args`, because the server
+        caches every distinct script.
+
+        Raises:
+            InvalidInput: The token, the holder or a key is invalid.
         """
         check_keys(self.tag, keys)
         return (
@@ -68,10 +83,14 @@ class Check:
         )  # fmt: skip
 
     def read(self, reply: Any, token: int, holder: str = "") -> Any:
-        """The write's result: a list for a batch, the body's value for a script.
+        """Return the result in a reply: a list for a batch, or the value that a script returned.
 
-        Raises StaleToken, InvalidInput (the first command is wrong) or EngineUnavailable (the server refuses writes now): nothing was
-        written. OutcomeUnknown: a later command or a script failed. The commands before the error stay done: Redis has no rollback.
+        Raises:
+            StaleToken: The fence has seen a newer leader. Nothing was written.
+            InvalidInput: The first command is invalid. Nothing was written.
+            EngineUnavailable: The server is rejecting writes. Nothing was written.
+            OutcomeUnknown: A later command or a script failed. Redis doesn't roll back the commands before
+                it.
         """
         match int(reply[0]):
             case code if code == REFUSED:
@@ -93,12 +112,20 @@ class Check:
 
 
 class Fence:
-    """The fence of one election in one Redis; `client` is a ``redis.Redis`` with a ``socket_timeout``. Threads may share it.
+    """Protects data in Redis from the former leaders of one election. Threads can share it.
 
-    The fence collects a block's writes and executes them at the block's end by one script. It sends each script once, without the
-    client's retries.
+    The fence collects a block's writes and executes them in one script when the block ends. It sends each
+    script once, bypassing the client's retries.
 
-    Raises InvalidInput; Unsupported for a client without a connection pool, such as that of a Redis cluster: use `Check` there.
+    Args:
+        client: A ``redis.Redis`` with a ``socket_timeout``.
+        name: The election's name.
+        tag: The hash tag of all keys, without braces.
+        on_refused: A function to call for each rejected write.
+
+    Raises:
+        InvalidInput: An argument is invalid.
+        Unsupported: The client has no connection pool. For Redis Cluster, use `Check` instead.
     """
 
     exclusive: Final = False
@@ -130,12 +157,21 @@ class Fence:
 
     @contextmanager
     def write(self, token: int, holder: str = "") -> Iterator[Batch]:
-        """``with fence.write(term.token) as batch: batch.call("SET", "{orders}:1", "paid")`` All commands are done under `token`, or none.
+        """Collect commands, and execute them at the end of the block if `token` is accepted.
 
-        Reads in the block are not part of that step; `run` reads and writes in one step. After the block `batch.results` has the replies.
+        For example::
 
-        Raises StaleToken, InvalidInput, EngineUnavailable: nothing was written. OutcomeUnknown: no answer came, or a command after the
-        first one failed, and those before it are done.
+            with fence.write(term.token) as batch:
+                batch.call("SET", "{orders}:1", "paid")
+
+        Afterwards, ``batch.results`` has the replies. Reads inside the block are not atomic with the writes:
+        use `run` for that.
+
+        Raises:
+            StaleToken: The fence has seen a newer leader. Nothing was written.
+            InvalidInput: An argument or the first command is invalid. Nothing was written.
+            EngineUnavailable: Redis is unreachable or rejecting writes. Nothing was written.
+            OutcomeUnknown: There was no response, or a later command failed after earlier ones took effect.
         """
         check_token(token)
         check_holder(holder)
@@ -147,24 +183,25 @@ class Fence:
     def run(
         self, token: int, body: str, keys: Sequence[Value] = (), args: Sequence[Value] = (), holder: str = ""
     ) -> Any:
-        """Check the token and run `body` in one step: Lua code with `keys` in KEYS and `args` in ARGV. Returns what `body` returns.
+        """Atomically check the token and run the Lua code in `body`, and return its result.
 
-        Raises as `write` does; OutcomeUnknown when the body fails: Redis has no rollback.
+        The code finds `keys` in KEYS and `args` in ARGV. Errors are the same as for `write`. If the code
+        fails, this raises `OutcomeUnknown`, because Redis has no rollback.
         """
         words = self._check.script(token, body, keys, args, holder)
         return self._check.read(self._once(words), token, holder)
 
     def prime(self, token: int, holder: str = "") -> None:
-        """Raise the fence without a write. Raises as `write` does."""
+        """Raise the fence to `token` without writing. Errors are the same as for `write`."""
         with self.write(token, holder):
             pass
 
     def highest(self) -> int:
-        """The highest accepted token; 0 before the first one. Raises EngineUnavailable."""
+        """Return the highest accepted token, or 0 if there is none yet. Can raise `EngineUnavailable`."""
         return self._kept("token")
 
     def refused(self) -> int:
-        """How many writes the fence refused, in all processes. Raises EngineUnavailable."""
+        """Return the number of rejected writes across all processes. Can raise `EngineUnavailable`."""
         return self._kept("refused")
 
     def _kept(self, field: str) -> int:

@@ -1,8 +1,8 @@
-"""The check as one SQL statement, for any driver, in your own transaction.
+"""The token check as one SQL statement, for use with any driver in your own transaction.
 
-The statement locks the fence's row, raises the fence if the token is higher, and returns the row; the row shows whether the token was
-accepted. Other writers wait for the row's lock until the transaction ends, so the check covers everything that the transaction writes. The
-same statement works on SQLite (3.35 or newer) and PostgreSQL.
+The statement locks the fence's row, stores the token if it is higher, and returns the row, which shows
+whether the token was accepted. Other writers wait for that lock, so the check covers the whole transaction.
+It works on PostgreSQL, and on SQLite 3.35 or newer.
 """
 
 from __future__ import annotations
@@ -40,12 +40,24 @@ class SqlCursor(Protocol):
 
 
 class Check:
-    """The check of one election's fence, without a connection.
+    """Builds the SQL that checks a token, and interprets its result. It has no connection of its own.
 
-    With SQLAlchemy or asyncpg: execute `text` with `parameters(token)`, and give the one row that comes back to `read`. With a PEP 249
-    cursor `run` does all of it. `schema` creates the table. `table` may include a schema: ``app.incumbent_fence``.
+    With a PEP 249 cursor, call `run`. With SQLAlchemy or asyncpg, execute `text` with ``parameters(token)``,
+    and pass the returned row to `read`.
 
-    Raises InvalidInput.
+    Args:
+        name: The election's name.
+        paramstyle: A PEP 249 parameter style. Use ``"named"`` for SQLAlchemy's ``text()``, and ``"dollar"``
+            for asyncpg.
+        table: The table that stores the tokens, optionally with a schema. The default is ``incumbent_fence``.
+        on_refused: A function to call for each rejected write.
+
+    Attributes:
+        text: The statement that checks a token.
+        schema: The statement that creates the table.
+
+    Raises:
+        InvalidInput: An argument is invalid.
     """
 
     def __init__(
@@ -76,7 +88,11 @@ class Check:
         )
 
     def parameters(self, token: int, holder: str = "") -> Mapping[str, Any] | Sequence[Any]:
-        """The parameters of `text`: a mapping for styles with names, else a sequence. Raises InvalidInput."""
+        """Return the parameters for `text`: a mapping for named styles, and otherwise a sequence.
+
+        Raises:
+            InvalidInput: The token or holder is invalid.
+        """
         values = (self._key, check_token(token), check_holder(holder))
         return dict(zip(("name", "token", "holder"), values, strict=True)) if self._by_name else values
 
@@ -86,15 +102,23 @@ class Check:
         return {"name": self._key} if self._by_name else (self._key,)
 
     def read(self, row: Any, token: int, holder: str = "") -> None:
-        """Check the row that `text` returned. Raises StaleToken: roll back, so that nothing is written."""
+        """Check the row that `text` returned.
+
+        Raises:
+            StaleToken: The fence has seen a newer leader. Roll back, so that nothing is written.
+        """
         seen = seen_in(row)
         if seen.refuses(token, holder):
             raise self.refusals.refuse(token, holder, seen)
 
     def run(self, cursor: SqlCursor, token: int, holder: str = "") -> None:
-        """Check the token in the transaction that `cursor` is in, before your writes. If it raises, roll back.
+        """Check the token in the cursor's current transaction.
 
-        Raises StaleToken, InvalidInput, and what the driver raises.
+        Call this before you write, and roll back if it raises. Driver errors propagate.
+
+        Raises:
+            StaleToken: The fence has seen a newer leader.
+            InvalidInput: The token or holder is invalid.
         """
         self.read(self.ask(cursor, token, holder), token, holder)
 

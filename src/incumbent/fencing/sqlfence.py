@@ -25,13 +25,18 @@ class SqlFence(ABC, Generic[C]):
 
     @contextmanager
     def write(self, token: int, holder: str = "") -> Iterator[C]:
-        """``with fence.write(term.token) as cursor:`` A transaction: the block's writes are done under `token`, or not at all.
+        """Run the block in a fenced transaction: ``with fence.write(term.token) as cursor:``.
 
-        The fence accepts a token that is not below the highest accepted one, which it then becomes. When the block raises, the
-        transaction is rolled back, and the fence is not raised. The block must not commit or roll back.
+        The token is accepted unless it is lower than the highest one so far. If the block raises an
+        exception, the transaction is rolled back, the fence is unchanged and the exception propagates. Don't
+        commit or roll back inside the block.
 
-        Raises StaleToken, InvalidInput, and EngineUnavailable (the database or its lock was not available in time, or the transaction
-        could not be serialized): nothing was written. OutcomeUnknown: the commit failed, or no answer came. Also what the block raises.
+        Raises:
+            StaleToken: The fence has seen a newer leader. Nothing was written.
+            InvalidInput: An argument is invalid. Nothing was written.
+            EngineUnavailable: The database or its lock was not available in time, or the transaction could
+                not be serialized. Nothing was written.
+            OutcomeUnknown: The commit failed or got no response.
         """
         check_token(token)
         check_holder(holder)
@@ -43,17 +48,17 @@ class SqlFence(ABC, Generic[C]):
         raise self.refusals.refuse(token, holder, seen)  # after the commit, which keeps the count
 
     def prime(self, token: int, holder: str = "") -> None:
-        """Raise the fence without a write, durably. Raises as `write` does."""
+        """Durably raise the fence to `token` without writing. Errors are the same as for `write`."""
         with self.write(token, holder):
             pass
 
     def highest(self) -> int:
-        """The highest accepted token; 0 before the first one. Raises InvalidInput, EngineUnavailable."""
+        """Return the highest accepted token, or 0. Can raise `InvalidInput` or `EngineUnavailable`."""
         row = self._kept()
         return seen_in(row).token if row else 0
 
     def refused(self) -> int:
-        """How many writes the fence refused, in all processes. Raises InvalidInput, EngineUnavailable."""
+        """Return the number of rejected writes across all processes. Errors are the same as for `highest`."""
         row = self._kept()
         return refused_in(row) if row else 0
 

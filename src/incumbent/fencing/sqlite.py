@@ -1,7 +1,8 @@
-"""A fence for SQLite: refuses writes of a former leader. The check, the write and the new highest token are one transaction.
+"""A fence for SQLite, which checks the token, writes and stores the new highest token in one transaction.
 
-A check before the transaction would not be enough: a leader can be stopped between the check and the write (docs/fencing.md). The
-highest accepted token is in the database that it protects: as durable as the data, shared by all writers, and part of every backup.
+Checking before the transaction would not be enough, because a leader can be paused between the check and the
+write. The token is stored in the protected database, so it is as durable as the data, shared by all writers,
+and included in backups.
 """
 
 from __future__ import annotations
@@ -25,15 +26,23 @@ SQLITE_LEAST: Final = (3, 35)
 
 
 class Fence(SqlFence[sqlite3.Cursor]):
-    """The fence of one election in one database.
+    """Protects an SQLite database from the former leaders of one election.
 
-    `connection` must be in autocommit mode (``isolation_level=None``, or from Python 3.12 on ``autocommit=True``), because `write` begins
-    and ends the transaction. The connection's ``timeout`` limits how long a write waits for another one. The table ``incumbent_fence`` is
-    created if it does not exist. Threads may share the fence if the connection was opened with ``check_same_thread=False``. To check in
-    your own transaction use `incumbent.fencing.sql`.
+    Threads can share the fence if the connection was opened with ``check_same_thread=False``. To check the
+    token in a transaction of your own, use `incumbent.fencing.sql`.
 
-    Raises InvalidInput; Unsupported for SQLite before 3.35; EngineUnavailable when another writer does not end in time, or the file is
-    not a database.
+    Args:
+        connection: A connection in autocommit mode (``isolation_level=None``, or ``autocommit=True`` from
+            Python 3.12), because `write` manages the transaction. Its ``timeout`` limits how long a write
+            waits for another one.
+        name: The election's name.
+        table: The table that stores the tokens, created if necessary. The default is ``incumbent_fence``.
+        on_refused: A function to call for each rejected write.
+
+    Raises:
+        InvalidInput: An argument is invalid.
+        Unsupported: SQLite is older than 3.35.
+        EngineUnavailable: Another writer didn't finish in time, or the file is not a database.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""WSGI middleware (PEP 3333) that refuses requests of a former leader."""
+"""WSGI middleware (PEP 3333) that rejects requests from a former leader."""
 
 from __future__ import annotations
 
@@ -21,20 +21,36 @@ _PIECE_BYTES: Final = 1 << 16
 
 
 class Fenced:
-    """``application = Fenced(application, fence)``
+    """Checks the ``Fencing-Token`` header of each request: ``application = Fenced(application, fence)``.
 
-    `allows` is asked with the environ before the fence is: a request for which it is False is answered 403, and raises nothing. Without
-    it authenticate clients outside of this middleware, because every request with a higher token raises the fence.
+    The middleware responds by itself in these cases:
 
-    The application does not see a request with a token below the highest accepted one (412, the highest is in
-    ``Fencing-Token-Highest``), without a token that it needs (428), with a malformed token (400), or when the fence does not answer in
-    time (503). Every other request with a token raises the fence; the application finds what was admitted in
-    ``environ["incumbent.fencing"]``. When it raises StaleToken before it has begun its answer, the client gets a 412, too.
+    - 412: the token is lower than the highest accepted one, which is returned in ``Fencing-Token-Highest``.
+    - 428: a required token is missing.
+    - 400: the token is malformed.
+    - 503: the fence didn't respond in time.
 
-    The check is not one step with the application's writes: check the token again in their transaction. Or give ``exclusive=True``:
-    then the fence's lock is held until the answer is sent, in all workers that share the fence.
+    Any other request with a token raises the fence, and the application finds the token in
+    ``environ["incumbent.fencing"]``. If the application raises `StaleToken` before it starts its response,
+    the client also gets a 412.
 
-    Every thread of the server must be able to use the fence. Raises InvalidInput; Unsupported for `exclusive` with a fence without a lock.
+    The check is not atomic with the application's writes. Either check the token again in their transaction,
+    or pass ``exclusive=True``.
+
+    Args:
+        application: The application to wrap.
+        fence: The fence that stores the highest token. Every thread of the server must be able to use it.
+        exclusive: Hold the fence's lock until the response has been sent, across all workers that share the
+            fence.
+        required: Which requests must carry a token: ``"writes"`` (all but the safe methods), ``"always"`` or
+            ``"never"``. A token that is present is always checked.
+        allows: A function that receives the environ before the token is checked. If it returns False, the
+            response is 403 and the fence is unchanged. Without it, authenticate clients before this
+            middleware, because any request with a higher token raises the fence.
+
+    Raises:
+        InvalidInput: An argument is invalid.
+        Unsupported: `exclusive` is set, and the fence has no lock.
     """
 
     def __init__(

@@ -58,23 +58,39 @@ def connect(
     engine: Engine | None = None,
     world: Environment | None = None,
 ) -> AbstractAsyncContextManager[Cluster]:
-    """``async with incumbent.connect("local:///var/lib/app") as cluster:``
+    """Connect to an engine. Use the result as an async context manager, which provides a `Cluster`.
 
-    - `url`: the engine's URL. A `Path` is a directory for `local://`.
-    - `ttl`: the time after which a silent leader is replaced: seconds, a timedelta, or text such as "5s". The engine keeps it
-      exactly or refuses it.
-    - `require`: names of guarantees (fields of `Guarantees`) that the engine must have.
-    - `guardian`: True: a helper process ends this process's sessions as soon as the kernel reports its death. False: none. None:
-      one, if the engine does not detect a death itself and the platform allows it.
-    - `resume`: a file that only this process uses. A process that is restarted with the same file ends its predecessor's sessions
-      at once, if the kernel proves that the predecessor is dead. Keep the file secret and on a local disk.
-    - `engine`: an engine object instead of a URL. The caller closes it. `world`: another clock, for tests.
+    For example::
 
-    At the end of the block all terms end (bodies are cancelled and awaited), then the sessions.
+        async with incumbent.connect("local:///var/lib/app") as cluster:
+            ...
 
-    The call itself raises InvalidInput for a wrong argument, scheme or URL option, and logs a warning if the
-    engine's driver is missing. Entering the block raises Unsupported for a missing driver or a feature that
-    the engine or platform lacks, and EngineUnavailable.
+    Leaving the block ends all terms, cancels their work and waits up to 30 seconds for it, and then ends the
+    sessions.
+
+    The call itself validates its arguments without contacting a server, and only logs a warning if the
+    engine's driver is missing. To fail at start-up in that case too, call
+    ``incumbent.engines.registry.check_url(url)``.
+
+    Args:
+        url: The engine's URL. A `Path` is treated as a directory for ``local://``.
+        ttl: How long an unresponsive leader keeps its lease, from 0.05 to 3600 seconds. Pass a number, a
+            timedelta or a string such as ``"5s"``. The engine either grants exactly this value or rejects it.
+        require: The names of `Guarantees` fields that the engine must provide, such as
+            ``["survives_failover"]``.
+        guardian: Whether to start a helper process that ends this process's sessions as soon as it dies. By
+            default one is started if the engine can't detect that itself and the platform supports it.
+        resume: A file that only this process uses. After a restart with the same file, the process ends its
+            predecessor's sessions immediately if the kernel confirms that the predecessor is dead. Keep the
+            file secret and on a local disk.
+        engine: An engine object to use instead of a URL. The caller must close it.
+        world: A replacement for the clock and randomness, used in tests.
+
+    Raises:
+        InvalidInput: An argument, the URL's scheme or a URL option is invalid. Raised by the call itself.
+        Unsupported: The driver is missing, or the engine or platform lacks a requested feature. Raised on
+            entering the block.
+        EngineUnavailable: The engine is unreachable. Raised on entering the block.
     """
     ttl_s = check_ttl(seconds("ttl", ttl))
     required = (require,) if isinstance(require, str) else tuple(require)
@@ -119,7 +135,7 @@ def connect_supervisor(url: str, *, ttl: Duration, trees: TreeProofs) -> Abstrac
 
 
 class Cluster:
-    """What `connect` gives: elections on one engine."""
+    """One process's connection to an engine. Create it with `connect`."""
 
     def __init__(self, context: ClientContext, campaigns: set[Campaign]) -> None:
         self._context = context
@@ -129,26 +145,33 @@ class Cluster:
 
     @property
     def guarantees(self) -> Guarantees:
-        """What the engine guarantees."""
+        """The guarantees that the engine declares."""
         return self._context.engine.guarantees
 
     @property
     def engine(self) -> Engine:
-        """The engine, for groups and cells of your own, and for its special features. The cluster object closes it."""
+        """The underlying engine, for your own groups and cells or engine-specific features. Don't close it
+        yourself.
+        """
         return self._context.engine
 
     @property
     def last_error(self) -> BaseException | None:
         """The latest error from the engine while requests are failing, otherwise None.
 
-        Read it after a wait gave None or UNKNOWN, to tell an outage from a lock that is held.
+        When a wait returns None or `UNKNOWN`, use this to distinguish an outage from a lock that is taken.
         """
         return self._context.engine_status.last_error
 
     async def elections(self, prefix: str = "") -> tuple[ElectionSummary, ...]:
-        """Return a summary of each election, lock and schedule whose name starts with `prefix`, sorted by name.
+        """Return a summary of each election, lock and schedule whose name starts with `prefix`, sorted by
+        name.
 
-        Writes nothing. Raises Unsupported if the engine cannot list, and EngineUnavailable.
+        This only reads from the engine.
+
+        Raises:
+            Unsupported: The engine can't list elections.
+            EngineUnavailable: The engine is unreachable.
         """
         self._context.check_open()
         return await list_elections(self._context.engine, prefix, self._context.environment.wall_ms)
@@ -168,23 +191,35 @@ class Cluster:
         on_stuck: Literal["raise", "exit", "kill"] | WorkEnder | None = None,
         grace: Duration | None = None,
     ) -> Election:
-        """Return the election called `name`. This makes no request.
+        """Return the election called `name`. This doesn't contact the engine or start a campaign.
 
-        - `candidate`: the name that others see. By default unique for each start of a process.
-        - `fenced`: True if every resource checks tokens. Then a dead leader's successor does not wait RELEASE_DELAY_S.
-        - `preference`: by which rules this candidate is preferred. By default none.
-        - `listener`: called with each TermEvent of this candidate, in order, on a thread of its own, so it may block. If it is
-          too slow, events are merged or whole terms left out.
-        - `healthy`: called before this candidate joins the queue, and every `probe_interval` (TTL/3) while it leads. An async
-          function, or any other, which runs on a thread of its own. The term ends as `unhealthy` if it returns a false value,
-          raises, or does not answer within `probe_timeout` (TTL/3).
-        - `progress_timeout`: a term ends as `stuck` if its body does not call ``term.beat()`` for this time.
-        - `on_stuck`: what happens to a body that still runs `grace` (TTL/6, at most TTL/4) after its term ended. "raise" raises
-          LeadershipLost in it, "exit" ends this process, and "kill" has another process kill it, which alone works while C code
-          holds the interpreter's lock. The term ends earlier by `grace` and TTL/20, so that all this happens inside the lease.
-          For work in other processes give a `WorkEnder`, which learns each deadline in advance.
+        Args:
+            name: The election's name, shared by all its candidates.
+            candidate: The name that other processes see. The default is unique for each start of a process.
+            fenced: Pass True if every resource checks fencing tokens. This removes the one-second release
+                delay after a leader dies.
+            preference: Rules for which candidate should lead. By default, candidates lead in the order in
+                which they joined.
+            listener: A function that receives each of this candidate's `TermEvent` objects in order. It runs
+                in a separate thread, so it can block. If it falls behind, events are merged or whole terms
+                are dropped.
+            healthy: A health check that runs before this candidate joins the queue, and periodically while it
+                leads. It can be async, and otherwise runs in a separate thread. If it returns a false value,
+                raises or times out, the term ends with the reason ``unhealthy``.
+            probe_interval: The time between health checks. The default is a third of the TTL.
+            probe_timeout: The time limit for a health check. The default is a third of the TTL.
+            progress_timeout: End the term with the reason ``stuck`` if the work doesn't call ``term.beat()``
+                for this long.
+            on_stuck: What to do if the work is still running `grace` after its term has ended. ``"raise"``
+                raises `LeadershipLost` inside it, ``"exit"`` exits this process, and ``"kill"`` has another
+                process kill this one. Only ``"kill"`` works while C code holds the GIL. For work in other
+                processes, pass a `WorkEnder`. The term ends earlier by `grace` plus a twentieth of the TTL,
+                so that the action runs before the lease expires.
+            grace: How long the work has to stop before `on_stuck` applies. The default is a sixth of the TTL,
+                and the maximum is a quarter.
 
-        Raises InvalidInput for a name that is empty, too long or not UTF-8, and for times that do not fit.
+        Raises:
+            InvalidInput: A name is empty, too long or not valid UTF-8, or a duration is out of range.
         """
         self._context.check_open()
         if listener is not None and not callable(listener):

@@ -35,7 +35,14 @@ HAND_OVER_S_MAX: Final = 3600.0
 
 
 class Election:
-    """One election, as seen by one candidate of this process. Made by `Cluster.election`."""
+    """One candidate's view of an election. Create it with `Cluster.election`.
+
+    Attributes:
+        name: The election's name.
+        candidate: This candidate's name.
+        fenced: Whether the release delay is disabled.
+        preference: This candidate's `Preference`.
+    """
 
     def __init__(
         self,
@@ -65,14 +72,28 @@ class Election:
         )
 
     def campaign(self, value: bytes | str = b"") -> Campaign:
-        """``async with election.campaign() as term:`` waits until elected, then runs the block as the leader.
+        """Wait until elected, and then run the block as the leader.
 
-        If the leadership is lost, the block is cancelled before the lease can expire, and the ``async with`` raises
-        LeadershipLost(reason). If the block ends by itself, the leadership ends cleanly, and an exception of the block
-        propagates. `value` is for observers; text is encoded as UTF-8.
+        For example::
 
-        Two campaigns of one cluster object in the same election wait for each other. Raises InvalidInput if the value is too
-        large, and EngineUnavailable if the cluster object is closed meanwhile.
+            async with election.campaign() as term:
+                await work(fencing_token=term.token)
+
+        If leadership is lost, the block is cancelled before the lease can expire. Otherwise the term ends
+        with the block, and any exception from the block propagates. The candidate only leaves the queue once
+        the block has ended.
+
+        Temporary errors are retried. A rejection, such as a wrong password or a missing permission, is raised
+        unless the engine has accepted this cluster object before. Two campaigns for the same election on one
+        cluster object take turns.
+
+        Args:
+            value: A value that observers see, such as this process's address. A string is encoded as UTF-8.
+
+        Raises:
+            LeadershipLost: The term ended before the block did.
+            InvalidInput: `value` is too large.
+            EngineUnavailable: The cluster object was closed during the wait.
         """
         return Campaign(
             self._context,
@@ -92,18 +113,31 @@ class Election:
     def try_campaign(
         self, timeout: Duration, value: bytes | str = b"", *, raise_on_outage: bool = False
     ) -> AbstractAsyncContextManager[Term | None]:
-        """As `campaign`, but ``async with election.try_campaign(2) as term:`` gives None if this candidate is not elected within
-        2 s. The block runs in both cases. A candidate that was not elected leaves the queue in the background and never leads.
+        """Like `campaign`, but the term is None if this candidate isn't elected in time.
+
+        The block runs in both cases::
+
+            async with election.try_campaign(2) as term:
+                if term is not None:
+                    await work(fencing_token=term.token)
+
+        A candidate that timed out leaves the queue in the background and never leads. If the engine was
+        failing at that point, the error is logged and is available in `Cluster.last_error`.
 
         On PostgreSQL and Kubernetes, if every candidate in front may be dead, the wait continues past the
         timeout until one renews or all have expired. Use `asyncio.timeout` for a strict limit.
-        If the engine was failing when the wait ended, its error is logged and is in `Cluster.last_error`.
 
-        A timeout of 0 waits for the engine, but not for another candidate. If the engine fails for a whole TTL, it raises
-        EngineUnavailable. A paused election gives None after a TTL. With `raise_on_outage`, a longer timeout ends with one such
-        attempt, so None never stands for an outage.
+        Args:
+            timeout: How long to wait. With 0, this waits for the engine but not for another candidate, and a
+                paused election returns None after one TTL.
+            value: A value that observers see.
+            raise_on_outage: When the timeout expires, make a final attempt as with a timeout of 0. None then
+                never means an outage.
 
-        Raises InvalidInput for a negative timeout.
+        Raises:
+            EngineUnavailable: The engine failed for a whole TTL, and `timeout` is 0 or `raise_on_outage` is
+                set.
+            InvalidInput: `timeout` is negative.
         """
         campaign = partial(self.campaign, check_value(value))
         return try_enter(
@@ -120,27 +154,41 @@ class Election:
         value: bytes | str = b"",
         standby: Callable[[], Awaitable[object]] | None = None,
     ) -> T:
-        """Campaign and call ``work(term)`` as the leader. After each loss campaign again, after a random pause of up to 2 s.
+        """Await ``work(term)`` as the leader, and campaign again whenever leadership is lost.
 
-        When `work` returns, the leadership ends and `run` returns its result. An exception of `work` propagates. `work` is called
-        once for each term, so it must be able to start again. If `work` returns because its term is over, it is called again in
-        the next term. If it returns without having noticed a loss, for example after blocking the event loop for a TTL, it is not
-        called again.
+        Each new campaign starts after a random delay of up to 2 seconds. `work` is called once per term, so
+        it must be able to start again.
 
-        ``standby()`` runs while this candidate does not lead. It is called for each wait, and cancelled and awaited before `work`
-        begins. An exception of `standby` ends the run and propagates.
+        When `work` finishes, the term ends and `run` returns. If it returned because it saw that its term had
+        ended, it is called again in the next term. If it returned without noticing a loss, for example after
+        blocking the event loop for a whole TTL, it is not called again. An exception from `work` or `standby`
+        ends the run and propagates.
+
+        Args:
+            work: An async function that takes the `Term`.
+            value: A value that observers see.
+            standby: An async function to run during each wait for leadership. It is cancelled and awaited
+                before `work` starts.
+
+        Returns:
+            The result of `work`.
         """
         return await run(self._context, lambda: self.campaign(value), work, standby)
 
     def observe(self) -> AsyncGenerator[Sighting, None]:
-        """Yield who leads: a Leader, None (no leader) or UNKNOWN (no contact). First the present state, then each change.
+        """Yield the current leader, and then each change. The values are the same as for `leader`.
 
-        Quick changes are merged into the latest. Tokens never fall.
+        Rapid changes are merged into the latest one. Tokens never decrease.
         """
         return observe(self._context, self.name)
 
     async def leader(self) -> Sighting:
-        """Return who leads now, or UNKNOWN if the engine does not answer within a TTL."""
+        """Return the current leader.
+
+        Returns:
+            A `Leader`, None if there is no leader, or `UNKNOWN` if the engine doesn't respond within a TTL.
+            None and `UNKNOWN` are both falsy, so use ``is UNKNOWN`` to tell them apart.
+        """
         return await read_leader(self._context, self.name)
 
     @property
@@ -149,17 +197,23 @@ class Election:
         return tuple(c for c in tuple(self._campaigns) if c.election == self.name)
 
     def resign_here(self) -> None:
-        """As `resign`, called from the thread in which the body runs (``term.in_this_thread()``). Does not wait. Raises
-        LeadershipLost if there was a leadership."""
+        """Resign from a thread that is marked with `Term.in_this_thread`, without waiting.
+
+        Raises:
+            LeadershipLost: This thread was leading, and its term has now ended.
+        """
         for campaign in self._own_campaigns:
             if campaign.in_this_thread and campaign.end(Reason.RESIGNED):
                 raise LeadershipLost(Reason.RESIGNED)
 
     async def resign(self) -> bool:
-        """End this process's leadership in this election. Returns False if there was none.
+        """Step down as the leader of this election.
 
-        The block is cancelled, and the successor begins when the block has ended; this call waits for that. Called inside the
-        block it does not return: the block ends there, as by any loss.
+        This cancels the campaign's block and waits for it to end, after which a successor can start. If you
+        call it inside the block, it doesn't return: the block ends there, as after any other loss.
+
+        Returns:
+            False if this process was not the leader.
         """
         resigned = False
         for campaign in self._own_campaigns:
@@ -172,14 +226,23 @@ class Election:
     async def handover(
         self, to: str | None = None, *, warm_s: Duration = 10.0, drain_s: Duration = 5.0
     ) -> Handover:
-        """Hand this process's leadership over to the candidate called `to`, or to the one with the highest priority that has
-        waited longest.
+        """Transfer this process's leadership to another candidate.
 
-        The successor runs its `warm_up` for at most `warm_s`, and the candidates between make room. The block learns of it from
-        `Term.wait_handover` and has `drain_s` to end; then it is cancelled. If the successor is gone, unfit or not ready in time,
-        this process leads on, and the `Handover` says why (P40).
+        The successor warms up, and any candidates in front of it yield. The leader's block is then notified
+        through `Term.wait_handover`, and is cancelled if it doesn't finish in time. If you call this inside
+        the block and it succeeds, it doesn't return.
 
-        Called inside the block it does not return if it succeeds: the block ends there. Raises InvalidInput.
+        Args:
+            to: The successor's name. The default is the longest-waiting candidate with the highest priority.
+            warm_s: The time limit for the successor's `Preference.warm_up`.
+            drain_s: How long the leader's block has to finish.
+
+        Returns:
+            The result. If the successor has left, can't lead or isn't ready in time, this process remains the
+            leader and the result's `code` gives the reason.
+
+        Raises:
+            InvalidInput: A duration is out of range.
         """
         warming_s = seconds("warm_s", warm_s, 0.0, HAND_OVER_S_MAX)
         draining_s = seconds("drain_s", drain_s, 0.0, HAND_OVER_S_MAX)
@@ -189,10 +252,15 @@ class Election:
         return Handover(code=ResultCode.NO_LEADER)
 
     async def proclaim(self, value: bytes | str) -> bool:
-        """Show `value` to observers from now on. Returns False if this process is not the leader. The next term begins again with
-        the value given to `campaign`.
+        """Change the value that observers see. The next term starts with the value passed to `campaign`
+        again.
 
-        Raises InvalidInput if the value is too large, and OutcomeUnknown if the engine does not answer for a TTL.
+        Returns:
+            False if this process is not the leader.
+
+        Raises:
+            InvalidInput: `value` is too large.
+            OutcomeUnknown: The engine didn't respond for a TTL.
         """
         for campaign in self._own_campaigns:
             if campaign.leads:
@@ -200,12 +268,19 @@ class Election:
         return False
 
     async def candidates(self) -> tuple[Candidate, ...]:
-        """Return all candidates in the queue's order; the first leads. Raises EngineUnavailable and OutcomeUnknown."""
+        """Return all candidates in queue order, starting with the leader.
+
+        Raises:
+            EngineUnavailable: The engine is unreachable.
+            OutcomeUnknown: The engine didn't respond.
+        """
         return await self.operations.candidates()
 
     @property
     def operations(self) -> Operations:
-        """What operators do: pause, drain, evict, read the history. Works without being a candidate."""
+        """Administrative operations, such as pausing, draining and reading the history. They don't require a
+        campaign.
+        """
         return Operations(self._context, self.name)
 
     def __repr__(self) -> str:

@@ -14,26 +14,43 @@ from incumbent.leadership.rules.lease import Reason
 
 
 class EventKind(StrEnum):
-    ELECTED = "elected"  # the term begins
-    EXTENDED = "extended"  # a renewal was confirmed; the deadline moved
-    JEOPARDY = "jeopardy"  # a renewal is overdue; this process still leads
-    LOST = "lost"  # the term is over, and this process had not asked for it
-    RELEASED = "released"  # the term is over because this process ended it
+    """The kind of a `TermEvent`.
+
+    Each term has one `ELECTED`, any number of `EXTENDED` and `JEOPARDY`, and finally one `LOST` or
+    `RELEASED`.
+    """
+
+    ELECTED = "elected"
+    """The term has begun."""
+    EXTENDED = "extended"
+    """A renewal was confirmed, and the deadline has moved."""
+    JEOPARDY = "jeopardy"
+    """A renewal is overdue, but this process still leads."""
+    LOST = "lost"
+    """The term ended involuntarily."""
+    RELEASED = "released"
+    """This process ended the term."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TermEvent:
+    """An event in a term, as passed to an election's `listener`."""
+
     kind: EventKind
     election: str
     candidate: str
     token: int
-    time_ns: int  # when it happened, on this host's suspend-aware clock
+    time_ns: int
+    """When it happened, on this host's monotonic clock that includes time spent suspended."""
     pid: int
-    deadline_ns: int  # on the same clock; the term is over by then, even if no event says so
-    reason: Reason | None = None  # of LOST and RELEASED
+    deadline_ns: int
+    """The term's deadline on the same clock. The term is over by then, even if no event reports it."""
+    reason: Reason | None = None
+    """Why the term ended, for `LOST` and `RELEASED` events."""
 
 
 Listener: TypeAlias = Callable[[TermEvent], None]
+"""The type of an election's `listener`: a function that takes a `TermEvent`."""
 
 
 def announce_candidate(listener: Listener, election: str, candidate: str) -> None:

@@ -39,9 +39,11 @@ OBEY_S: Final = 10.0
 
 
 class Operations:
-    """The operations on one election. Made by `Election.operations`.
+    """Administrative operations on one election. Get this object from `Election.operations`.
 
-    Every method may raise EngineUnavailable, Overloaded or OutcomeUnknown, and may be called again.
+    It works from any process that can reach the engine, without a campaign or a session. Every method is safe
+    to retry, and can raise `EngineUnavailable`, `Overloaded` or `OutcomeUnknown`. Methods that change the
+    election return an `Outcome`.
     """
 
     def __init__(self, context: ClientContext, election: str) -> None:
@@ -51,7 +53,7 @@ class Operations:
     # --- reading --------------------------------------------------------------------------------------------------
 
     async def present(self) -> ElectionStatus:
-        """Return the leader, the candidates and the operators' settings of one moment."""
+        """Return a consistent snapshot of the leader, the candidates and the operators' settings."""
         state = await self._look_without_dead()
         return ElectionStatus(
             leader=leader_of(state.roster, state.control, state.records),
@@ -60,20 +62,20 @@ class Operations:
         )
 
     async def candidates(self) -> tuple[Candidate, ...]:
-        """Return all candidates in the queue's order, the leader first."""
+        """Return all candidates in queue order, starting with the leader."""
         state = await self._look_without_dead()
         return candidates_of(state.roster, state.control, state.records)
 
     async def control(self) -> Control:
-        """Return the operators' settings."""
+        """Return the operators' settings, such as a pause or drained candidates."""
         return (await self._look()).control
 
     async def history(self) -> tuple[Record, ...]:
-        """Return the last RECORDS_MAX leaderships, oldest first. Times are wall clock, for people."""
+        """Return up to 64 of the most recent terms, oldest first."""
         return as_told((await self._look(history=True)).records, self._context.environment.wall_ms())
 
     async def why(self) -> tuple[Statement, ...]:
-        """Explain why there is no leader, or why this one: the most important statement first."""
+        """Explain why there is no leader, or why this candidate leads. The most important statement is first."""
         state = await self._look_without_dead()
         records = as_told(state.records, self._context.environment.wall_ms())
         return explain(state.queue, state.roster.token, state.control, records)
@@ -81,7 +83,13 @@ class Operations:
     # --- settings that stay until they are lifted -------------------------------------------------------------------
 
     async def pause(self, *, by: str = "", reason: str = "", why: str = "") -> Outcome:
-        """Let no candidate begin to lead until `resume`. A leader goes on (P42). `why` is the old name of `reason`."""
+        """Prevent new terms until `resume` is called. The current leader continues.
+
+        Args:
+            by: Who paused the election, in at most 200 characters.
+            reason: Why it was paused, in at most 200 characters.
+            why: The former name of `reason`.
+        """
         reason = reason or why
         for field, text in (("by", by), ("reason", reason)):
             if len(text) > REASON_CHARS_MAX:
@@ -90,11 +98,14 @@ class Operations:
         return await self._say(lambda c: c if c.paused is not None else replace(c, paused=paused))
 
     async def resume(self) -> Outcome:
-        """End the pause."""
+        """Undo `pause`."""
         return await self._say(lambda c: replace(c, paused=None))
 
     async def drain(self, candidate: str) -> Outcome:
-        """Keep every candidate of that name from leading until `undrain`. A leader ends its term, also if no candidate follows."""
+        """Prevent every candidate with this name from leading until `undrain` is called.
+
+        If it is the leader, it steps down even if there is no successor.
+        """
         check_name("candidate", candidate)
 
         def alter(control: Control) -> Control:
@@ -114,9 +125,10 @@ class Operations:
     # --- actions --------------------------------------------------------------------------------------------------
 
     async def anoint(self, candidate: str) -> Outcome:
-        """Make `candidate` the leader now: candidates in front of it make room, and a leader ends its term.
+        """Make `candidate` the leader now, and wait until it is first in the queue.
 
-        Unlike `Election.handover` this does not ask it to warm up. Waits until it is first. If it leaves before, nothing changes.
+        The leader steps down, and candidates in front of this one yield. Unlike `Election.handover`, there is
+        no warm-up. If the candidate leaves first, nothing changes.
         """
         state = await self._look(history=True)
         chosen = next((q for q in state.queue if q.candidate == candidate), None)
@@ -143,13 +155,20 @@ class Operations:
     async def evict(
         self, candidate: str, *, force: bool = False, reason: Reason | str = Reason.EVICTED
     ) -> Outcome:
-        """Remove every candidate of that name. Its process may join again, at the end of the queue.
+        """Remove every candidate with this name. Its process can rejoin at the end of the queue.
 
-        A waiting candidate is removed at once. A leader is asked to end its term, and leaves when its work has ended. With
-        `force` it is removed at once: a successor may lead before the old leader notices, and only the token keeps their writes
-        apart.
+        A waiting candidate is removed immediately. A leader is asked to step down, and leaves when its work
+        has stopped.
 
-        `reason` is one of EVICTIONS. The leader's process gets it, and the history shows it. Raises InvalidInput.
+        Args:
+            candidate: The candidate's name.
+            force: Remove a leader immediately. A successor can then start before the old leader notices, and
+                only fencing tokens keep their writes apart.
+            reason: ``"evicted"``, ``"maintenance"`` or ``"faulty"``. The leader's process receives it, and
+                the history shows it.
+
+        Raises:
+            InvalidInput: `reason` is invalid, or a reason other than ``"evicted"`` is combined with `force`.
         """
         if reason not in EVICTIONS:
             raise InvalidInput("reason", f"is {str(reason)!r}", f"give one of {', '.join(EVICTIONS)}")
@@ -176,7 +195,7 @@ class Operations:
         return await self._ask_leader(leader, "evict", str(reason))
 
     async def resign(self) -> Outcome:
-        """Ask the leader to end its term, and wait until it has left. `evict` can force it."""
+        """Ask the leader to step down, and wait until it has left. To force it, use `evict`."""
         leader = _leader(await self._look(history=True))
         if leader is None:
             return Outcome(code=ResultCode.NO_LEADER)
@@ -185,7 +204,7 @@ class Operations:
         return await self._ask_leader(leader, "resign")
 
     async def handover(self, *, to: str | None = None, warm_s: float, drain_s: float) -> Outcome:
-        """Ask the leader to hand over, as `Election.handover` does, and wait for its reply."""
+        """Ask the leader to perform `Election.handover` with these arguments, and wait for the result."""
         before = await self._look(history=True)
         leader = _leader(before)
         if leader is None:

@@ -7,7 +7,9 @@ from enum import StrEnum
 
 
 class ResultCode(StrEnum):
-    """What came of an operation. The values are stable."""
+    """The `code` of an `Outcome` or `Handover`. The values are stable, and are explained under
+    :ref:`result-codes`.
+    """
 
     DONE = "done"
     ALREADY = "already"  # it was so before
@@ -28,24 +30,29 @@ class Outcome:
     """The result of an operation."""
 
     code: ResultCode
-    candidate: str = ""  # the candidate concerned; after a hand-over, the new leader
+    candidate: str = ""
+    """The candidate concerned. After a handover, this is the new leader."""
 
     @property
     def ok(self) -> bool:
-        """Whether the election is now as the caller wanted it."""
+        """Whether the election is now in the requested state."""
         return self.code in (ResultCode.DONE, ResultCode.ALREADY)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Handover:
-    """The result of a hand-over. Unless it is `ok`, the hand-over has not moved the leadership."""
+    """The result of `Election.handover`. Unless it is `ok`, the handover didn't transfer leadership."""
 
     code: ResultCode
     successor: str = ""
     leaderless_s: float | None = None
-    """The longest time without a leader: from the end of this term until this process saw the successor begin. None: not handed
-    over, or the beginning was not seen."""
+    """An upper bound on the time without a leader, in seconds.
+
+    It runs from the end of this term until this process saw the successor start. It is None if there was no
+    handover, or the start was not observed.
+    """
 
     @property
     def ok(self) -> bool:
+        """Whether leadership was transferred."""
         return self.code is ResultCode.DONE

@@ -135,10 +135,10 @@ class Notice:
 
 
 class Term:
-    """One leadership of one candidate. Every method works from any thread, without I/O.
+    """One uninterrupted period of leadership. Its methods are thread-safe and do no I/O.
 
-    `is_valid`, `remaining()` and `check()` are advice: a process can be stopped between the check and its next line. The
-    guarantee is `token`: send it to the resource with every write, and let the resource refuse a lower one.
+    `is_valid`, `remaining` and `check` are advisory, because a process can be paused between a check and the
+    next line. To be safe, send `token` with every write, and have the resource reject lower tokens.
     """
 
     __slots__ = {  # `help()` shows the values as docstrings
@@ -173,12 +173,14 @@ class Term:
 
     @property
     def is_valid(self) -> bool:
-        """Whether this process leads now. Once False, always False."""
+        """Whether this process still leads. Once it is False, it stays False."""
         term_state = self._term_state
         return term_state.now_ns() < term_state.until_ns or term_state.remaining_ns() > 0 or term_state.tell()
 
     def remaining(self) -> float:
-        """Return the seconds of leadership left without another renewal, at most the TTL; 0.0 when the term is over."""
+        """Return the seconds left unless the lease is renewed. This is at most the TTL, and 0.0 once the term
+        has ended.
+        """
         term_state = self._term_state
         now_ns = term_state.now_ns()  # read before the deadline, which another thread may move
         left_ns = term_state.until_ns - now_ns
@@ -187,49 +189,67 @@ class Term:
         return left_ns / NS_PER_S
 
     def check(self) -> None:
-        """Raise LeadershipLost, with the reason, if this process does not lead any more."""
+        """Check that this process still leads.
+
+        Raises:
+            LeadershipLost: The term has ended.
+        """
         term_state = self._term_state
         if term_state.now_ns() >= term_state.until_ns and not term_state.remaining_ns():
             term_state.tell()
             raise LeadershipLost(term_state.ended_for)
 
     def guard(self, min_remaining: Duration = 0.0) -> Guard:
-        """``with term.guard(min_remaining=0.5) as token:`` around a section that must begin and end as the leader.
+        """Check leadership at the start and end of a block.
 
-        Raises LeadershipLost at the beginning if this process does not lead, and LeaseTooShort if fewer than `min_remaining`
-        seconds are left. Raises LeadershipLost at the end if the term ended meanwhile: another leader may have worked at the same
-        time. An exception of the section propagates.
+        This works in async code and in threads, and does no I/O::
 
-        Works in async code and in threads, without I/O. NB it detects and does not prevent: only a resource that checks the token
-        refuses a stopped process's write.
+            with term.guard(min_remaining=0.5) as token:
+                write(fencing_token=token)
+
+        It detects a loss but can't prevent a late write. Only a resource that checks the token can do that.
+        An exception from the block propagates.
+
+        Args:
+            min_remaining: The time that must be left on the lease when the block starts.
+
+        Raises:
+            LeadershipLost: The term ended before or during the block. In the second case, another leader may
+                have been working at the same time.
+            LeaseTooShort: Less than `min_remaining` was left, so the block was not entered.
         """
         return Guard(self, seconds("min_remaining", min_remaining, 0.0))
 
     def beat(self) -> None:
-        """Report progress. With `progress_timeout` a term without progress for that time ends as `stuck`."""
+        """Report progress. If the election has a `progress_timeout`, call this at least that often."""
         self._term_state.beat_ns = self._term_state.now_ns()
 
     def in_this_thread(self) -> AbstractContextManager[None]:
-        """``with term.in_this_thread():`` marks the thread that does the term's work. With ``on_stuck="raise"`` LeadershipLost is
-        raised in that thread if the work runs on after its grace. For work that an async body gave to a thread;
-        `incumbent.blocking` does this itself."""
+        """Mark the current thread as doing the term's work: ``with term.in_this_thread():``.
+
+        With ``on_stuck="raise"``, `LeadershipLost` is raised in this thread if the work outlasts its grace
+        period. Use it when async code passes work to a thread. `incumbent.blocking` does it for you.
+        """
         return self._body
 
     @property
     def handover_requested(self) -> bool:
-        """Whether leadership is about to be handed over and the body should finish within some seconds. False again if the
-        hand-over fails. A body that never asks, here or by `wait_handover`, is cancelled without that time."""
+        """Whether a handover has started, so that the work should finish soon.
+
+        It becomes False again if the handover fails. Code that never checks this flag or calls
+        `wait_handover` is cancelled with no drain period.
+        """
         self._notice.heard = True
         return self._notice.given.is_set()
 
     async def wait_handover(self) -> None:
-        """Wait until `handover_requested` is True. On the event loop."""
+        """Wait until `handover_requested` is True. Call this on the cluster object's event loop."""
         self._notice.heard = True
         await self._notice.given.wait()
 
     @property
     def state(self) -> State:
-        """HELD, JEOPARDY (leading, but a renewal is overdue), LOST, or OUT when the candidate has left the queue."""
+        """The current `State`: `HELD`, `JEOPARDY`, `LOST`, or `OUT` once the candidate has left the queue."""
         state = self._term_state.state
         if state not in (State.HELD, State.JEOPARDY):
             self._term_state.tell()
@@ -237,7 +257,7 @@ class Term:
 
     @property
     def reason(self) -> Reason | None:
-        """Why the term is over; None while it holds."""
+        """Why the term ended, or None while it is valid."""
         reason = self._term_state.reason
         if reason is not None:
             self._term_state.tell()
@@ -256,7 +276,7 @@ def was_told(term: Term) -> bool:
 
 
 class Guard:
-    """Made by `Term.guard`. Can be entered again."""
+    """The context manager that `Term.guard` returns. It provides the token, and can be reused."""
 
     __slots__ = ("_min_remaining", "_term")
 

@@ -42,11 +42,14 @@ logger: Final = get_logger("incumbent")
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """Paths of PEM files. `certificate` can hold a chain. `ca` holds the authorities that this side trusts."""
+    """The paths of the PEM files for mutual TLS."""
 
     certificate: Path
+    """This side's certificate, or a certificate chain."""
     key: Path
+    """The certificate's private key."""
     ca: Path
+    """The CA certificates that this side trusts."""
 
     def __post_init__(self) -> None:
         for field in fields(self):  # accept strings too
@@ -54,7 +57,11 @@ class TlsFiles:
 
     @classmethod
     def of(cls, certificate: str | None, key: str | None, ca: str | None) -> TlsFiles | None:
-        """Needs all three, or none. Raises InvalidInput, naming the missing one."""
+        """Build the object from three optional settings, or return None if none is set.
+
+        Raises:
+            InvalidInput: Only some of them are set. The error names a missing one.
+        """
         said = {"tls_certificate": certificate, "tls_key": key, "tls_ca": ca}
         if not any(said.values()):
             return None

@@ -1,6 +1,6 @@
 """Locks, schedules and replicated systems that are built on elections.
 
-    from incumbent.recipes import Lock
+Import them from this package, as in ``from incumbent.recipes import Lock``.
 
 - `Lock` and `Semaphore`: one holder at a time, or at most n. `locked` puts a function under a lock.
 - `Membership`: the live members of a group.

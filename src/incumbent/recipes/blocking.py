@@ -1,15 +1,19 @@
-"""The recipes for threads, on the cluster object of `incumbent.blocking`.
+"""Thread-safe versions of the recipes, for use with `incumbent.blocking`.
+
+For example::
 
     with incumbent.blocking.connect("local:///var/lib/app") as cluster:
         with Lock(cluster, "backup").hold() as term:
             for piece in pieces:
-                term.check()                            # raises LeadershipLost: stop
+                term.check()  # raises LeadershipLost
                 back_up(piece, fencing_token=term.token)
 
-Arguments, results and errors are those of the async recipes. Two things differ, because a thread cannot be cancelled. A block
-learns of a loss from ``term.check()`` or at its end, and its member stays in the queue until then. And a call that would run
-until it is cancelled ends when the cluster object is closed: with EngineUnavailable, or with LeadershipLost (``closed``) if it
-led. Everything is thread-safe.
+Arguments, results and errors are the same as for the async recipes. Because a thread can't be cancelled,
+there are two differences:
+
+- A block only learns of a loss from ``term.check()`` or when it ends, and it stays in the queue until then.
+- A call that would run until cancelled ends when the cluster object is closed. It raises `EngineUnavailable`,
+  or `LeadershipLost` with the reason ``closed`` if it was leading.
 """
 
 from __future__ import annotations
@@ -79,11 +83,17 @@ class Lock(BlockingRecipe[lock.Lock]):
     def try_hold(
         self, timeout: Duration, *, raise_on_outage: bool = False
     ) -> AbstractContextManager[Term | None]:
-        """Like `hold`, but the term is None if the lock is not free within `timeout`. The block runs in both cases.
+        """Like `hold`, but the term is None if the lock isn't acquired in time. The block runs in both cases.
 
-        A timeout of 0 acquires the lock unless it is taken, and raises EngineUnavailable during an outage. With
-        `raise_on_outage` a longer timeout does so too, instead of giving None. A dead holder can extend the wait: see
-        `incumbent.Election.try_campaign`. Raises InvalidInput for a negative timeout.
+        A dead holder can extend the wait: see `incumbent.Election.try_campaign`.
+
+        Args:
+            timeout: How long to wait. With 0, the lock is acquired only if it is free.
+            raise_on_outage: Raise during an outage, instead of returning None.
+
+        Raises:
+            EngineUnavailable: The engine is unreachable, and `timeout` is 0 or `raise_on_outage` is set.
+            InvalidInput: `timeout` is negative.
         """
         return BlockingContext(
             self.portal, lambda: self.inner.try_hold(timeout, raise_on_outage=raise_on_outage)
@@ -225,10 +235,10 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         self.name = name
 
     def run(self, work: Work) -> None:
-        """Campaign, and as the leader call ``work(tick, term)`` in this thread for each tick, one after another.
+        """Campaign and, while leading, call ``work(tick, term)`` in this thread for each tick in turn.
 
-        `work` has to call ``term.check()``. An exception of `work` ends the run, except for LeadershipLost once the term is over.
-        Closing the cluster object from another thread ends it, too.
+        `work` must call ``term.check()``. Any exception from it ends the run, except `LeadershipLost` after
+        the term has ended. Closing the cluster object from another thread also ends the run.
         """
         serving = CallingThread()
 

@@ -55,9 +55,12 @@ _calls: ContextVar[tuple[LockedCall, ...]] = ContextVar("incumbent_locked_calls"
 
 
 def held_term() -> Term:
-    """Return the term of the innermost `locked` function that is running. ``held_term().token`` is its fencing token.
+    """Return the term of the innermost running `locked` function. ``held_term().token`` is its fencing token.
 
-    It also works in tasks that the function creates. Raises Unsupported anywhere else.
+    This also works in tasks that the function creates.
+
+    Raises:
+        Unsupported: It was called outside a `locked` function.
     """
     calls = _calls.get()
     if not calls:
@@ -101,19 +104,30 @@ def locked(
     fenced: bool = False,
     history: bool = False,
 ) -> Callable[[Any], Any]:
-    """``@locked(cluster, "order-{order_id}")`` holds a `Lock` during each call. `held_term` returns its term.
+    """Decorate a function so that each call holds a `Lock`.
 
-    - `cluster`: from `incumbent.connect` for an async function, and from `incumbent.blocking.connect` for any other.
-    - `name`: the lock's name, as a format string over the function's parameters.
-    - `if_taken`: "wait" for the lock, "skip" the call and return None, or "raise" LockTaken. The last two raise
-      EngineUnavailable during an outage.
-    - `timeout`: how long to wait before skipping or raising. The default is 0.
-    - `holder`, `fenced`, `history`: as for `Lock`.
+    For example::
 
-    `cluster` and `name` can also be functions, such as ``lambda self: self.cluster``. On each call they receive the arguments
-    that their parameters name.
+        @locked(cluster, "order-{order_id}")
+        async def ship(order_id):
+            await mark_shipped(order_id, fencing_token=held_term().token)
 
-    Raises InvalidInput for a wrong option, and for a generator function.
+    `cluster` and `name` can also be functions, such as ``lambda self: self.cluster``. On each call, they
+    receive the arguments that match their parameter names.
+
+    Args:
+        cluster: From `incumbent.connect` for an async function, and from `incumbent.blocking.connect` for any
+            other.
+        name: The lock's name, as a format string over the function's parameters.
+        if_taken: What to do if the lock is taken: ``"wait"`` for it, ``"skip"`` the call and return None, or
+            ``"raise"`` `LockTaken`. The last two raise `EngineUnavailable` during an outage.
+        timeout: How long to wait before skipping or raising. The default is 0.
+        holder: Passed to `Lock`.
+        fenced: Passed to `Lock`.
+        history: Passed to `Lock`.
+
+    Raises:
+        InvalidInput: An option is invalid, or the function is a generator.
     """
     if if_taken not in IF_TAKEN:
         raise InvalidInput("if_taken", f"is {if_taken!r}", f"use one of {', '.join(IF_TAKEN)}")

@@ -13,17 +13,28 @@ from incumbent.leadership.term import Term
 
 
 class Lock:
-    """Mutual exclusion between processes. It is the election `lock/NAME`, with the same queue, lease and token.
+    """A distributed lock, which provides mutual exclusion between processes.
 
-    A leader leads as long as it can. A lock is held for one piece of work and released. So there is no `run` and no preference:
-    processes hold the lock in the order in which they asked for it.
+    For example::
 
-    As with every lock that has a lease, `Term.is_valid` is advice. Only a resource that checks the token refuses a late write of
-    a stopped holder. Not reentrant: a task that holds the lock and asks again waits for itself.
+        async with Lock(cluster, "backup").hold() as term:
+            await back_up(fencing_token=term.token)
 
-    - `holder`: the name that others see. By default unique for each start of a process.
-    - `fenced`: True if every resource checks tokens. Then a dead holder's successor does not wait one second longer.
-    - `history`: True records each holder, for `incumbent history`. The record stays in the engine after the release.
+    A lock is the election ``lock/NAME``, with the same queue, lease and token. It is held for one piece of
+    work, so it has no `run` method and no preferences: processes acquire it in the order in which they
+    requested it. The lock is not reentrant: acquiring it twice in one task deadlocks.
+
+    As with any lock based on a lease, a paused holder can resume after it has lost the lock. Only a resource
+    that checks the fencing token can reject its late writes.
+
+    Args:
+        cluster: The cluster object from `incumbent.connect`.
+        name: The lock's name.
+        holder: The name that other processes see. The default is unique for each start of a process.
+        fenced: Pass True if every resource checks fencing tokens. This removes the one-second release delay
+            after a holder dies.
+        history: Record each holder for ``incumbent history``. The record stays in the engine after the lock
+            is released.
     """
 
     def __init__(
@@ -40,24 +51,35 @@ class Lock:
         self.name = name
 
     def hold(self) -> Campaign:
-        """``async with lock.hold() as term:`` waits for the lock, then runs the block as its only holder.
+        """Wait for the lock and hold it during the block: ``async with lock.hold() as term:``.
 
-        If the lock is lost, the block is cancelled before the lease can expire, and LeadershipLost is raised. Raises as
-        `Election.campaign`.
+        Errors are the same as for `incumbent.Election.campaign`.
+
+        Raises:
+            LeadershipLost: The lock was lost. The block is cancelled before the lease can expire.
         """
         return self._election.campaign()
 
     def try_hold(
         self, timeout: Duration, *, raise_on_outage: bool = False
     ) -> AbstractAsyncContextManager[Term | None]:
-        """Like `hold`, but the term is None if the lock is not free within `timeout`. The block runs in both cases.
+        """Like `hold`, but the term is None if the lock isn't acquired in time. The block runs in both cases.
 
-        A timeout of 0 acquires the lock unless it is taken, and raises EngineUnavailable during an outage. With
-        `raise_on_outage` a longer timeout does so too, instead of giving None. A dead holder can extend the wait: see
-        `Election.try_campaign`. Raises InvalidInput for a negative timeout.
+        A dead holder can extend the wait: see `incumbent.Election.try_campaign`.
+
+        Args:
+            timeout: How long to wait. With 0, the lock is acquired only if it is free.
+            raise_on_outage: Raise during an outage, instead of returning None.
+
+        Raises:
+            EngineUnavailable: The engine is unreachable, and `timeout` is 0 or `raise_on_outage` is set.
+            InvalidInput: `timeout` is negative.
         """
         return self._election.try_campaign(timeout, raise_on_outage=raise_on_outage)
 
     async def holder(self) -> Sighting:
-        """Return who holds the lock now: a Leader, None (free) or UNKNOWN. For people: the answer may be outdated at once."""
+        """Return the current holder as a `Leader`, None if the lock is free, or `UNKNOWN`.
+
+        Use the result for display only, because it can change at any time.
+        """
         return await self._election.leader()

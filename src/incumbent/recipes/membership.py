@@ -26,27 +26,44 @@ from incumbent.recipes.lasting_member import LastingMember, membership_id
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """One member, as others see it."""
+    """One member of a group."""
 
-    id: str  # changes when the member joins again, as after a lost session
+    id: str
+    """An ID that changes whenever the member rejoins, for example after losing its session."""
     name: str
+    """The member's name."""
     metadata: bytes
+    """The value passed to `Membership.join` or `Membership.update`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class News:
-    """The difference between two reads. `joined`, `left` and `changed`, applied to the former members, give `members`."""
+    """The changes to a group between two reads, as yielded by `Membership.watch`."""
 
-    members: tuple[Peer, ...]  # all, in the order in which they joined
+    members: tuple[Peer, ...]
+    """All current members, in the order in which they joined."""
     joined: tuple[Peer, ...] = ()
+    """The members that have joined since the previous read."""
     left: tuple[Peer, ...] = ()
-    changed: tuple[Peer, ...] = ()  # with their new metadata
+    """The members that have left since the previous read."""
+    changed: tuple[Peer, ...] = ()
+    """The members whose metadata has changed, with the new metadata."""
 
 
 class Membership:
-    """The members of the group called `name`. Makes no request by itself.
+    """Tracks the live members of a group, for example for service discovery.
 
-    - `member`: the name under which this process joins. By default unique for each start of a process.
+    Creating the object doesn't contact the engine. For example::
+
+        membership = Membership(cluster, "workers")
+        async with membership.join("10.0.0.7:8000"):
+            async for news in membership.watch():
+                ...
+
+    Args:
+        cluster: The cluster object from `incumbent.connect`.
+        name: The group's name.
+        member: This process's name in the group. The default is unique for each start of a process.
     """
 
     def __init__(self, cluster: Cluster, name: str, *, member: str | None = None) -> None:
@@ -58,13 +75,15 @@ class Membership:
 
     @asynccontextmanager
     async def join(self, metadata: bytes | str = b"") -> AsyncGenerator[None, None]:
-        """``async with membership.join("10.0.0.7:8000"):`` is a member while the block runs.
+        """Make this process a member during the ``async with`` block.
 
-        If its session is lost, the member joins again as soon as the engine can be reached. Others then see that it left and
-        joined. The block is not cancelled: membership shows which processes are there, and gives no right to do anything.
+        If the session is lost, the member rejoins as soon as the engine is reachable, and others see it leave
+        and join. The block is not cancelled, because membership grants no exclusive rights. A second `join`
+        on the same cluster object waits for the first to end.
 
-        A cluster object is in the group once; another `join` waits for the end of the first. Raises InvalidInput if the metadata
-        are too large, and EngineUnavailable if the cluster object is closed meanwhile.
+        Raises:
+            InvalidInput: The metadata is too large.
+            EngineUnavailable: The cluster object was closed during the wait.
         """
         self._context.check_open()
         stay = LastingMember(self._context, self._group, member_value(self.member, _encoded(metadata)))
@@ -79,11 +98,14 @@ class Membership:
             await stay.end()
 
     async def update(self, metadata: bytes | str) -> None:
-        """Show other metadata from now on, without losing the place in the order. When this returns, others can see them; after a
-        lost session, they will when the member has joined again.
+        """Replace this member's metadata, keeping its place in the order.
 
-        Raises InvalidInput if the metadata are too large or this object has not joined, and MemberGone if the block of `join`
-        ends meanwhile.
+        Others can see the new value when this returns or, if the session was lost, once the member has
+        rejoined.
+
+        Raises:
+            InvalidInput: The metadata is too large, or this object has not joined.
+            MemberGone: The `join` block ended during the call.
         """
         value = member_value(self.member, _encoded(metadata))
         if self._stay is None:
@@ -95,7 +117,7 @@ class Membership:
         await self._stay.say(value)
 
     async def members(self) -> tuple[Peer, ...] | Unknown:
-        """Return all members in the order in which they joined, or UNKNOWN if the engine does not answer within a TTL."""
+        """Return the members in the order in which they joined, or `UNKNOWN` after a TTL without a response."""
         roster = await read_without_dead(
             self._group,
             lambda: read_within_ttl(self._context, self._group, self._roster),
@@ -104,10 +126,14 @@ class Membership:
         return UNKNOWN if roster is None else _peers(roster)
 
     async def watch(self) -> AsyncGenerator[News | Unknown, None]:
-        """Yield News: first all members, as joined, then each change. UNKNOWN if the engine did not answer for a TTL, and then
-        News of what changed since the last.
+        """Yield `News` that lists all members as joined, and then `News` for each change.
 
-        Quick changes are merged. Ends with EngineUnavailable when the cluster object is closed.
+        Rapid changes are merged, so a member that joins and leaves between two reads is never seen. If the
+        engine doesn't respond for a TTL, this yields `UNKNOWN`, and later everything that has changed in the
+        meantime.
+
+        Raises:
+            EngineUnavailable: The cluster object was closed.
         """
         before: tuple[Peer, ...] = ()
         told: News | Unknown | None = None

@@ -23,9 +23,16 @@ CELL: Final = "ring"
 
 
 class Ring:
-    """One node of the ring. Run `serve` and follow `views` at the same time.
+    """One node of a hash ring, which assigns keys to the live nodes.
 
-    It uses ``fenced=True``, because caches refuse requests with an old view. So a new coordinator need not wait.
+    Run `serve` and iterate over `views` concurrently. Your nodes should reject requests that carry an old
+    view's epoch: the ring relies on this, and elects its coordinator with ``fenced=True``. If a key must
+    never have two owners, use `CacheRing`.
+
+    Args:
+        cluster: The cluster object from `incumbent.connect`.
+        name: The ring's name, shared by all its nodes.
+        node: This node's name.
     """
 
     def __init__(self, cluster: Cluster, name: str, *, node: str) -> None:
@@ -33,14 +40,18 @@ class Ring:
         self._cell = PlannedCell(context_of(cluster), name, name, CELL, partial(decode, epoch=0))
 
     async def serve(self) -> None:
-        """Be a node of the ring, and its coordinator while elected. Runs until cancelled; then the node leaves."""
+        """Take part as a node until cancelled, and act as the coordinator when elected."""
         await self._election.run(self._coordinate)
 
     async def views(self) -> AsyncGenerator[View, None]:
-        """Yield the present view, if there is one, and then each newer one. Their epochs rise, and quick changes are merged into
-        the latest. While the engine is unavailable, the last view stays valid.
+        """Yield the current view, if there is one, and then each newer one.
 
-        Raises InvalidInput if the cell holds something else, and EngineUnavailable when the cluster object is closed.
+        Epochs always increase, and rapid changes are merged. The last view stays valid while the engine is
+        unavailable.
+
+        Raises:
+            InvalidInput: The engine stores something other than a ring under this name.
+            EngineUnavailable: The cluster object was closed.
         """
         seen = 0
         async with aclosing(self._cell.cells()) as cells:

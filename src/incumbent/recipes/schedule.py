@@ -48,24 +48,38 @@ def wall_s() -> float:
 
 
 class Schedule:
-    """One process's part in the schedule called `name`. Give all processes the same arguments.
+    """Runs periodic work on one of several processes.
 
-    Pass exactly one of `every`, `cron` and `at`.
+    Pass exactly one of `every`, `cron` and `at`, and use the same arguments in every process::
 
-    - `every`: a duration. Ticks are its multiples since 1970.
-    - `cron`: a cron expression such as "0 3 * * *", evaluated in `timezone`: an IANA name or a `tzinfo`,
-      by default UTC. Requires the cronsim library.
-    - `at`: a function that returns the first tick after a Unix time, or infinity if there is none. It must
-      depend on nothing else.
-    - `missed`: what happens to ticks that were not started within `on_time` seconds, because there was no leader or the last work
-      took too long. RUN_ONCE and RUN_ALL skip those older than `missed_within` seconds, and RUN_ALL all but the newest
-      `missed_max`.
-    - `at_least_once`: record a tick after its work instead of before it; see above.
-    - `wall`: returns the time of day, in seconds since 1970. It decides when a tick is due, not who leads. If the clock is set
-      back, no tick is started again. If it is ahead, ticks are started early and count as done.
-    - `candidate`: this process's name in the election `schedule/NAME`. By default unique for each start of a process.
+        await Schedule(cluster, "report", cron="0 3 * * *").run(send_report)
 
-    Raises InvalidInput, and Unsupported if `cron` is used and cronsim is not installed.
+    Each scheduled time is a tick. By default a tick is recorded before its work, so it starts at most once,
+    and the work stays unfinished if the leader dies.
+
+    Args:
+        cluster: The cluster object from `incumbent.connect`.
+        name: The schedule's name. It uses the election ``schedule/NAME``.
+        every: An interval. Ticks fall on its multiples since 1970.
+        at: A function that returns the first tick after a Unix time, or infinity if there is none. Its result
+            must depend only on its argument.
+        cron: A cron expression. Requires the cronsim library.
+        timezone: The time zone for `cron`, as an IANA name or a `tzinfo`. The default is UTC.
+        missed: What to do with ticks that were missed because there was no leader or the previous work took
+            too long.
+        on_time: How late a tick can start before it is considered missed.
+        missed_within: Missed ticks that are older than this are always skipped.
+        missed_max: With `Missed.RUN_ALL`, run only this many of the newest missed ticks.
+        at_least_once: Record each tick after its work, so that it is repeated until the work completes. The
+            work must be idempotent, and should use the fencing token.
+        wall: Returns the Unix time. It decides when ticks are due, but not who leads. If the clock goes back,
+            no tick is repeated. If it is ahead, ticks start early and are recorded as done.
+        candidate: This process's name in the election. The default is unique for each start of a process.
+        fenced: Pass True if every resource checks fencing tokens. This removes the release delay.
+
+    Raises:
+        InvalidInput: An argument is invalid.
+        Unsupported: `cron` is used and cronsim is not installed.
     """
 
     def __init__(
@@ -100,13 +114,13 @@ class Schedule:
         self._election = cluster.election(f"schedule/{name}", candidate=candidate, fenced=fenced)
 
     async def run(self, work: Work) -> None:
-        """Campaign, and as the leader call ``work(tick, term)`` for each tick, one after another. Runs until cancelled.
+        """Campaign until cancelled and, while leading, await ``work(tick, term)`` for each tick in turn.
 
-        `work` is cancelled before the lease can expire. A hand-over first gives it `drain_s` to end. An exception of `work` ends
-        the run and propagates; its tick stays recorded, or with `at_least_once` not recorded. So catch in `work` what must not
-        stop the schedule.
+        A new schedule starts with the first tick after its first leader is elected. `work` is cancelled
+        before the lease can expire. In a handover, it first gets `drain_s` to finish.
 
-        The first leader ever begins with the first tick after its election.
+        An exception from `work` ends the run and propagates, so catch any that shouldn't stop the schedule.
+        The failed tick stays recorded, unless `at_least_once` is set.
         """
 
         async def lead(term: Term) -> None:
@@ -117,8 +131,14 @@ class Schedule:
             await self._election.run(lead)
 
     async def last(self) -> Mark | None:
-        """Return the last recorded tick, or None if there was never a leader. The first record is not a tick, but the time at
-        which the first leader began. Raises EngineUnavailable and OutcomeUnknown."""
+        """Return the last recorded tick, or None if there has never been a leader.
+
+        Before the first tick, the record holds the time at which the first leader began.
+
+        Raises:
+            EngineUnavailable: The engine is unreachable.
+            OutcomeUnknown: The engine didn't respond.
+        """
         cell = await self._context.engine.read_cell(self._election.name, CELL)
         return None if cell.value is None else decode(cell.value)
 

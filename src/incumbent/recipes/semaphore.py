@@ -38,25 +38,39 @@ CELL: Final = "slots"
 
 @dataclass(frozen=True, slots=True)
 class Slot:
-    """What a holder has. Send `term.token` with each write to a resource, under the name `fence`. Tokens of one slot rise; tokens
-    of two slots cannot be compared."""
+    """The slot of a semaphore that this holder has acquired.
 
-    number: int  # 0 to n - 1
+    Send ``term.token`` with every write, and use `fence` as the name of the fence. Tokens increase within a
+    slot, but tokens from different slots can't be compared.
+    """
+
+    number: int
+    """The slot's number, from 0."""
     term: Term
-    fence: str  # NAME#number
+    """The holder's term."""
+    fence: str
+    """The name for this slot's fence, ``NAME#number``."""
 
 
 class Semaphore:
-    """At most `slots` holders at a time, over all processes. Makes no request by itself.
+    """A distributed semaphore, which allows at most `slots` holders at a time across all processes.
 
-    The first process that uses the semaphore records the number of slots. It never changes: a semaphore of another size needs
-    another name. Each `hold` is a holder of its own, also in one process.
+    Each call of `hold` takes a separate slot, even within one process. Creating the object doesn't contact
+    the engine.
 
-    - `holder`: the name that others see. By default unique for each start of a process.
-    - `fenced`: True if every resource checks tokens. Then a dead holder's successor does not wait one second longer.
-    - `history`: True records each holder, for `incumbent history`. The record stays in the engine after the release.
+    Args:
+        cluster: The cluster object from `incumbent.connect`.
+        name: The semaphore's name.
+        slots: The number of slots, from 1 to 128. The first process to use the semaphore fixes this value. To
+            change it, use another name.
+        holder: The name that other processes see. The default is unique for each start of a process.
+        fenced: Pass True if every resource checks fencing tokens. This removes the one-second release delay
+            after a holder dies.
+        history: Record each holder for ``incumbent history``. The record stays in the engine after the slot
+            is released.
 
-    Raises InvalidInput unless there are 1 to SLOTS_MAX slots.
+    Raises:
+        InvalidInput: `slots` is out of range.
     """
 
     def __init__(
@@ -88,10 +102,12 @@ class Semaphore:
 
     @asynccontextmanager
     async def hold(self) -> AsyncGenerator[Slot, None]:
-        """``async with semaphore.hold() as slot:`` waits for a slot, then runs the block as its holder.
+        """Wait for a slot and hold it during the block: ``async with semaphore.hold() as slot:``.
 
-        If the slot is lost, the block is cancelled before the lease can expire, and LeadershipLost is raised. Raises InvalidInput
-        if the semaphore has another number of slots, and EngineUnavailable if the cluster object is closed meanwhile.
+        Raises:
+            LeadershipLost: The slot was lost. The block is cancelled before the lease can expire.
+            InvalidInput: The semaphore was created with a different number of slots.
+            EngineUnavailable: The cluster object was closed during the wait.
         """
         async with AsyncExitStack() as held:
             with self._context.engine_status.waiting(self._queue.name):
@@ -102,14 +118,17 @@ class Semaphore:
     def try_hold(
         self, timeout: Duration, *, raise_on_outage: bool = False
     ) -> AbstractAsyncContextManager[Slot | None]:
-        """As `hold`, but gives None if there is no free slot within `timeout`. The block runs in both cases.
+        """Like `hold`, but the slot is None if none is free within `timeout`. The block runs in both cases.
 
         A timeout of 0 and `raise_on_outage` work as in `Lock.try_hold`.
         """
         return try_enter(self.hold, self._hold_at_once, timeout, raise_on_outage=raise_on_outage)
 
     async def holders(self) -> tuple[Sighting, ...]:
-        """Return who holds each slot: a Leader, None (free) or UNKNOWN. For people: the slots are read one by one."""
+        """Return the holder of each slot as a `Leader`, None if the slot is free, or `UNKNOWN`.
+
+        Use the result for display only, because the slots are not read atomically.
+        """
         return tuple(await asyncio.gather(*(slot.leader() for slot in self._slots)))
 
     @asynccontextmanager

@@ -20,29 +20,41 @@ TICKS_MAX: Final = 100_000
 EVERY_S_MIN: Final = 0.01
 
 Ticks: TypeAlias = Callable[[float], float]
-"""Returns the first tick after a time, or infinity if there is none. Must depend on nothing else."""
+"""A function that returns the first tick after a Unix time, or infinity if there is none.
+
+Its result must depend only on its argument.
+"""
 
 
 class Missed(StrEnum):
     """What happens to ticks that were not started on time."""
 
-    SKIP = "skip"  # they are not run
-    RUN_ONCE = "run_once"  # the latest is run, once for all of them
-    RUN_ALL = "run_all"  # each is run, the oldest first
+    SKIP = "skip"
+    """Don't run them."""
+    RUN_ONCE = "run_once"
+    """Run only the latest one."""
+    RUN_ALL = "run_all"
+    """Run each of them, oldest first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    at: float  # seconds since 1970
-    missed: bool  # it is started too late
+    """One scheduled run, as passed to the work of a `Schedule`."""
+
+    at: float
+    """When the run was due, in seconds since 1970."""
+    missed: bool
+    """Whether the run is starting late."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """The record of a schedule: all ticks up to this one are done."""
+    """A schedule's checkpoint. All ticks up to and including this one have been handled."""
 
     at: float
-    token: int  # of the leader that wrote it
+    """The tick's time, in seconds since 1970."""
+    token: int
+    """The fencing token of the leader that recorded it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,18 +20,21 @@ NODES_MAX = 1024
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """The nodes of a ring. The epoch changes exactly when the content does, so two views with one epoch are equal."""
+    """The nodes of a `Ring` at one epoch. Keys are assigned by rendezvous hashing."""
 
-    epoch: int  # the version of the view's cell, which rises with every write
-    token: int  # of the coordinator that wrote it
-    nodes: tuple[str, ...]  # sorted, each once
+    epoch: int
+    """Increases exactly when the view changes, so two views with the same epoch are equal."""
+    token: int
+    """The fencing token of the coordinator that wrote the view."""
+    nodes: tuple[str, ...]
+    """The nodes' names, sorted and without duplicates."""
 
     def owner(self, key: bytes) -> str | None:
         """Return the node that owns `key`, or None if the ring is empty."""
         return max(self.nodes, key=lambda node: (_draw(key, node), node), default=None)
 
     def owners(self, key: bytes, count: int) -> tuple[str, ...]:
-        """Return the owner and the next nodes in order, at most `count`: where copies of `key` belong."""
+        """Return up to `count` nodes that should store copies of `key`, starting with its owner."""
         return tuple(sorted(self.nodes, key=lambda node: (_draw(key, node), node), reverse=True)[:count])
 
 

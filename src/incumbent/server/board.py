@@ -17,17 +17,24 @@ HOLDING = (EventKind.ELECTED, EventKind.EXTENDED, EventKind.JEOPARDY)
 
 @dataclass(frozen=True, slots=True)
 class CandidateStatus:
-    """The state of one candidate of this process at one moment."""
+    """A snapshot of one of this process's candidates."""
 
     election: str
     candidate: str
-    leads: bool  # by the clock: False from the deadline on, even if no event reported the loss
-    token: int  # of the present or the last term of leadership; 0 before the first
-    remaining_s: float  # until the lease ends if no renewal succeeds; 0 if it does not lead
+    leads: bool
+    """Whether it leads. This is False once the deadline has passed, even if no event has reported the loss."""
+    token: int
+    """The token of the current or last term, or 0 before the first."""
+    remaining_s: float
+    """The seconds until the lease ends unless it is renewed, or 0 if the candidate doesn't lead."""
     jeopardy: bool
-    terms: int  # terms of leadership so far
-    renewals: int  # renewals during these terms
-    ended: tuple[tuple[str, int], ...]  # reason → number of terms that ended for it, sorted
+    """Whether it leads and a renewal is overdue."""
+    terms: int
+    """The number of terms so far."""
+    renewals: int
+    """The number of renewals during those terms."""
+    ended: tuple[tuple[str, int], ...]
+    """Sorted pairs of a reason and the number of terms that ended for that reason."""
 
 
 @dataclass(slots=True)
@@ -38,7 +45,11 @@ class _Totals:
 
 
 class Board:
-    """Pass it as `listener` to the elections that it should report: ``cluster.election(name, listener=board)``."""
+    """Collects the state of this process's candidates for the HTTP endpoints.
+
+    Pass it as the listener of each election to report: ``cluster.election(name, listener=board)``. You can
+    read it from any thread, and reading does no I/O.
+    """
 
     def __init__(self, clock: Clock | None = None) -> None:
         self._clock = clock or BoottimeClock()
@@ -66,14 +77,16 @@ class Board:
                 totals.ended[str(event.reason)] += 1
 
     def standings(self) -> Sequence[CandidateStatus]:
-        """Every candidate, sorted by election and candidate. `ElectionLabels` merges some of them into one."""
+        """Return every candidate, sorted by election and name. Some are merged, to limit the number of metric
+        labels.
+        """
         now_ns = self._clock.now_ns()
         with self._lock:
             terms = {self._labels.of(*key): event for key, event in self._valid_terms(now_ns)}
             return [self._standing(key, terms.get(key), now_ns) for key in sorted(self._totals)]
 
     def leading(self) -> Sequence[CandidateStatus]:
-        """Every candidate that leads now, under its own name."""
+        """Return every candidate that currently leads, without merging any."""
         now_ns = self._clock.now_ns()
         with self._lock:
             return [self._standing(key, event, now_ns) for key, event in self._valid_terms(now_ns)]

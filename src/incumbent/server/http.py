@@ -1,7 +1,7 @@
-"""An HTTP server for status pages, which load balancers, liveness probes and scrapers read.
+"""An HTTP server for the endpoints that load balancers, liveness probes and metrics scrapers read.
 
-It is the standard library's server on threads of its own, so it answers also while the event loop is busy. What the pages say is
-computed at the moment of the request: `terms` has the pages of a process's elections, `voter` those of a voter.
+It runs in its own threads, so it responds even while the event loop is busy. Responses are computed for each
+request. `terms` provides the endpoints for elections, and `voter` those for a voter.
 """
 
 from __future__ import annotations
@@ -40,9 +40,19 @@ Pages = Mapping[str, Page]
 
 
 class StatusServer:
-    """``with StatusServer(pages, ("127.0.0.1", 8080)):`` serves until the block ends. `address` has the actual port.
+    """Serves HTTP endpoints during a ``with`` block.
 
-    Raises InvalidInput if the address cannot be bound.
+    For example::
+
+        with StatusServer(pages(board), ("127.0.0.1", 8080)):
+            ...
+
+    Args:
+        pages: The endpoints, from one of the `pages` functions.
+        listen: The host and port to bind. Port 0 selects a free port.
+
+    Raises:
+        InvalidInput: The address can't be bound.
     """
 
     def __init__(self, pages: Pages, listen: tuple[str, int]) -> None:
@@ -57,6 +67,7 @@ class StatusServer:
 
     @property
     def address(self) -> tuple[str, int]:
+        """The host and port that the server is bound to."""
         host, port = self._server.server_address[:2]
         return str(host), port
 

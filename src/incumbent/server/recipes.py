@@ -1,8 +1,10 @@
-"""HTTP endpoints of a node of a replicated recipe.
+"""HTTP endpoints for a node of a replicated recipe.
 
-GET /livez     200 while the node's event loop responds
-GET /readyz    200 if the node is ready, else 503 with the reason
-GET /metrics   Prometheus text format 0.0.4
+The endpoints are::
+
+    GET /livez     200 while the node's event loop responds
+    GET /readyz    200 if the node is ready, else 503 with the reason
+    GET /metrics   Prometheus text format 0.0.4
 """
 
 from __future__ import annotations
@@ -25,7 +27,9 @@ class HasStatus(Protocol):
 
 
 def pages(node: HasStatus) -> Pages:
-    """The endpoints for `StatusServer`. Call it on the node's event loop."""
+    """Return the endpoints of a `Standby` or `PartitionLogs` for `StatusServer`. Call this on the node's
+    event loop.
+    """
     loop = asyncio.get_running_loop()
 
     async def status() -> Any:

@@ -1,4 +1,6 @@
-"""The status pages of a process's elections.
+"""HTTP endpoints for a process's elections.
+
+The endpoints are::
 
     GET /livez              200 while the process runs
     GET /ready              503 while the engine rejects this process's credentials, else 200; only with a cluster
@@ -6,7 +8,7 @@
     GET /leader/ELECTION    200 when it leads that one, else 503
     GET /metrics            Prometheus text format 0.0.4
 
-The pages use the deadlines of the leases at the moment of the request, so they never report an expired leadership.
+Each request checks the lease's deadline, so an expired term is never reported as leading.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ class HasLastError(Protocol):
 
 
 def pages(board: Board, cluster: HasLastError | None = None) -> Pages:
-    """The pages for `StatusServer`. With a `cluster` they include /ready."""
+    """Return the endpoints for `StatusServer`. They include ``/ready`` if you pass a `cluster`."""
     ready: Pages = {} if cluster is None else {"/ready": lambda _: _ready(cluster)}
     return {
         **ready,

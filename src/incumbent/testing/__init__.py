@@ -1,4 +1,4 @@
-"""Tools for tests of your own: the suite that every engine must pass, and `kubernetes`, a fake of its Lease API."""
+"""Testing tools: the conformance suite for engines, and a fake of the Kubernetes Lease API."""
 
 from incumbent.engines.conformance import (
     CHECKS,

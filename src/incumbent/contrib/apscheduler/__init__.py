@@ -1,5 +1,7 @@
 """APScheduler 3 schedulers that run jobs only while this process is the leader.
 
+For example::
+
     from incumbent.contrib.apscheduler import BackgroundScheduler
 
     scheduler = BackgroundScheduler("postgresql://db/app", "reports")
@@ -7,7 +9,7 @@
     scheduler.start()
 
 Every process declares the same jobs, and one of them runs them. A new leader continues where the previous one
-stopped. This module handles changes to jobs, which any process can make; `dispatch` runs them.
+stopped.
 """
 
 from __future__ import annotations
@@ -207,8 +209,14 @@ class _LeaderScheduler(DispatchingScheduler):
 
 
 class BlockingScheduler(_LeaderScheduler, blocking.BlockingScheduler):
-    """See `apscheduler.schedulers.blocking.BlockingScheduler`."""
+    """APScheduler's `BlockingScheduler`, running jobs only on the leader.
+
+    The first two arguments are the engine's URL and the election's name.
+    """
 
 
 class BackgroundScheduler(_LeaderScheduler, background.BackgroundScheduler):
-    """See `apscheduler.schedulers.background.BackgroundScheduler`."""
+    """APScheduler's `BackgroundScheduler`, running jobs only on the leader.
+
+    The first two arguments are the engine's URL and the election's name.
+    """

@@ -1,8 +1,9 @@
-"""Elections on a Django project's own database, and ``manage.py lead``.
+"""Elections on a Django project's own database, and the ``manage.py lead`` command.
 
-INSTALLED_APPS = [..., "incumbent.contrib.django"]
+Add ``"incumbent.contrib.django"`` to `INSTALLED_APPS`, and connect with::
 
-with incumbent.blocking.connect(engine_url()) as cluster: ...
+    with incumbent.blocking.connect(engine_url()) as cluster:
+        ...
 """
 
 from __future__ import annotations

@@ -38,6 +38,7 @@ __all__ = [
 ]
 
 Check: TypeAlias = Callable[[Lab], Awaitable[None]]
+"""One check of the conformance suite."""
 
 CHECKS: Final[tuple[Check, ...]] = (
     *sessions.CHECKS,
@@ -48,14 +49,19 @@ CHECKS: Final[tuple[Check, ...]] = (
     *progress.CHECKS,
     *listing.CHECKS,
 )
+"""All checks of the conformance suite. Pass each to `run_check`."""
 ATTEMPTS_MAX: Final = 5
 """Attempts of a timed check, if the machine was too slow for it."""
 
 
 async def run_check(check: Check, harness: EngineHarness) -> str | None:
-    """Run one check on a service of its own. Returns None if it passed, or the reason why it does not apply.
+    """Run one conformance check on its own service. Errors from the engine propagate.
 
-    Raises NotConforming with the promise that the engine breaks, or the engine's own error.
+    Returns:
+        None if the check passed, or the reason why it doesn't apply.
+
+    Raises:
+        NotConforming: The engine violates the protocol. The message says how.
     """
     for _ in range(ATTEMPTS_MAX):
         async with harness.service() as service:
@@ -75,9 +81,13 @@ async def run_check(check: Check, harness: EngineHarness) -> str | None:
 
 
 async def check_engine(harness: EngineHarness) -> dict[str, str | None]:
-    """Run every check. Returns, by the check's name, None if it passed, or the reason why it does not apply.
+    """Run every conformance check.
 
-    Raises ExceptionGroup if checks failed. Each exception has the check's name as a note.
+    Returns:
+        A mapping from each check's name to None if it passed, or to the reason why it doesn't apply.
+
+    Raises:
+        ExceptionGroup: Some checks failed. Each exception has the check's name as a note.
     """
     results: dict[str, str | None] = {}
     failures: list[Exception] = []

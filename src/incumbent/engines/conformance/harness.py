@@ -65,9 +65,11 @@ class Service(Protocol):
 
 
 class EngineHarness(Protocol):
-    """Written by the author of an engine."""
+    """Connects the conformance suite to your engine."""
 
-    def service(self) -> AbstractAsyncContextManager[Service]: ...
+    def service(self) -> AbstractAsyncContextManager[Service]:
+        """Return a context manager that provides a running `Service` for one check."""
+        ...
 
 
 class NotConforming(AssertionError):
@@ -105,7 +107,7 @@ def request_id() -> str:
 
 
 class Lab:
-    """The helpers of one check. At the end it ends sessions and closes clients."""
+    """The helpers that a check receives. It ends its sessions and closes its clients afterwards."""
 
     def __init__(self, service: Service) -> None:
         self.service = service

@@ -55,10 +55,10 @@ def connect(
     engine: Engine | None = None,
     world: Environment | None = None,
 ) -> Cluster:
-    """``with incumbent.blocking.connect("local:///var/lib/app") as cluster:``
+    """Connect to an engine from blocking code. Arguments and errors are the same as for `incumbent.connect`.
 
-    Arguments and errors are those of `incumbent.connect`. Without a block, keep the object: it connects at its first use, and is
-    closed by `close` or at the end of the program.
+    You can use the result in a ``with`` block, or keep it. In that case it connects on first use, and is
+    closed by `Cluster.close` or when the program exits.
     """
     required = (require,) if isinstance(require, str) else tuple(require)
 
@@ -73,7 +73,10 @@ def connect(
 
 
 class Cluster:
-    """What `connect` gives. Thread-safe; it works on after the thread that connected has ended."""
+    """One process's connection to an engine. Create it with `connect`.
+
+    It is thread-safe, and keeps working after the thread that created it has ended.
+    """
 
     def __init__(self, make: Callable[[], AbstractAsyncContextManager[asynchronous.Cluster]]) -> None:
         self._make = make
@@ -89,8 +92,10 @@ class Cluster:
         self.close()
 
     def close(self) -> None:
-        """End this process's leaderships here, wait until their blocks have ended, and disconnect. A leadership of the calling
-        thread ends with this call. May be called again."""
+        """End this object's terms, wait for their blocks to finish, and disconnect.
+
+        A term that the calling thread holds ends with this call. Calling it again is harmless.
+        """
         self._close(None)
 
     def _connect(self) -> _Connection:
@@ -120,7 +125,7 @@ class Cluster:
 
     @property
     def guarantees(self) -> Guarantees:
-        """What the engine declares."""
+        """The guarantees that the engine declares."""
         return self._connect().cluster.guarantees
 
     @property
@@ -148,8 +153,10 @@ class Cluster:
         on_stuck: Literal["raise", "exit", "kill"] | None = None,
         grace: Duration | None = None,
     ) -> Election:
-        """Return the election called `name`; see `incumbent.Cluster.election`. The functions of a preference run on the event
-        loop's thread."""
+        """Return the election called `name`. See `incumbent.Cluster.election` for the arguments.
+
+        The functions in `preference` run on the background event loop's thread.
+        """
         portal, _, cluster = self._connect()
         election = cluster.election(
             name,
@@ -203,7 +210,7 @@ atexit.register(_close_all)
 
 
 class Election:
-    """One election, as seen by one candidate of this process. Thread-safe; campaigns of several threads wait for each other."""
+    """One candidate's view of an election. It is thread-safe, and campaigns from several threads take turns."""
 
     def __init__(self, portal: Portal, election: elections.Election) -> None:
         self._portal = portal
@@ -213,17 +220,21 @@ class Election:
         self.fenced = election.fenced
 
     def campaign(self, value: bytes | str = b"") -> AbstractContextManager[Term]:
-        """``with election.campaign() as term:`` waits until elected, then runs the block as the leader.
+        """Wait until elected, and then run the block as the leader: ``with election.campaign() as term:``.
 
-        The block learns of a loss from ``term.check()``, which raises LeadershipLost. A block that never asks gets LeadershipLost
-        at its end. The leadership ends with the block. Ctrl-C while waiting leaves the queue.
+        The block is not cancelled if leadership is lost, so call ``term.check()`` before each action. The
+        term ends with the block. Pressing Ctrl-C during the wait leaves the queue.
+
+        Raises:
+            LeadershipLost: The term has ended. Raised by ``term.check()``, or otherwise at the end of the
+                block.
         """
         return _Led(BlockingContext(self._portal, lambda: self._election.campaign(value)))
 
     def try_campaign(
         self, timeout: Duration, value: bytes | str = b"", *, raise_on_outage: bool = False
     ) -> AbstractContextManager[Term | None]:
-        """As `campaign`, but gives None if this candidate is not elected within `timeout` seconds.
+        """Like `campaign`, but the term is None if this candidate isn't elected within `timeout`.
 
         See `incumbent.Election.try_campaign` for a timeout of 0 and for `raise_on_outage`.
         """
@@ -241,11 +252,17 @@ class Election:
         value: bytes | str = b"",
         standby: Callable[[threading.Event], object] | None = None,
     ) -> T:
-        """Campaign and call ``work(term)`` in this thread as the leader. After each loss campaign again.
+        """Call ``work(term)`` in this thread as the leader, and campaign again whenever leadership is lost.
 
-        `work` has to call ``term.check()``. When it returns, `run` returns its result. Its exception propagates, except for
-        LeadershipLost once the term is over. ``standby(stop)`` runs in a thread of its own while this candidate does not lead. It
-        returns when the event ``stop`` is set, and only then `work` begins.
+        Args:
+            work: A function that takes the `Term` and calls ``term.check()`` regularly. Its exceptions
+                propagate, except `LeadershipLost` after the term has ended.
+            value: A value that observers see.
+            standby: A function to run in a separate thread while this candidate waits. It receives a
+                `threading.Event`, and must return when that is set. `work` only starts afterwards.
+
+        Returns:
+            The result of `work`.
         """
         serving = CallingThread()
 
@@ -269,22 +286,31 @@ class Election:
         return serving.until_ended(job)
 
     def observe(self) -> Generator[Sighting, None, None]:
-        """Yield who leads: a Leader, None or UNKNOWN. First as of now, then at each change, the latest only."""
+        """Yield the current leader, and then each change: a `Leader`, None or `UNKNOWN`. Rapid changes are
+        merged.
+        """
         return self._portal.each(self._election.observe)
 
     def leader(self) -> Sighting:
-        """Return who leads now, or UNKNOWN if the engine does not answer within a TTL."""
+        """Return the current `Leader`, None if there is none, or `UNKNOWN` after a TTL without a response."""
         return self._portal.call(self._election.leader())
 
     def resign(self) -> bool:
-        """End this process's leadership in this election, and wait until the block has ended and the member has left. Returns
-        False if there was none. NB the block ends only if it calls ``term.check()``. Called inside the block this raises
-        LeadershipLost."""
+        """Step down, and wait until the campaign's block has ended and the candidate has left the queue.
+
+        The block only notices when it calls ``term.check()``.
+
+        Returns:
+            False if this process was not the leader.
+
+        Raises:
+            LeadershipLost: It was called inside the block.
+        """
         self._election.resign_here()
         return self._portal.call(self._election.resign())
 
     def proclaim(self, value: bytes | str) -> bool:
-        """Show `value` to observers from now on. Returns False if this process is not the leader."""
+        """Change the value that observers see. Returns False if this process is not the leader."""
         return self._portal.call(self._election.proclaim(value))
 
     def candidates(self) -> tuple[Candidate, ...]:
@@ -294,13 +320,16 @@ class Election:
     def handover(
         self, to: str | None = None, *, warm_s: Duration = 10.0, drain_s: Duration = 5.0
     ) -> Handover:
-        """See `incumbent.Election.handover`. Call it from another thread than the block's. The block learns of it from
-        ``term.handover_requested`` and ``term.check()``, and leadership moves when the block has ended."""
+        """Transfer leadership to another candidate. See `incumbent.Election.handover`.
+
+        Call this from a thread other than the leader's. The block is notified through
+        ``term.handover_requested`` and ``term.check()``, and leadership moves when it has ended.
+        """
         return self._portal.call(self._election.handover(to, warm_s=warm_s, drain_s=drain_s))
 
     @property
     def operations(self) -> Operations:
-        """What operators do; see `incumbent.Election.operations`."""
+        """Administrative operations, such as pausing and draining. See `incumbent.Election.operations`."""
         return Operations(self._portal, self._election.operations)
 
     def __repr__(self) -> str:

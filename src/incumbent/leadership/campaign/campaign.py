@@ -54,10 +54,11 @@ class Phase(Enum):
 
 
 class Campaign:
-    """``async with`` gives the Term once elected. Used once, entered and left by the same task.
+    """The async context manager that `Election.campaign` returns. It provides the `Term` once elected.
 
-    If the term ends before the body, the body is cancelled and the ``async with`` raises LeadershipLost. A cancellation that the
-    caller's own code sent stays a cancellation.
+    It can be used once, and the same task must enter and exit it. If the term ends before the block does, the
+    block is cancelled and the ``async with`` statement raises `LeadershipLost`. A cancellation from your own
+    code propagates as usual.
     """
 
     def __init__(

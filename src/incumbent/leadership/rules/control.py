@@ -20,46 +20,60 @@ REASON_CHARS_MAX: Final = 200
 
 
 class Paused(msgspec.Struct, frozen=True, omit_defaults=True):
-    """No candidate begins to lead. A leader goes on."""
+    """The details of a pause. No new term starts during a pause, but the current leader continues."""
 
     by: str = ""
-    why: str = ""  # the reason, under the name that is stored and printed
-    at_ms: int = 0  # by the operator's wall clock, for people
+    """Who paused the election."""
+    why: str = ""
+    """The reason that they gave."""
+    at_ms: int = 0
+    """When it was paused, in milliseconds since 1970 on the operator's clock."""
 
 
 class Successor(msgspec.Struct, frozen=True):
-    """The member that is to lead next. Candidates in front of it make room. Void once that member has left."""
+    """The member that was chosen to lead next. Candidates in front of it yield. It is ignored once the member
+    leaves.
+    """
 
     id: str
     order: int
     candidate: str
-    handover: str  # the id of the hand-over for which it has to warm up; "" = none, by `anoint`
+    handover: str
+    """The ID of the handover to warm up for, or an empty string after `Operations.anoint`."""
 
 
 class LeaderRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A request to the member that leads. Void once that member has left."""
+    """An operator's request to the current leader. It is ignored once that member leaves."""
 
     id: str
     order: int
-    verb: str  # "resign", "evict" or "handover"
-    request: str  # the request's id, for the reply
-    to: str = ""  # of a hand-over: the successor; "" = the most preferred
+    verb: str
+    """One of ``"resign"``, ``"evict"`` and ``"handover"``."""
+    request: str
+    """The request's ID, which the reply repeats."""
+    to: str = ""
+    """The successor in a handover. An empty string selects the most preferred candidate."""
     warm_s: float = 0.0
     drain_s: float = 0.0
-    reason: str = ""  # of an eviction: one of EVICTIONS; "" = evicted
+    reason: str = ""
+    """The reason for an eviction. An empty string means ``"evicted"``."""
 
 
 class LeaderReply(msgspec.Struct, frozen=True, omit_defaults=True):
     """The leader's reply to a request."""
 
     request: str
-    refused: str = ""  # the ResultCode if it was refused
+    refused: str = ""
+    """The `ResultCode` if the request was rejected."""
     candidate: str = ""
 
 
 class Control(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The operators' settings for an election, as returned by `Operations.control`."""
+
     paused: Paused | None = None
-    drained: tuple[str, ...] = ()  # candidates by name, sorted
+    drained: tuple[str, ...] = ()
+    """The names of the drained candidates, sorted."""
     successor: Successor | None = None
     ask: LeaderRequest | None = None
     answer: LeaderReply | None = None

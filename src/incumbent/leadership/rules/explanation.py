@@ -13,7 +13,7 @@ from incumbent.leadership.rules.preference import DecisionReason, QueueEntry, na
 
 
 class StatementCode(StrEnum):
-    """What can be said about an election. The values are stable."""
+    """The `code` of a `Statement`. The values are stable, and are explained under :ref:`statement-codes`."""
 
     LEADS = "leads"  # there is a leader
     STARTING = "starting"  # a candidate is first and has not written yet that it leads
@@ -34,8 +34,12 @@ class StatementCode(StrEnum):
 
 
 class Statement(NamedTuple):
+    """One part of the explanation that `Operations.why` returns."""
+
     code: StatementCode
+    """A stable code for programs."""
     text: str
+    """A sentence for people."""
 
 
 def explain(

@@ -36,15 +36,18 @@ WRITTEN_BY_SUCCESSOR: Final = (NOT_KNOWN, PROCESS_DIED, LEASE_EXPIRED)
 
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One leadership."""
+    """One term in an election's history. Times are wall-clock milliseconds since 1970, for display only."""
 
     token: int
     candidate: str
     began_ms: int
-    ended_ms: int | None = None  # None: it leads, or no successor has noticed its end yet
+    ended_ms: int | None = None
+    """When the term ended. None if it continues, or no successor has noticed its end yet."""
     reason: str | None = None
-    gap_ms: int | None = None  # the time without a leader before it; None if the former end is not known
-    process: str | None = None  # identifies the leader's process to a successor, while the record is open
+    gap_ms: int | None = None
+    """The time without a leader before this term. None if the end of the previous term is unknown."""
+    process: str | None = None
+    """Identifies the leader's process to its successor, until the record is closed."""
 
 
 _encoder: Final = msgspec.json.Encoder()

@@ -18,12 +18,14 @@ class Leader:
     """The leader, as an observer sees it."""
 
     candidate: str
-    token: int  # 0: another library's candidate, which has no token here
-    value: bytes = b""  # given to campaign(value=…) or proclaim(…)
+    token: int
+    """The fencing token, or 0 for another library's candidate that has none."""
+    value: bytes = b""
+    """The value passed to `Election.campaign` or `Election.proclaim`."""
 
 
 class Unknown(Enum):
-    """There is no contact, so this process does not know who leads. Not the same as None, which means: there is no leader."""
+    """The type of `UNKNOWN`."""
 
     UNKNOWN = "unknown"
 
@@ -32,28 +34,38 @@ class Unknown(Enum):
 
 
 UNKNOWN: Final = Unknown.UNKNOWN
+"""Means that the engine is unreachable, so the leader is unknown. None, in contrast, means that there is no
+leader.
+
+Both are falsy, so test with ``is UNKNOWN``.
+"""
 
 Sighting: TypeAlias = Leader | Unknown | None
+"""The result of `Election.leader`: a `Leader`, None or `UNKNOWN`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Candidate:
-    """One member of the queue."""
+    """One candidate in an election's queue."""
 
     candidate: str
-    position: int  # 1 is the first of the queue
+    position: int
+    """The position in the queue, starting at 1."""
     leads: bool
     priority: int
-    eligible: bool  # by its own `eligible`
-    drained: bool  # by an operator
-    ours: bool  # False: of another library, which obeys no request
+    eligible: bool
+    """The result of the candidate's own `Preference.eligible` function."""
+    drained: bool
+    """Whether an operator has drained it."""
+    ours: bool
+    """False for another library's candidate, which ignores operators' requests."""
     value: bytes
     tags: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ElectionStatus:
-    """An election at one moment."""
+    """A snapshot of an election, as returned by `Operations.present`."""
 
     leader: Leader | None
     candidates: tuple[Candidate, ...]

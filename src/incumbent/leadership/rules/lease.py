@@ -38,17 +38,22 @@ LATE_PARTS: Final = 10
 
 
 class State(StrEnum):
-    """The state of one candidacy."""
+    """The state of a candidate, as returned by `Term.state`."""
 
-    OUT = "out"  # not in the queue, not leading
-    WAITING = "waiting"  # in the queue, not known to be first
-    HELD = "held"  # leading, renewed in time
-    JEOPARDY = "jeopardy"  # leading; a renewal is overdue and the deadline is near
-    LOST = "lost"  # no longer leading; the body may still be ending, so the member is still in the queue
+    OUT = "out"
+    """Not in the queue."""
+    WAITING = "waiting"
+    """In the queue, but not known to be first."""
+    HELD = "held"
+    """Leading, and renewing on time."""
+    JEOPARDY = "jeopardy"
+    """Still leading, but a renewal is overdue and the deadline is near."""
+    LOST = "lost"
+    """No longer leading, but still in the queue while the work stops."""
 
 
 class Reason(StrEnum):
-    """Why a term ended. The values are stable: they are stored in histories and logs."""
+    """Why a term ended. The values are stable, and are explained under :ref:`reason-codes`."""
 
     RESIGNED = "resigned"  # the program or an operator asked the leader to stop
     BODY_ENDED = "body_ended"  # the leader's work returned, or raised

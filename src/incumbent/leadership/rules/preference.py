@@ -35,17 +35,22 @@ never leads could leave the election without a leader."""
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Preference:
-    """By which rules a candidate is preferred. The defaults prefer none.
+    """Rules for which candidate should lead. With the defaults, no candidate is preferred.
 
-    - `priority`: of the eligible candidates, the one with the highest leads next.
-    - `eligible`: called on the event loop before each election; must not block. False: this candidate does not lead for now. A
-      leader goes on.
-    - `preempt_delay`: seconds after which this leader makes room for a higher priority; None: never. Use the same value for all
-      candidates.
-    - `stickiness`: a priority must be higher by more than this to replace this leader.
-    - `warm_up`: awaited before this candidate takes over by a hand-over, while the leader still works. If it fails or takes too
-      long, the leader stays.
-    - `tags`: texts for observers, such as zone or version.
+    Args:
+        priority: Of the eligible candidates, the one with the highest priority leads next.
+        eligible: A function that returns whether this candidate can currently become the leader. It is called
+            on the event loop before each election, and must not block. It doesn't end a running term.
+        preempt_delay: The seconds after which this leader yields to a candidate with a higher priority, or
+            None to never yield. Use the same value for all candidates.
+        stickiness: Another candidate's priority must exceed this leader's by more than this amount to replace
+            it.
+        warm_up: An async function that is awaited before this candidate takes over in a handover, while the
+            old leader still works. If it fails or times out, the old leader continues.
+        tags: Labels that observers see, such as a zone or version.
+
+    Raises:
+        InvalidInput: A number is out of range, or a tag is not a string.
     """
 
     priority: int = 0

@@ -30,10 +30,14 @@ TIME_S_MAX: Final = 253_402_214_400.0
 class ScheduledJob:
     """The last run of one scheduled job. Times are milliseconds since 1970, and None means unknown."""
 
-    name: str  # the job's id in Celery beat or APScheduler, otherwise ""
-    last_run_ms: int | None  # when the last run was due; None if the job has not run yet
-    host: str | None  # the candidate that started it
+    name: str
+    """The job's ID in Celery beat or APScheduler, and otherwise an empty string."""
+    last_run_ms: int | None
+    """When the last run was due, or None if the job has not run yet."""
+    host: str | None
+    """The candidate that started the last run."""
     next_run_ms: int | None
+    """When the next run is due."""
     overdue: bool | None
 
 

@@ -53,14 +53,22 @@ _OFTEN_EMPTY: Final = (ElectionKind.LOCK, ElectionKind.SEMAPHORE, ElectionKind.M
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ElectionSummary:
-    """One election at one moment. Times are wall-clock milliseconds since 1970."""
+    """A snapshot of one election, as returned by `Cluster.elections`."""
 
-    name: str  # as given to `Cluster.election`, so the lock "a" is "lock/a"
+    name: str
+    """The full name. For example, the lock ``a`` is ``lock/a``."""
     kind: ElectionKind
-    leader: str | None  # a membership has none
-    token: int | None  # 0 if the leader is another library's candidate
-    since_ms: int | None  # when this term began, or without a leader when the last one ended; None if unknown
-    candidates: tuple[str, ...]  # in queue order, including the leader
+    leader: str | None
+    """The leader's name, or None. A membership never has a leader."""
+    token: int | None
+    """The leader's token, or 0 if it is another library's candidate."""
+    since_ms: int | None
+    """When the current term began or, without a leader, when the last one ended.
+
+    This is in wall-clock milliseconds since 1970, or None if unknown.
+    """
+    candidates: tuple[str, ...]
+    """The candidates' names in queue order, including the leader."""
     paused: Paused | None
     problem: Statement | None
     jobs: tuple[ScheduledJob, ...] = ()

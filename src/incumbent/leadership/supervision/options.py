@@ -18,8 +18,11 @@ PROBE_PARTS: Final = 3
 """A health check is made, and has to answer, every TTL/3, unless other times are given."""
 
 Healthy: TypeAlias = Callable[[], object]
-"""A true value: healthy. A false value, None or an error: not healthy. An async function runs on the event loop, any other on a
-thread of its own."""
+"""The type of an election's `healthy` check.
+
+A true result means healthy. A false result, None or an exception means unhealthy. An async function runs on
+the event loop, and any other function in a separate thread.
+"""
 
 
 class OnStuck(StrEnum):
@@ -31,13 +34,18 @@ class OnStuck(StrEnum):
 
 
 class WorkEnder(Protocol):
-    """Another process, which ends the leader's work at the latest deadline that it was told for a key."""
+    """An `on_stuck` handler that stops the leader's work from another process, as ``incumbent run`` does.
+
+    It receives each deadline in advance, and stops the work when the latest deadline for a key passes.
+    """
 
     def hold(self, key: int, deadline_ns: int) -> None:
-        """Replace the deadline of `key`, a time of CLOCK_BOOTTIME. From any thread."""
+        """Set the deadline for `key`, as a ``CLOCK_BOOTTIME`` value. This can be called from any thread."""
         ...
 
-    def release(self, key: int) -> None: ...
+    def release(self, key: int) -> None:
+        """Cancel the deadline for `key`."""
+        ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -65,6 +65,10 @@ def tell_here(listener: Listener, event: TermEvent) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Environment:
+    """The clock, timers and randomness that elections use. Tests can pass their own as
+    ``connect(world=...)``.
+    """
+
     clock: Clock
     deadlines: Alarm
     rng: Random

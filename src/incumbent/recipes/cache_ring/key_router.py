@@ -1,14 +1,4 @@
-"""Finds the node for a key of a cache ring, and asks again while keys move. Its views come from the nodes: clients need no engine.
-
-    router = KeyRouter(["10.0.0.7:9000", "10.0.0.8:9000"])     # some of the nodes
-    value = await router.ask(key, request)
-
-`request(address, epoch)` is yours. It sends your request with the epoch to the node at this address, gives the answer, and raises:
-
-- NotOwner with the `view` of the node's own NotOwner, if the node refused. Another node is asked.
-- OSError, if the node cannot be reached or does not answer in time. The request may be sent again.
-- For a write that was sent and not answered: another error, such as OutcomeUnknown. The caller of `ask` gets it.
-"""
+"""Routes a client's requests to the nodes of a cache ring, and retries while keys move."""
 
 from __future__ import annotations
 
@@ -31,7 +21,19 @@ FORGOTTEN_S: Final = 10.0
 
 
 class KeyRouter:
-    """What a client knows of a cache. `addresses`: of some nodes, as they gave them to CacheRing. Raises InvalidInput."""
+    """A client for `CacheRing` that finds the owner of each key.
+
+    It learns the view from the nodes, so clients don't need access to the engine::
+
+        router = KeyRouter(["10.0.0.7:9000", "10.0.0.8:9000"])
+        value = await router.ask(key, request)
+
+    Args:
+        addresses: The addresses of one or more nodes, as passed to `CacheRing`.
+
+    Raises:
+        InvalidInput: There is no address, or one is empty.
+    """
 
     def __init__(self, addresses: Iterable[str]) -> None:
         self._first = tuple(addresses)
@@ -41,7 +43,19 @@ class KeyRouter:
         self._turn = 0
 
     async def ask(self, key: bytes, request: Callable[[str, int], Awaitable[T]]) -> T:
-        """The answer of the node that has `key`. Waits for as long as there is none: put `asyncio.timeout` around it to give up earlier."""
+        """Call ``request(address, epoch)`` for the owner of `key`, and return its result.
+
+        This retries for as long as there is no owner. Use `asyncio.timeout` to set a limit.
+
+        `request` is your own function. It sends the request and the epoch to the node at `address`, and
+        returns the response. It reports failures by raising:
+
+        - `NotOwner`, with the `view` from the node's own `NotOwner`, if the node rejected the request. The
+          router tries another node.
+        - `OSError` if the node is unreachable or timed out. The router may send the request again.
+        - Any other error, such as `OutcomeUnknown`, for a write that was sent but got no response. It
+          propagates to the caller.
+        """
         clock = asyncio.get_running_loop().time
         backoff, forgotten = Backoff(min_s=PAUSE_S, max_s=PAUSE_S_MAX), clock() + FORGOTTEN_S
         ask_owner = True
@@ -65,7 +79,11 @@ class KeyRouter:
                 self.view, forgotten = SlotView(), clock() + FORGOTTEN_S
 
     def learn(self, view: bytes) -> bool:
-        """Take the view of a node, if it is newer. Returns whether it is. Raises InvalidInput if it is no view."""
+        """Adopt an encoded view from a node if it is newer than the current one, and return whether it was.
+
+        Raises:
+            InvalidInput: `view` is not an encoded view.
+        """
         if not view:
             raise InvalidInput(
                 "view", "is missing", "raise NotOwner with the view that the node's own NotOwner had"

@@ -1,15 +1,4 @@
-"""A cache whose keys are shared out by an elected coordinator: each key is served by one node, or for a moment by none.
-
-    ring = CacheRing(cluster, "sessions", node="a", address="10.0.0.7:9000")
-    async with ring.join():
-        ...
-        slot = await ring.admit(key, epoch)     # raises NotOwner, which says where to ask
-        value = await look_up(key)
-        slot.check()                            # after each wait, before the answer
-
-A node serves a slot while the newest view that it knows gives it the slot, and its own lease holds. So a node that is cut off stops before
-another one may begin.
-"""
+"""A cache node that serves the keys which an elected coordinator assigns to it."""
 
 from __future__ import annotations
 
@@ -61,28 +50,54 @@ class _Said(msgspec.Struct, frozen=True, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class ServedSlot:
-    """This node serves the slot now. `epoch` changes when it lost the slot in between: values that were kept under another epoch, or read
-    from behind the cache since then, are void."""
+    """A slot that this node is serving, as returned by `CacheRing.admit` and `CacheRing.serve`."""
 
     ring: CacheRing
     key: bytes
     number: int
+    """The slot's number."""
     epoch: int
+    """Changes if the node loses the slot and gets it back.
+
+    Discard values that you cached, or began to load from the backing store, under another epoch.
+    """
 
     def check(self) -> None:
-        """Raises NotOwner when this node does not serve the slot any more, or does so again."""
+        """Check that this node has served the slot without interruption.
+
+        Call this after every ``await``, before you respond to a request.
+
+        Raises:
+            NotOwner: The node has lost the slot, even if it has got it back since.
+        """
         if self.ring.serve(self.key).epoch != self.epoch:
             raise self.ring.refusal(self.key)
 
 
 class CacheRing:
-    """One node of the cache called `name`.
+    """One node of a sharded cache in which a key never has two owners.
 
-    - `node`: its name; `address`: where clients reach it, for them to read.
-    - `weight`: its share of the keys beside the weights of the others.
-    - `zone`: further copies of a key (`view.copies`) go to nodes of other zones first.
+    Keys are hashed into slots, and an elected coordinator assigns the slots to nodes. A node serves a slot
+    only while its latest view assigns the slot to it and its lease is valid. A partitioned node therefore
+    stops before another one starts, and a key can briefly have no owner. For example::
 
-    Raises InvalidInput.
+        ring = CacheRing(cluster, "sessions", node="a", address="10.0.0.7:9000")
+        async with ring.join():
+            ...
+            slot = await ring.admit(key, epoch)  # raises NotOwner, which names the owner
+            value = await look_up(key)
+            slot.check()  # after every await, before responding
+
+    Args:
+        cluster: The cluster object from `incumbent.connect`.
+        name: The name of the cache, shared by all its nodes.
+        node: This node's name.
+        address: Where clients reach this node. It is only published, not bound.
+        weight: This node's share of the keys relative to the other nodes, from 1 to 1,000.
+        zone: This node's availability zone. `SlotView.copies` prefers nodes in other zones.
+
+    Raises:
+        InvalidInput: `weight` is out of range, or the names and address are too long for the engine.
     """
 
     def __init__(
@@ -95,7 +110,7 @@ class CacheRing:
         check_cell("address", needed, cluster.guarantees, "give a shorter one, and shorter names")
         self.address = address
         self.view = SlotView()
-        """The newest that this node knows."""
+        """The newest view that this node has seen."""
         self._context = context_of(cluster)
         self._election = cluster.election(name, candidate=node, fenced=True)
         self._group = cluster.election(f"membership/{name}", candidate=node).name
@@ -108,7 +123,7 @@ class CacheRing:
 
     @asynccontextmanager
     async def join(self) -> AsyncGenerator[None, None]:
-        """Be a node of the cache while the block runs, and its coordinator when elected."""
+        """Take part as a node during the ``async with`` block, and act as the coordinator when elected."""
         self._member = LastingMember(self._context, self._group, self._value())
         tasks = []
         try:
@@ -128,21 +143,30 @@ class CacheRing:
             self._member = None
 
     def serve(self, key: bytes) -> ServedSlot:
-        """The key's slot, which this node serves at this moment. Raises NotOwner, which says where to ask."""
+        """Return the slot of `key` if this node currently serves it.
+
+        Raises:
+            NotOwner: This node doesn't serve the key. The error has the owner's address.
+        """
         slot = slot_of(key)
         if self.view.serves(slot, self._here):
             return ServedSlot(self, key, slot, self.view.owners[slot].epoch)
         raise self.refusal(key)
 
     def epoch_of(self, slot: int) -> int | None:
-        """The epoch in which this node serves the slot now, or None. For programs that map keys to slots
-        themselves. Raises InvalidInput."""
+        """Return the epoch in which this node serves `slot`, or None if it doesn't.
+
+        Use this if you map keys to slots yourself.
+
+        Raises:
+            InvalidInput: `slot` is not between 0 and 4095.
+        """
         if not 0 <= slot < SLOTS:
             raise InvalidInput("slot", f"is {slot}", f"pass 0 to {SLOTS - 1}")
         return self.view.owners[slot].epoch if self.view.serves(slot, self._here) else None
 
     def refusal(self, key: bytes, *, behind: bool = False) -> NotOwner:
-        """The error that tells a client where to ask, with the view of this node."""
+        """Return a `NotOwner` error that redirects a client to the key's owner, with this node's view."""
         if self._encoded[0] is not self.view:
             self._encoded = (self.view, encode_slots(self.view))
         owner = self.view.asked(key)
@@ -150,9 +174,15 @@ class CacheRing:
         return NotOwner(key, address, self.view.at(key).epoch, behind=behind, view=self._encoded[1])
 
     async def admit(self, key: bytes, epoch: int) -> ServedSlot:
-        """As `serve`, for a request of a client whose view gives the key's slot this epoch. Waits for a slot that is moving to this node.
+        """Like `serve`, but also check the client's epoch, and wait briefly for a slot that is moving here.
 
-        Raises NotOwner for an older epoch, so that the client takes the new view, and for a newer one that this node does not see in time.
+        Args:
+            key: The requested key.
+            epoch: The epoch of the key's slot in the client's view.
+
+        Raises:
+            NotOwner: This node doesn't serve the key, the client's view is out of date, or the client has a
+                newer view that this node didn't receive in time.
         """
         slot = slot_of(key)
         if self._awaits(slot, epoch):
@@ -174,7 +204,7 @@ class CacheRing:
         return "" if self._member is None else self._member.id
 
     def views(self) -> AsyncGenerator[SlotView, None]:
-        """Yields the view as it is now, if there is one, and then each newer one. For nodes and clients alike."""
+        """Yield the current view, if there is one, and then each newer one. Clients can use this too."""
         return self._cell.values()
 
     def _report(self, task: asyncio.Task[None]) -> None:

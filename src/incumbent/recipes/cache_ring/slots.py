@@ -34,49 +34,62 @@ def slot_of(key: bytes) -> int:
 
 
 class SlotNode(msgspec.Struct, frozen=True, array_like=True):
-    """A node as it joined. A node that lost its session and joined again is another one."""
+    """A node of a cache ring. A node that loses its session and rejoins is treated as a new one."""
 
-    id: str  # of this membership
+    id: str
+    """The ID of the node's current membership."""
     name: str
     address: str = ""
-    weight: int = 1  # its share of the slots, beside those of the others
+    weight: int = 1
+    """The node's share of the slots, relative to the other nodes."""
     zone: str = ""
 
 
 class SlotOwner(msgspec.Struct, frozen=True, array_like=True):
-    node: str  # its id; "" for none
-    epoch: int  # the version of the view that made it the owner
-    next: str = ""  # the id of the node that the slot moves to
-    asked: int = 0  # the version of the view that asked for the move
+    """The owner of one slot, and any move that is in progress."""
+
+    node: str
+    """The owner's ID, or an empty string if there is none."""
+    epoch: int
+    """The version of the view that made it the owner."""
+    next: str = ""
+    """The ID of the node that the slot is moving to."""
+    asked: int = 0
+    """The version of the view that started the move."""
 
 
 class SlotView(msgspec.Struct, frozen=True, kw_only=True):
-    """All slots at one version. A higher version replaces a lower one, also after the engine was restored from a backup."""
+    """The owners of all slots at one version.
+
+    A higher version always replaces a lower one, even after the engine is restored from a backup.
+    """
 
     version: int = 0
     nodes: dict[str, SlotNode] = {}
     owners: tuple[SlotOwner, ...] = (SlotOwner("", 0),) * SLOTS
 
     def at(self, key: bytes) -> SlotOwner:
-        """Who owns the key's slot. Send its `epoch` with every request."""
+        """Return the owner of the key's slot. Send its `epoch` with every request."""
         return self.owners[slot_of(key)]
 
     def owner(self, key: bytes) -> SlotNode | None:
-        """The node that has `key`. None: there is no node."""
+        """Return the node that owns `key`, or None if there are no nodes."""
         return self.nodes.get(self.at(key).node)
 
     def asked(self, key: bytes) -> SlotNode | None:
-        """The node to ask for `key`: its owner, or the next one while the slot moves."""
+        """Return the node to send a request for `key` to: its owner, or the next owner if the slot is moving."""
         one = self.at(key)
         return self.nodes.get(one.next or one.node)
 
     def serves(self, slot: int, node: str) -> bool:
-        """Whether the node with this id may answer for the slot, if its lease holds."""
+        """Return whether the node with the ID `node` may serve the slot, provided that its lease is valid."""
         one = self.owners[slot]
         return node != "" and one.node == node and not one.next
 
     def copies(self, key: bytes, count: int) -> tuple[SlotNode, ...]:
-        """The owner, then nodes for further copies: those of other zones first."""
+        """Return up to `count` nodes for copies of `key`: the owner first, then preferably nodes in other
+        zones.
+        """
         first = self.owner(key)
         if first is None:
             return ()

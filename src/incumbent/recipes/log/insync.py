@@ -22,17 +22,27 @@ ProcessId: TypeAlias = str
 
 
 class InSyncSet(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`eligible`: replicas that left the set while fewer than `minimum` remained. The commit point has stood still since, so they have
-    every committed record, and may lead. A set that is large enough again makes them ordinary followers."""
+    """The leader of a replicated log, and the replicas that have every committed record."""
 
     format: int = FORMAT
-    history: int = 1  # rises by force alone: acknowledged records may have been lost
-    epoch: int = 0  # the fencing token of the leader
+    history: int = 1
+    """Increases only when a replica is forced to lead, so acknowledged records may have been lost."""
+    epoch: int = 0
+    """The leader's fencing token."""
     leader: str = ""
-    address: str = ""  # where the leader listens, as host:port
+    """The leader's name, or an empty string if there is none."""
+    address: str = ""
+    """Where the leader listens, as ``host:port``."""
     minimum: int = 1
+    """The number of in-sync replicas needed to commit a record."""
     in_sync: dict[str, ProcessId] = {}
+    """Maps the name of each in-sync replica to the ID of its process or disk."""
     eligible: dict[str, ProcessId] = {}
+    """Replicas that left the set while fewer than `minimum` remained.
+
+    Nothing has been committed since, so they have every committed record and can lead. They become ordinary
+    followers when the set is large enough again.
+    """
 
     def without(self, name: str) -> Self:
         """The replica called `name` does not count any more."""

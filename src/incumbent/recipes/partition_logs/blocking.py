@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 class PartitionClient:
-    """See `incumbent.recipes.partition_logs.PartitionClient`. Use it as a context manager. Thread-safe."""
+    """A thread-safe `incumbent.recipes.PartitionClient`, with the same arguments. Use it in a ``with`` block."""
 
     def __init__(
         self,
@@ -43,11 +43,19 @@ class PartitionClient:
                 portal.close()
 
     def partitions(self, *, timeout: Duration | None = None) -> int:
-        """The number of partitions. Raises TimeoutError if no node responds in time."""
+        """Return the number of partitions.
+
+        Raises:
+            TimeoutError: No node responded within `timeout`.
+        """
         return self._call(self._inner.partitions, timeout)
 
     def ask(self, partition: int, request: bytes, *, timeout: Duration | None = None) -> bytes:
-        """The leader's response. Raises OutcomeUnknown after `timeout`: the request may have been executed."""
+        """Send a request to the partition's leader and return its response.
+
+        Raises:
+            OutcomeUnknown: There was no response within `timeout`. The request may have been executed.
+        """
         try:
             return self._call(lambda: self._inner.ask(partition, request), timeout)
         except TimeoutError as error:

@@ -50,10 +50,22 @@ class AskedRequest:
 
 
 class PartitionClient:
-    """A client of the partitions called `name`. Use it as an async context manager.
+    """A client for `PartitionLogs` that sends each request to the partition's current leader.
 
-    `addresses` lists one or more nodes; the client learns of the others. With `node_names`, it only talks to
-    servers whose certificate has a DNS name that matches one of these patterns.
+    Use it as an async context manager::
+
+        async with PartitionClient("orders", ["127.0.0.1:7001"]) as client:
+            response = await client.ask(3, b"...")
+
+    Args:
+        name: The name passed to `PartitionLogs`.
+        addresses: The ``host:port`` of one or more nodes. The client discovers the others.
+        tls: Certificates for mutual TLS.
+        node_names: If set, only connect to servers whose certificate has a DNS name that matches one of these
+            patterns.
+
+    Raises:
+        InvalidInput: An address or TLS setting is invalid.
     """
 
     def __init__(
@@ -66,7 +78,7 @@ class PartitionClient:
     ) -> None:
         """Raises InvalidInput."""
         self.table = PartitionTable()
-        """The newest that this client knows."""
+        """The newest partition table that this client has seen."""
         self._name = name
         self._first = tuple(addresses)
         self._failures = ConnectFailures(address_of("addresses", address) for address in self._first)
@@ -95,7 +107,11 @@ class PartitionClient:
                 asked.answer.set_exception(OutcomeUnknown("the client was closed before the answer came"))
 
     async def partitions(self) -> int:
-        """How many there are. Waits until a node has said so. Raises InvalidInput like `ask`."""
+        """Return the number of partitions, waiting until a node has reported it.
+
+        Raises:
+            InvalidInput: The nodes reject this client's name or TLS settings.
+        """
         while not self.table.version:
             if (error := self._permanent_error()) is not None:
                 raise error
@@ -103,11 +119,17 @@ class PartitionClient:
         return self.table.rules.partitions
 
     async def ask(self, partition: int, request: bytes) -> bytes:
-        """The answer of the partition's leader. The request is sent until there is one, so more than one leader may do it: set a timeout, and
-        let the request say what it appends. Those of one client reach a leader in the order in which they were made.
+        """Send a request to the partition's leader and return its response.
 
-        Raises InvalidInput if the request is invalid or too large, or the nodes reject this client's name or
-        TLS settings; Compacted if it reads deleted records; OutcomeUnknown if the leader's program failed.
+        The request is retried until there is a response, so set a timeout. More than one leader may execute
+        it, so include an ID that lets the service detect duplicates. One client's requests reach a leader in
+        the order in which they were made.
+
+        Raises:
+            InvalidInput: The request is invalid or too large, or the nodes reject this client's name or TLS
+                settings.
+            Compacted: The request reads records that have been deleted.
+            OutcomeUnknown: The service failed while handling the request.
         """
         if not issubclass(type(partition), int) or abs(partition) > PARTITIONS_MAX:
             raise InvalidInput("partition", f"is {partition!r}", "pass the number of a partition")

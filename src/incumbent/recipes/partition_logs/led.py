@@ -21,14 +21,24 @@ READ_WAIT_S: Final = 0.5
 
 
 class CommittedRecords(NamedTuple):
-    """`next`: the offset to read from afterwards. Offsets rise, with a gap where an epoch began or `truncate` was called."""
+    """The result of `LedPartition.read`."""
 
-    records: list[tuple[int, bytes]]  # offset, record
+    records: list[tuple[int, bytes]]
+    """Pairs of offset and record. Offsets increase, with a gap where an epoch began or `truncate` was called."""
     next: int
+    """The offset to pass to the next read."""
 
 
 class LedPartition:
-    """Ends with its epoch: then `append` raises, and another object stands for the next epoch that this node leads."""
+    """The log of a partition that this node leads. A `PartitionService` reads and appends through it.
+
+    The object is valid for one epoch, after which `append` raises. If this node leads the partition again, it
+    gets a new object.
+
+    Attributes:
+        number: The partition's number.
+        epoch: The epoch in which this node leads it.
+    """
 
     def __init__(
         self, number: int, leader: LogLeader, local: LocalLog, appended: Callable[[int], None]
@@ -58,13 +68,18 @@ class LedPartition:
 
     @property
     def committed(self) -> int:
-        """All records below are on the disks of the in-sync replicas, and will never change."""
+        """The offset below which all records are on the in-sync replicas' disks and will never change."""
         return self._local.committed
 
     async def append(self, records: Sequence[bytes]) -> int:
-        """Append them at once, and return the offset of the first when they are committed. The offsets of the others follow.
+        """Append records at consecutive offsets, and wait until they are committed.
 
-        Raises OutcomeUnknown when another epoch began before that; InvalidInput.
+        Returns:
+            The offset of the first record.
+
+        Raises:
+            InvalidInput: A record is empty or larger than 1 MiB.
+            OutcomeUnknown: Another epoch began before the records were committed.
         """
         sizes = tuple(map(len, records))
         if sizes and not 0 < min(sizes) <= max(sizes) <= PARTITION_RECORD_BYTES_MAX:
@@ -79,9 +94,11 @@ class LedPartition:
         return first
 
     async def truncate(self, offset: int) -> None:
-        """Delete the records below `offset`. Returns when that is durable on the in-sync replicas.
+        """Delete the records below `offset`, and wait until that is durable on the in-sync replicas.
 
-        Raises InvalidInput if `offset` is beyond `end`; OutcomeUnknown if another epoch began meanwhile.
+        Raises:
+            InvalidInput: `offset` is beyond `end`.
+            OutcomeUnknown: Another epoch began during the call.
         """
         if type(offset) is not int or not 0 <= offset <= self.end:
             raise InvalidInput("offset", f"is {offset!r}", f"pass an integer from 0 to {self.end}")
@@ -96,7 +113,11 @@ class LedPartition:
         await self.until_committed(self.end)
 
     async def until_committed(self, end: int) -> None:
-        """Wait until all records below `end` are. Raises OutcomeUnknown when another epoch began before that."""
+        """Wait until all records below `end` are committed.
+
+        Raises:
+            OutcomeUnknown: Another epoch began first.
+        """
         self._check()
         if end > self.committed:
             future = asyncio.get_running_loop().create_future()
@@ -104,9 +125,10 @@ class LedPartition:
             await future
 
     async def read(self, offset: int, *, wait: float = READ_WAIT_S) -> CommittedRecords:
-        """Committed records from `offset` on. If there are none, wait this many seconds for the first one.
+        """Return committed records from `offset` on. If there are none, wait up to `wait` seconds for one.
 
-        Raises Compacted if `offset` is below `start`.
+        Raises:
+            Compacted: `offset` is below `start`.
         """
         if offset >= self.committed and wait:
             if self._moved is None:
@@ -182,12 +204,12 @@ class LedPartition:
 
 
 class PartitionService(Protocol):
-    """Answers the clients of one partition. A program makes one at the beginning of each epoch that a node leads.
+    """Your request handler for one partition. A new one is created for each epoch in which a node leads it.
 
-    A request whose answer was lost is sent again, also to the next leader. So a request that appends says what it appends in a way that
-    shows whether it is there already.
+    If a response is lost, the client sends the request again, possibly to the next leader. A request that
+    appends should therefore carry an ID, so that you can check whether its records already exist.
     """
 
     async def answer(self, request: bytes) -> bytes:
-        """Raises InvalidInput for a request that is wrong."""
+        """Handle one request and return the response. Raise `InvalidInput` to reject it."""
         ...

@@ -61,20 +61,41 @@ ROLES_S: Final = 0.003
 
 
 class PartitionLogs:
-    """One node of the partitions called `name`. Run `serve` in each of the processes.
+    """One node of a set of partitioned, replicated logs.
 
-    - `node`: this node's name; it keeps its `directory`, which no other node may have.
-    - `listen`: where it takes connections of clients and of the other nodes, as ``host:port``. `address`: where they reach it, if elsewhere.
-    - `partitions`, `replicas`, `minimum`: how many there are, how many nodes have a copy of each, and how many of these must store a record
-      before it counts. All nodes give the same, and they stay.
-    - `patience`: how long a replica that is connected and silent may hold records back before the others go on without it.
-    - `unclean`: this node may lead partitions although it may lack acknowledged records, when no replica has them all.
-    - `tls`: certificates of one authority, on nodes and clients. Without it `listen` has to be a loopback address, or `insecure` True.
-    - `node_names`: patterns for the DNS names in node certificates, unless `incumbent certificates` made them.
-    - `retention_bytes`, `retention_age`: delete a partition's oldest records once it holds more than this
-      size, or they are older than this. By default all records are kept. Use the same values on all nodes.
+    The library elects a leader for each partition, replicates its records and routes clients to it. You
+    provide a `PartitionService` that handles the requests. Run `serve` in each process::
 
-    Raises InvalidInput.
+        node = PartitionLogs(
+            cluster, "orders", node="a", listen="127.0.0.1:7001", directory="data/a", partitions=12
+        )
+        await node.serve(OrderService)
+
+    Args:
+        cluster: The cluster object from `incumbent.connect`.
+        name: The name of the system, shared by all its nodes and clients.
+        node: This node's name, which must stay the same across restarts.
+        listen: The ``host:port`` to bind, for clients and other nodes.
+        directory: This node's data directory. Nodes must not share one.
+        partitions: The number of partitions, at most 10,000. This value, `replicas` and `minimum` must match
+            on all nodes and cannot be changed.
+        replicas: The number of nodes that store each partition.
+        minimum: The number of replicas that must store a record before it is committed.
+        address: Where clients and other nodes connect, if that differs from `listen`.
+        patience: How long a connected but unresponsive replica can delay commits before the others continue
+            without it.
+        unclean: Allow this node to lead a partition when no replica has all its acknowledged records. This
+            can lose records.
+        tls: Certificates for mutual TLS. Nodes and clients must use the same CA.
+        insecure: Allow a non-loopback `listen` address without TLS.
+        node_names: Patterns for the DNS names in node certificates. Not needed for certificates from
+            ``incumbent certificates``.
+        retention_bytes: Delete a partition's oldest records when it exceeds this size.
+        retention_age: Delete records that are older than this. By default all records are kept. Use the same
+            retention settings on all nodes.
+
+    Raises:
+        InvalidInput: An argument is invalid.
     """
 
     def __init__(
@@ -129,10 +150,16 @@ class PartitionLogs:
         self._listener: StreamListener
 
     async def serve(self, begin: Callable[[LedPartition], PartitionService]) -> None:
-        """Be a node until cancelled. `begin` makes what answers the clients of one partition, for one epoch that this node leads.
+        """Run the node until cancelled.
 
-        Raises what ends a node: StorageFailed, InvalidInput if the others have other rules, StorageCorrupt if
-        the journal is damaged and `replicas` is 1.
+        Args:
+            begin: Creates the service for one partition. It is called again for each epoch in which this node
+                leads the partition.
+
+        Raises:
+            StorageFailed: A write to the disk failed.
+            StorageCorrupt: The journal is damaged and `replicas` is 1.
+            InvalidInput: The other nodes use different values for `partitions`, `replicas` or `minimum`.
         """
         while True:
             try:
@@ -196,7 +223,7 @@ class PartitionLogs:
             )
 
     async def remove(self, node: str) -> None:
-        """Give up a node that never comes back: see `Partitions.remove`. While `serve` runs."""
+        """Remove a node permanently, like `Partitions.remove`. Call this while `serve` is running."""
         await self._partitions.remove(node)
 
     async def drain(self) -> None:
@@ -214,7 +241,7 @@ class PartitionLogs:
         return self._partitions
 
     def status(self) -> PartitionNodeStatus:
-        """A snapshot, taken without I/O. Call it on the node's event loop."""
+        """Return the node's readiness and gauges. This does no I/O. Call it on the node's event loop."""
         if self._health is None or not self._partitions.is_named:
             return PartitionNodeStatus(problem="it has not joined, or has lost its lease")
         table = self._partitions.table

@@ -12,15 +12,24 @@ def _gauge(text: str) -> int:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartitionNodeStatus:
+    """The readiness and gauges of one node, as returned by `PartitionLogs.status`."""
+
     METRIC_PREFIX: ClassVar = "incumbent_partitions"
 
-    problem: str  # why the node is not ready; "" if it is
+    problem: str
+    """Why the node is not ready, or an empty string if it is."""
     led: int = _gauge("partitions that it leads")
+    """The number of partitions that this node leads."""
     out_of_sync: int = _gauge("its partitions in which it is not in sync")
+    """The number of its partitions in which it is not in sync."""
     blocked: int = _gauge("partitions of all nodes that accept no writes")
+    """The number of partitions, on all nodes, that can't accept writes."""
     under_replicated: int = _gauge("partitions of all nodes with a replica that is not in sync")
+    """The number of partitions, on all nodes, that have an out-of-sync replica."""
     lag_records: int = _gauge("committed records that its slowest follower has not acknowledged")
+    """The number of committed records that its slowest follower has not acknowledged."""
 
     @property
     def ready(self) -> bool:
+        """Whether `problem` is empty."""
         return not self.problem

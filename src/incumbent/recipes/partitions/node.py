@@ -1,18 +1,4 @@
-"""Partitions that are each led by one of their in-sync replicas, for programs that copy their data themselves.
-
-    partitions = Partitions(cluster, "orders", node="broker-1", partitions=12, replicas=3, minimum=2)
-    async with partitions.join():
-        async for change in partitions.changes():
-            if change.leads:
-                start_serving(change.partitions, epoch=change.epoch)
-
-What the program does, so that no acknowledged record is lost:
-
-- Send `epoch` with every record. A replica refuses those of an older epoch than it has heard of, because a former leader may go on until it
-  hears of the next one.
-- Acknowledge a record when all of `in_sync` have it, and they are `minimum` or more.
-- A follower that has caught up is asked from then on, and counts towards the minimum when `changes` names it in sync.
-"""
+"""Elects a leader for each partition from its in-sync replicas. The application replicates the data."""
 
 from __future__ import annotations
 
@@ -64,17 +50,46 @@ DRAIN_POLL_S: Final = 1.0
 
 
 class Partitions:
-    """One node of the partitions called `name`.
+    """One node of a partitioned system whose data you replicate yourself.
 
-    - `node`: its name, which it keeps over restarts; `address`: where clients reach it, for them to read.
-    - `partitions`, `replicas`, `minimum`: how many there are, how many nodes have a copy of each, and how many of these must be in sync before
-      a record counts. All nodes give the same, and they stay.
-    - `disk`: names the copies that the node has. Draw another one when it starts with none. By default it never loses them.
-    - `unclean`: this node may lead partitions although it may lack acknowledged records, when no replica has them all.
+    Each partition (or shard) has several replicas, and one of the in-sync replicas is its leader. This class
+    tells each node what to lead and what to follow. To have the library replicate records too, use
+    `PartitionLogs`. For example::
 
-    The engine remembers who is in sync. If it was restored from a backup, or its state was deleted, compare the copies before nodes start.
+        partitions = Partitions(cluster, "orders", node="broker-1", partitions=12, replicas=3, minimum=2)
+        async with partitions.join():
+            async for change in partitions.changes():
+                if change.leads:
+                    start_serving(change.partitions, epoch=change.epoch)
 
-    Raises InvalidInput.
+    To avoid losing acknowledged records, your replication must follow three rules:
+
+    - Send the epoch with every record, and reject records from an older epoch than the newest one seen. A
+      former leader can keep writing until it learns of its successor.
+    - Acknowledge a record only when every replica in `in_sync` has it, and there are at least `minimum` of
+      them.
+    - Once a follower has caught up, wait for it on every later record. It counts towards the minimum when
+      `changes` lists it as in sync.
+
+    The engine stores which replicas are in sync. If it is restored from a backup or its state is deleted,
+    compare the replicas' data before you start the nodes.
+
+    Args:
+        cluster: The cluster object from `incumbent.connect`.
+        name: The name of the system, shared by all its nodes.
+        node: This node's name, which must stay the same across restarts.
+        partitions: The number of partitions. This value, `replicas` and `minimum` must match on all nodes and
+            cannot be changed.
+        replicas: The number of nodes that store each partition.
+        minimum: The number of in-sync replicas needed to commit a record.
+        address: Where clients reach this node. It is only published, not bound.
+        disk: An ID for this node's data. Generate a new one whenever the node starts without data. The
+            default assumes that the node never loses its data.
+        unclean: Allow this node to lead a partition when no replica has all its acknowledged records. This
+            can lose records.
+
+    Raises:
+        InvalidInput: A number is out of range, or `node`, `address` or `disk` is longer than 64 bytes.
     """
 
     def __init__(
@@ -100,9 +115,9 @@ class Partitions:
         needed = partitions_bytes(replicas, max(len(node.encode()), len(disk.encode())))
         check_cell("replicas", needed, guarantees, "give fewer, or shorter names of nodes and disks")
         self.table = PartitionTable(rules=rules)
-        """The newest that this node knows."""
+        """The newest partition table that this node has seen."""
         self.coordinates = False
-        """Whether this node writes the table."""
+        """Whether this node is the coordinator, which writes the table."""
         self._context = context_of(cluster)
         self._election = cluster.election(name, candidate=node, fenced=True)
         self._group = cluster.election(f"membership/{name}", candidate=node).name
@@ -119,12 +134,16 @@ class Partitions:
 
     @property
     def id(self) -> str:
-        """Names this process to leaders, who report it by this id; "" while its lease does not hold."""
+        """The ID that a leader passes to `report` for this process. It is empty while the lease is not valid."""
         return "" if self._member is None else self._member.id
 
     @asynccontextmanager
     async def join(self) -> AsyncGenerator[None, None]:
-        """Be a node while the block runs, and the coordinator when elected. Raises InvalidInput if the others have other rules."""
+        """Take part as a node during the ``async with`` block, and act as the coordinator when elected.
+
+        Raises:
+            InvalidInput: The other nodes use different values for `partitions`, `replicas` or `minimum`.
+        """
         await self._agree()
         self._said = msgspec.structs.replace(self._said, drains=False, heard=0, report=None, removes=())
         self._drained_by.clear()
@@ -155,11 +174,15 @@ class Partitions:
             await member.end()
 
     async def until_named(self) -> None:
-        """Wait until the table names this process, and no other one of this node."""
+        """Wait until the table lists this process for this node, rather than an earlier one."""
         await self._until(self._is_named)
 
     async def changes(self) -> AsyncGenerator[PartitionChange, None]:
-        """Yields what this node leads and follows, and then what is new. Leaders move between living nodes only while all take their changes."""
+        """Yield the partitions that this node leads and follows, and then every change to them.
+
+        Keep iterating on every node. Leadership only moves between live nodes while all of them consume their
+        changes.
+        """
         told, served = msgspec.structs.replace(self.table, version=0, groups=(), exceptions={}), False
         while True:
             changed, table, serves = self._changed, self.table, self._is_named()
@@ -172,7 +195,13 @@ class Partitions:
             await self._news(changed)
 
     def check(self, partition: int, epoch: int) -> None:
-        """Raises NotOwner unless this node leads the partition in this epoch, at this moment. Call it after each wait, before the answer."""
+        """Check that this node currently leads `partition` in `epoch`.
+
+        Call this after every ``await``, before you respond to a request.
+
+        Raises:
+            NotOwner: This node is not the leader, or the epoch differs.
+        """
         state = self.table.at(partition)
         if state.leader != self._node or state.epoch != epoch or not self._is_named():
             leader = self.table.nodes.get(state.leader)
@@ -182,14 +211,23 @@ class Partitions:
     async def report(
         self, follower: str, *, in_sync: bool, epoch: int, partitions: Sequence[int] | None = None
     ) -> None:
-        """As leader, say that the follower with this `id` has every committed record, or that it has fallen behind. Returns when that is
-        decided: `table.at(partition).in_sync` says whether it counts.
+        """As the leader, report that a follower has caught up or fallen behind.
 
-        - `epoch`: the one in which this node leads them. If it has lost a partition since, the report does not count for that one.
-        - `partitions`: by default all that it leads. At most 1,000 can differ from the others of their groups. Beyond that a follower that has
-          caught up in some does not count there, and one that has fallen behind in some does not count in the whole group.
+        Returns when the coordinator has decided. Read ``table.at(partition).in_sync`` for the result.
 
-        Raises InvalidInput, MemberGone.
+        Args:
+            follower: The follower's `id`.
+            in_sync: Whether the follower has every committed record.
+            epoch: The epoch in which this node leads the partitions. The report is ignored for any partition
+                that this node has lost since then.
+            partitions: The partitions concerned. Defaults to all that this node leads. At most 1,000
+                partitions can differ from the rest of their groups. Beyond that, a follower that caught up in
+                only some is not added to them, and one that fell behind in some is removed from the whole
+                group.
+
+        Raises:
+            InvalidInput: An argument is invalid.
+            MemberGone: This node has left.
         """
         async with self._one_report:
             groups, single = reported_partitions(self.table, partitions)
@@ -200,22 +238,28 @@ class Partitions:
             await self._until(lambda: self._is_named() and self.table.nodes[self._node].decided >= number)
 
     async def drain(self) -> None:
-        """Give away all that others can lead, and return when this node leads nothing. It stays in sync, and gets nothing back before
-        `lead_again`, or the next block of `join`. If others lack records, this waits for them: set a timeout."""
+        """Hand all partitions over to other replicas, and return when this node leads none.
+
+        The node stays in sync, but doesn't lead until you call `lead_again` or enter `join` again. This waits
+        for as long as the other replicas are behind, so set a timeout.
+        """
         self._set_drained("program", drains=True)
         await self._say()
         await self._until(lambda: not self.table.leads(self._node))
 
     async def lead_again(self) -> None:
-        """Take back what this node gave away with `drain`, wherever it is in sync."""
+        """Undo `drain`. The node takes back the partitions in which it is in sync."""
         self._set_drained("program", drains=False)
         await self._say()
 
     async def remove(self, node: str) -> None:
-        """Give up a node that never comes back, and return when others are to have its copies. What it alone had stays away until a node is started
-        with `unclean`. If its name joins again, that is a new node.
+        """Remove a node permanently, and return when its replicas have been assigned to other nodes.
 
-        Raises InvalidInput while the node lives, and while there are fewer than `replicas` others.
+        Partitions whose data only that node had stay unavailable until a node is started with
+        ``unclean=True``. If the name joins again later, it is treated as a new node.
+
+        Raises:
+            InvalidInput: The node is still running, or fewer than `replicas` nodes would remain.
         """
         await self._until(lambda: self.table.version > 0)
         check_removal(self.table, node)
@@ -231,13 +275,16 @@ class Partitions:
             raise InvalidInput("node", f"{node} lives", "stop it first")
 
     def hear(self, table: PartitionTable) -> None:
-        """Take a table from the coordinator's node, sooner than from the engine. It must name this process: so it is of the same engine."""
+        """Accept a table that you received directly from the coordinator's node, ahead of the engine.
+
+        The table is ignored unless it lists this process, which proves that it comes from the same engine.
+        """
         named = table.nodes.get(self._node)
         if named is not None and named.id == self.id != "":
             self._hear(table)
 
     def tables(self) -> AsyncGenerator[PartitionTable, None]:
-        """Yields the table as it is now, if there is one, and then each newer one. For clients too."""
+        """Yield the current table, if there is one, and then each newer one. Clients can use this too."""
         return self._cell.values()
 
     # --- what runs meanwhile

@@ -31,14 +31,17 @@ _NO_STATE: Final = InSyncSet()
 
 
 class PartitionRules(msgspec.Struct, frozen=True, kw_only=True):
-    """What all nodes must agree on. Set once."""
+    """The settings that all nodes must share. They are stored once and cannot be changed."""
 
     partitions: int = 1
+    """The number of partitions."""
     replicas: int = 3
+    """The number of nodes that store each partition."""
     minimum: int = 2
+    """The number of in-sync replicas needed to commit a record."""
 
     def check(self) -> None:
-        """Raises InvalidInput."""
+        """Raise `InvalidInput` if a value is out of range."""
         for field, most in (
             ("partitions", PARTITIONS_MAX),
             ("replicas", REPLICAS_MAX),
@@ -49,29 +52,35 @@ class PartitionRules(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PartitionNode(msgspec.Struct, frozen=True, array_like=True):
-    """A node that has joined at some time."""
+    """A node that has joined at some point. It may be down now."""
 
-    id: str  # of its membership; "" while it is away
+    id: str
+    """The ID of the node's current membership, or an empty string while it is down."""
     address: str = ""
-    decided: int = 0  # the number of its last report that was decided on
+    """Where clients reach the node."""
+    decided: int = 0
+    """The number of the node's last report that the coordinator has processed."""
 
 
 class PartitionGroup(msgspec.Struct, frozen=True, array_like=True):
-    replicas: tuple[
-        str, ...
-    ]  # the names of the nodes that should have a copy; the first is preferred as leader
+    """Partitions that share their replicas and state. Partition `p` is in group ``p % len(groups)``."""
+
+    replicas: tuple[str, ...]
+    """The names of the nodes that should store a copy. The first is the preferred leader."""
     state: InSyncSet
+    """The leader and the in-sync replicas."""
 
 
 class TableStamp(msgspec.Struct, frozen=True, array_like=True, order=True):
-    """Identifies one table. A version alone does not: a restored engine may use it again."""
+    """Identifies one table. The version alone is not enough, because a restored engine can reuse it."""
 
-    writer: str = ""  # "" if unknown
+    writer: str = ""
+    """The coordinator that wrote the table, or an empty string if unknown."""
     version: int = 0
 
 
 class TableSpan(msgspec.Struct, frozen=True, array_like=True):
-    """Consecutive versions that one coordinator wrote."""
+    """A range of consecutive table versions written by one coordinator."""
 
     writer: str
     first: int
@@ -79,27 +88,39 @@ class TableSpan(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
-    """All partitions at one version. A higher version replaces a lower one, also after the engine was restored from a backup."""
+    """The leaders and replicas of all partitions at one version.
+
+    A higher version always replaces a lower one, even after the engine is restored from a backup.
+    """
 
     format: int = _FORMAT
     version: int = 0
     rules: PartitionRules = PartitionRules()
     nodes: dict[str, PartitionNode] = {}
-    groups: tuple[PartitionGroup, ...] = ()  # none until there are enough nodes
+    """The nodes by name."""
+    groups: tuple[PartitionGroup, ...] = ()
+    """The partition groups. Empty until enough nodes have joined."""
     exceptions: dict[int, InSyncSet] = {}
-    moved: int = 0  # the version that last moved leaders between living nodes
+    """The partitions whose state differs from that of their group."""
+    moved: int = 0
+    """The last version that moved leaders between live nodes."""
     # Only `PartitionLogs` sets these. A coordinator of release 0.2.0 ignores and drops them.
-    lineage: tuple[TableSpan, ...] = ()  # the tables that this one accounts for; it is the last itself
-    untracked: int = 0  # the versions up to here are older than the lineage
-    voided: int = 0  # the version that last voided all in-sync sets
-    problem: str = ""  # why a comparison of the copies finds no leader, and what to do
+    lineage: tuple[TableSpan, ...] = ()
+    """The tables that this one descends from, ending with itself."""
+    untracked: int = 0
+    """Versions up to this one are older than the lineage."""
+    voided: int = 0
+    """The last version that invalidated all in-sync sets."""
+    problem: str = ""
+    """Why comparing the replicas found no leader, and how to fix it."""
 
     @property
     def stamp(self) -> TableStamp:
+        """The writer and version that identify this table."""
         return TableStamp(self.lineage[-1].writer if self.lineage else "", self.version)
 
     def descends_from(self, stamp: TableStamp) -> bool:
-        """False if the engine has forgotten that table, or this one is older."""
+        """Return False if the engine has lost the table identified by `stamp`, or this table is older."""
         if stamp.version <= (self.untracked if self.lineage else self.version):
             return True
         return any(
@@ -109,16 +130,17 @@ class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def forced(self) -> int:
-        """How often a replica that may lack acknowledged records was made the leader of a partition."""
+        """The number of times that a replica which may lack acknowledged records became a partition's leader."""
         return sum(count * (state.history - 1) for count, _, state in self.counted())
 
     def at(self, partition: int) -> InSyncSet:
-        """Who leads the partition since which epoch, and who is in sync."""
+        """Return a partition's leader, epoch and in-sync replicas."""
         if not self.groups:
             return InSyncSet()
         return self.exceptions.get(partition) or self.groups[partition % len(self.groups)].state
 
     def replicas(self, partition: int) -> tuple[str, ...]:
+        """Return the names of the nodes that should store a partition."""
         return self.groups[partition % len(self.groups)].replicas if self.groups else ()
 
     def leads(self, node: str) -> bool:
@@ -126,10 +148,11 @@ class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
         return any(state.leader == node for state in self.states())
 
     def states(self) -> tuple[InSyncSet, ...]:
+        """Return the state of every group, followed by those of the exceptions."""
         return *(group.state for group in self.groups), *self.exceptions.values()
 
     def counted(self) -> Iterator[tuple[int, tuple[str, ...], InSyncSet]]:
-        """Partitions that are alike: how many they are, their replicas and their state."""
+        """Yield ``(count, replicas, state)`` for each set of partitions that have the same state."""
         apart = Counter(partition % len(self.groups) for partition in self.exceptions)
         for number, group in enumerate(self.groups):
             if count := len(range(number, self.rules.partitions, len(self.groups))) - apart[number]:
@@ -139,12 +162,12 @@ class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def blocked(self) -> int:
-        """How many partitions accept no writes."""
+        """The number of partitions that can't accept writes."""
         able = (count for count, _, one in self.counted() if one.leader and len(one.in_sync) >= one.minimum)
         return self.rules.partitions - sum(able)
 
     def why_blocked(self, up: Collection[str]) -> str:
-        """The reason and the remedy. `up`: the nodes that are running."""
+        """Explain why writes are blocked and how to fix it, given the names of the running nodes."""
         if not self.groups:
             return f"{len(up)} of at least {self.rules.replicas} nodes have joined; start the others"
         if self.problem and up:
@@ -158,7 +181,7 @@ class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
         return f"fewer than {self.rules.minimum} replicas are in sync: {remedy}"
 
     def lagging(self, node: str, disk: str) -> int:
-        """In how many of the node's partitions this disk is not in sync."""
+        """Return the number of the node's partitions in which `disk` is not in sync."""
         return sum(
             count
             for count, replicas, state in self.counted()
@@ -173,16 +196,24 @@ def is_void(state: InSyncSet) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class PartitionChange:
-    """What is new for some partitions of this node. They are all alike."""
+    """The new state of some of this node's partitions, as yielded by `Partitions.changes`."""
 
     partitions: Sequence[int]
-    leads: bool  # this node leads them, in `epoch`
+    """The partitions that this state applies to."""
+    leads: bool
+    """Whether this node leads them."""
     epoch: int
-    leader: str  # "" for none
+    """The leader's epoch. Send it with every record."""
+    leader: str
+    """The leader's name, or an empty string if there is none."""
     in_sync: frozenset[str]
-    replicas: tuple[str, ...]  # who should have a copy. If this node is not among them, it can drop its own
-    history: int  # rises when acknowledged records may have been lost, because a replica that lacks some was forced to lead
-    state: InSyncSet = _NO_STATE  # the same, with the disks of the replicas
+    """The names of the replicas that have every committed record."""
+    replicas: tuple[str, ...]
+    """The nodes that should store a copy. A node that is not listed can delete its copy."""
+    history: int
+    """Increases when an incomplete replica was forced to lead, so acknowledged records may have been lost."""
+    state: InSyncSet = _NO_STATE
+    """The same state, including the replicas' disk IDs."""
 
 
 def partition_changes(

@@ -43,11 +43,15 @@ class BlockingStandbyClient:
         self._stack.close()
 
     def send(self, order: bytes, *, timeout: Duration | None = None) -> tuple[bytes, ...]:
-        """See `StandbyClient.send`. Raises OutcomeUnknown after `timeout`: the command may still be applied."""
+        """Apply a command exactly once, and return its outputs. See `StandbyClient.send`.
+
+        Raises:
+            OutcomeUnknown: There was no response within `timeout`. The command may still be applied.
+        """
         return self.request(order, timeout=timeout).outputs
 
     def request(self, order: bytes, *, timeout: Duration | None = None) -> StandbyResponse:
-        """See `StandbyClient.request`, and `send` for the timeout."""
+        """Like `send`, but also return the position in the output stream that follows this command."""
         timeout_s = None if timeout is None else seconds("timeout", timeout)
         try:
             return self._open_portal().call(asyncio.wait_for(self._client.request(order), timeout_s))
@@ -57,7 +61,11 @@ class BlockingStandbyClient:
             ) from None
 
     def outputs(self, first: int = 0) -> Generator[StandbyOutput, None, None]:
-        """See `StandbyClient.outputs`. Raises EngineUnavailable when another thread closes the client."""
+        """Yield every output from number `first` on. See `StandbyClient.outputs`.
+
+        Raises:
+            EngineUnavailable: Another thread closed the client.
+        """
         return self._open_portal().each(lambda: self._client.outputs(first))
 
     def _open_portal(self) -> Portal:

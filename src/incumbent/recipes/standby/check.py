@@ -39,12 +39,19 @@ class _Ran(msgspec.Struct, frozen=True):
 
 
 def check_state_machine(make: Callable[[], StateMachine], orders: Sequence[bytes]) -> None:
-    """Apply `orders` in two processes, in which Python orders sets differently. One of them goes on from a dump midway. Blocking.
+    """Test that a state machine is deterministic. This call blocks.
 
-    `make` returns a machine without orders. It is a class or a function of a module that can be imported. Of several versions of its rules the
-    newest is taken.
+    The commands are applied in two processes that iterate over sets in different orders. One of them is
+    restored from a dump halfway through. If the machine has several versions of its rules, the newest is
+    used.
 
-    Raises StateDiverged, which names the first order after which the two differ, and InvalidInput when `make` or the machine raises.
+    Args:
+        make: An importable class or function that returns a machine in its initial state.
+        orders: The commands to apply.
+
+    Raises:
+        StateDiverged: The outputs or states differ. The message names the first command after which they do.
+        InvalidInput: `make` can't be imported, or it or the machine raised an exception.
     """
     name = f"{make.__module__}:{make.__qualname__}"
     if make.__module__ == "__main__" or "<" in name:

@@ -56,8 +56,12 @@ OUTPUT_FRAMES_MAX: Final = 64
 
 
 class StandbyResponse(NamedTuple):
+    """The result of `StandbyClient.request`."""
+
     outputs: tuple[bytes, ...]
-    next_output: int  # the number of the first output of any later command
+    """The command's outputs."""
+    next_output: int
+    """The number of the first output of any later command. Pass it to `StandbyClient.outputs`."""
 
 
 class ActiveFinder:
@@ -150,10 +154,22 @@ class ActiveFinder:
 
 
 class StandbyClient:
-    """``async with StandbyClient("AAPL", ["10.0.0.7:7001", "10.0.0.8:7001"]) as book:`` with the addresses of all replicas.
+    """A client for `Standby` that sends commands to the active replica and follows failovers.
 
-    `node_names`: patterns for the DNS names in the replicas' certificates; other servers are rejected.
-    `host`: another network, for simulations. Raises InvalidInput.
+    Use it as an async context manager::
+
+        async with StandbyClient("AAPL", ["10.0.0.7:7001", "10.0.0.8:7001"]) as book:
+            outputs = await book.send(b"...")
+
+    Args:
+        name: The name passed to `Standby`.
+        addresses: The ``host:port`` of every replica.
+        tls: Certificates for mutual TLS.
+        host: A replacement for the network, used in simulations.
+        node_names: Patterns for the DNS names in the replicas' certificates. Other servers are rejected.
+
+    Raises:
+        InvalidInput: There is no address, or one is invalid.
     """
 
     def __init__(
@@ -210,25 +226,29 @@ class StandbyClient:
 
     @property
     def active(self) -> str | None:
-        """The address of the active replica; None while this client knows of none."""
+        """The address of the active replica, or None if this client doesn't know of one."""
         if self._stream is None or self._finder is None or self._finder.address is None:
             return None
         host, port = self._finder.address
         return f"{host}:{port}"
 
     async def send(self, order: bytes) -> tuple[bytes, ...]:
-        """Have the order applied exactly once, and return its outputs.
+        """Apply a command exactly once, and return its outputs.
 
-        Waits through a takeover, and for as long as no replica is active: put `asyncio.timeout` around it to give up earlier. A cancelled
-        order may still be applied. Orders of one client are applied in the order of these calls.
+        This waits through a failover, and for as long as no replica is active. Use `asyncio.timeout` to set a
+        limit, but note that a cancelled command may still be applied. One client's commands are applied in
+        the order of the calls.
 
-        Raises InvalidInput if the order is too large or made the state machine raise, or if the TLS settings
-        cannot work; OutcomeUnknown if the response is lost; EngineUnavailable outside the ``async with`` block.
+        Raises:
+            InvalidInput: The command is too large or made the state machine raise, or the TLS settings are
+                wrong.
+            OutcomeUnknown: The response was lost.
+            EngineUnavailable: The client is used outside its ``async with`` block.
         """
         return (await self._submit(order)).outputs
 
     async def request(self, order: bytes) -> StandbyResponse:
-        """Like `send`, but also return the command's place among the outputs, from which to subscribe."""
+        """Like `send`, but also return the position in the output stream that follows this command."""
         answer = await self._submit(order)
         return StandbyResponse(answer.outputs, answer.first + len(answer.outputs))
 
@@ -250,10 +270,12 @@ class StandbyClient:
         return await answer
 
     async def outputs(self, first: int = 0) -> AsyncGenerator[StandbyOutput, None]:
-        """Yields all outputs from number `first` on, each once and without a gap, also over takeovers.
+        """Yield every output from number `first` on, with no gaps or duplicates, even across failovers.
 
-        Raises Compacted when the outputs from `first` on are not kept any more, IncarnationChanged when a replica was forced to lead:
-        outputs with these numbers may then be others.
+        Raises:
+            Compacted: The requested outputs are no longer retained.
+            IncarnationChanged: A replica was forced to lead, so the same numbers may now refer to different
+                outputs.
         """
         inbox: asyncio.Queue[Outputs | ReplicaLeads | InvalidInput] = asyncio.Queue()
         expected = first

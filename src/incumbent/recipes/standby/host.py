@@ -31,7 +31,7 @@ class ReplicaListener(Protocol):
 
 
 class StandbyHost:
-    """This machine. The arguments are those of ConnectionSecurity."""
+    """The disk and network that a replica or client uses. Only simulations need to replace it."""
 
     def __init__(
         self, tls: TlsFiles | None = None, node_names: Iterable[str] = (), *, is_node: bool = False

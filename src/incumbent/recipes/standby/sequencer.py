@@ -35,25 +35,35 @@ _HEAD: Final = struct.Struct(f"<BQ{SESSION_BYTES}sQ")  # kind, time, session, nu
 
 
 class StateMachine(Protocol):
-    """The user's program: the same orders in the same order give the same outputs, in any process.
+    """The interface of the program that `Standby` replicates.
 
-    So it must not ask for the time, random numbers, files or the order of a set. `at_ms`, milliseconds since 1970, comes with each order
-    and never falls. It is the clock of the active replica, so keep the clocks of all replicas set.
+    It must be deterministic: the same sequence of commands must produce the same outputs in every process.
+    Don't use the clock, random numbers, files or the iteration order of a set. You can test this with
+    `check_state_machine`.
 
-    To change what orders do while replicas run, give the new code `rules_version = 2` (without it, it is 1) and a method ``use_rules(version)``.
-    Version 1 holds until that is called: in each replica before the same order, once all replicas have the new code. It is also called before
-    `load`. A replica with older code stops there with Unsupported.
+    To change what commands do in a rolling upgrade, give the new code ``rules_version = 2`` (the default is
+    1) and a ``use_rules(version)`` method, and keep the behaviour of version 1 until that is called. Once all
+    replicas run the new code, each calls it before the same command. It is also called before `load`. A
+    replica with older code stops at that point with `Unsupported`.
     """
 
     def apply(self, order: bytes, at_ms: int) -> Sequence[bytes]:
         """Apply a command and return its outputs, at most 8 MiB in total.
 
-        Report invalid input with an output. An exception rejects the command too, but undoing it is slow.
+        Report invalid input with an output. An exception also rejects the command, but undoing it is slow.
+
+        Args:
+            order: The command.
+            at_ms: The command's time in milliseconds since 1970, which never decreases. It comes from the
+                active replica's clock, so keep all replicas' clocks synchronized.
         """
         ...
 
     def dump(self) -> bytes:
-        """All of the state. Equal states give equal bytes. Runs in a thread, never during `apply`."""
+        """Serialize the whole state. Equal states must produce equal bytes.
+
+        This runs in a thread, but never at the same time as `apply`.
+        """
         ...
 
     def load(self, saved: bytes) -> None:
@@ -74,11 +84,17 @@ class RecordKind(IntEnum):
 
 
 class StandbyOutput(NamedTuple):
-    """`number` counts all outputs from 0 on, alike in every replica. A receiver that keeps the last number takes each output once."""
+    """One output of the state machine, as yielded by `StandbyClient.outputs`."""
 
     number: int
-    token: int  # the fencing token of the replica that sent it
+    """The position in the output stream, from 0, and the same on every replica.
+
+    Store the last number that you processed to handle each output exactly once.
+    """
+    token: int
+    """The fencing token of the replica that sent the output."""
     data: bytes
+    """The bytes that the state machine returned."""
 
 
 class OrderStatus(IntEnum):

@@ -65,21 +65,39 @@ SNAPSHOT_EVERY: Final = 100_000
 
 
 class Standby:
-    """One replica of the state machine called `name`. Run `serve` in each of the processes.
+    """One replica of a state machine with hot standbys.
 
-    - `node`, `directory`: this replica's permanent name, and its own data directory.
-    - `listen`: the ``host:port`` to bind. `address`: where other replicas connect to it, if that differs.
-    - `minimum`: how many replicas must store a command before it is committed. The first replica to start
-      fixes this value. With three replicas, use 2 to tolerate one failure.
-    - `patience`: how long an unresponsive follower may delay commits before it leaves the in-sync set.
-    - `snapshot_every`: records between snapshots. Use the same value on all replicas.
-    - `tls`: certificates for mutual TLS. Required on a non-loopback address, unless `insecure` is True.
-    - `node_names`: patterns for the DNS names in replicas' certificates, if not ``NODE.CLUSTER.incumbent``.
-    - `force`: lead even if this replica lacks acknowledged commands. The other replicas set their journals
-      aside and copy its state, and clients are notified.
-    - `host`: another disk and network, for simulations.
+    The elected replica is active and handles commands from `StandbyClient`. The others copy its log, and one
+    of them continues from the same state if it fails. Run `serve` in each process::
 
-    Raises InvalidInput.
+        replica = Standby(
+            cluster, "AAPL", node="a", listen="127.0.0.1:7001", directory="data/a", machine=Book(), minimum=2
+        )
+        await replica.serve()
+
+    Args:
+        cluster: The cluster object from `incumbent.connect`.
+        name: The name of the state machine, shared by all its replicas and clients.
+        node: This replica's name, which must stay the same across restarts.
+        listen: The ``host:port`` to bind.
+        directory: This replica's data directory. Replicas must not share one.
+        machine: Your state machine, in its initial state.
+        minimum: The number of replicas that must store a command before it is committed. The first replica to
+            start fixes this value for the group. With three replicas, use 2 to tolerate one failure.
+        patience: How long an unresponsive follower can delay commits before it leaves the in-sync set.
+        snapshot_every: The number of records between snapshots, 100,000 by default. Use the same value on all
+            replicas.
+        tls: Certificates for mutual TLS.
+        insecure: Allow a non-loopback `listen` address without TLS.
+        force: Lead even if this replica lacks acknowledged commands. The other replicas set their journals
+            aside and copy its state, and clients are notified.
+        host: A replacement for the disk and network, used in simulations.
+        address: Where other replicas connect, if that differs from `listen`.
+        node_names: Patterns for the DNS names in the replicas' certificates, if they are not
+            ``NODE.CLUSTER.incumbent``.
+
+    Raises:
+        InvalidInput: An argument is invalid.
     """
 
     def __init__(
@@ -132,16 +150,20 @@ class Standby:
 
     @property
     def is_active(self) -> bool:
+        """Whether this replica is the active one, which handles commands."""
         return self._server.active is not None
 
     @property
     def is_in_sync(self) -> bool:
-        """Whether this replica is one of those that store every order before it counts, as far as it knows."""
+        """Whether this replica is in the in-sync set, as far as it knows.
+
+        In-sync replicas store every command before it is committed.
+        """
         process = self._known.in_sync.get(self.node)
         return process is not None and process in self._state.journal.head.processes
 
     def status(self) -> ReplicaStatus:
-        """Readiness and gauges. During a rolling restart, continue when `problem` is empty."""
+        """Return the replica's readiness and gauges. In a rolling restart, continue when `problem` is empty."""
         if not self._is_open:
             return ReplicaStatus(problem="the journal is not open")
         known, state, problem = self._known, self._state, ""
@@ -159,9 +181,13 @@ class Standby:
         )
 
     async def serve(self) -> None:
-        """Be a replica until cancelled.
+        """Run the replica until cancelled.
 
-        Raises StorageFailed, StateDiverged, or an exception that the state machine raised on this replica only.
+        An exception that the state machine raises on this replica only also ends the call.
+
+        Raises:
+            StorageFailed: A write to the disk failed.
+            StateDiverged: This replica's state differs from that of the others.
         """
         while True:
             use_rules(self._machine, 1)

@@ -11,14 +11,22 @@ from incumbent.recipes.standby.cell import CELL, FORCE_ADVICE, StandbyCell, deco
 
 @dataclass(frozen=True, kw_only=True)
 class ReplicaStatus:
+    """The readiness and gauges of one replica, as returned by `Standby.status`."""
+
     METRIC_PREFIX: ClassVar[str] = "incumbent_standby"
 
-    problem: str  # why the replica is not ready; "" if it is
+    problem: str
+    """Why the replica is not ready, or an empty string if it is."""
     active: bool = field(default=False, metadata={"help": "1 on the active replica"})
+    """Whether this is the active replica."""
     in_sync: int = field(default=0, metadata={"help": "Replicas in the in-sync set"})
+    """The number of in-sync replicas."""
     minimum: int = field(default=0, metadata={"help": "In-sync replicas that a commit needs"})
+    """The number of in-sync replicas needed to commit a command."""
     committed: int = field(default=0, metadata={"help": "Committed records that this replica has"})
+    """The number of committed records that this replica has."""
     unapplied: int = field(default=0, metadata={"help": "Records received but not yet applied"})
+    """The number of records that it has received but not yet applied."""
 
 
 class StandbyStatus(NamedTuple):

@@ -1,13 +1,10 @@
-"""A strict fake of the Kubernetes Lease API over real HTTP, for tests of the engine and of your own candidates.
+"""A strict fake of the Kubernetes Lease API over real HTTP, for testing the engine and your own candidates.
 
-    async with KubernetesFake() as fake:
-        engine = await incumbent.connect(f"kubernetes://default?kubeconfig={fake.kubeconfig(tmp_path / 'config')}")
-
-- `fake.faults` loses answers, delays requests, and refuses them.
+- `fake.faults` drops responses, and delays or rejects requests.
 - `fake.store` holds the Leases.
 - `fake.compact()` ends watches with 410 Gone.
-- `fake.token`: change it, and old credentials have expired.
-- `await fake.stop()` and `await fake.start()` stop the API server and start it again.
+- Changing `fake.token` expires the old credentials.
+- `await fake.stop()` and `await fake.start()` stop and restart the API server.
 """
 
 from incumbent.testing.kubernetes.faults import Fault, Harm

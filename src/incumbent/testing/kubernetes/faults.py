@@ -11,27 +11,40 @@ VERBS: Final = ("get", "list", "watch", "create", "update", "delete", "version")
 
 
 class Harm(Enum):
-    REFUSE = auto()  # the connection closes, and nothing was done
+    """What a `Fault` does to a request."""
+
+    REFUSE = auto()
+    """Close the connection without executing the request."""
     # the request is carried out; after `seconds` the connection closes without an answer
     DROP_REPLY = auto()
-    DELAY = auto()  # the request is carried out after `seconds`
-    DELAY_REPLY = auto()  # the request is carried out, and its answer comes after `seconds`
-    STATUS = auto()  # an error is answered, and nothing was done
-    STATUS_AFTER = auto()  # the request is carried out, and an error is answered
+    """Execute the request, but drop the response."""
+    DELAY = auto()
+    """Execute the request after `seconds`."""
+    DELAY_REPLY = auto()
+    """Execute the request, and respond after `seconds`."""
+    STATUS = auto()
+    """Respond with an error without executing the request."""
+    STATUS_AFTER = auto()
+    """Execute the request, and then respond with an error."""
 
 
 @dataclass
 class Fault:
-    """Affects the next `times` requests with this verb and Lease name. Lists and watches have the name ""."""
+    """A fault that affects the next `times` matching requests. Append it to `KubernetesFake.faults`."""
 
     harm: Harm
-    verb: str = ""  # one of VERBS; "": any
-    name: str = ""  # a regular expression for the whole name; "": any
+    verb: str = ""
+    """One of get, list, watch, create, update, delete and version. An empty string matches any."""
+    name: str = ""
+    """A regular expression for the whole Lease name. An empty string matches any. Lists and watches have an
+    empty name.
+    """
     times: int = 1
     seconds: float = 0.0
     status: int = 500
     retry_after_s: int | None = None
-    skip: int = 0  # how many matching requests pass before
+    skip: int = 0
+    """The number of matching requests to let through first."""
     message: str = "a planted fault"
 
     def strikes(self, verb: str, name: str) -> bool:

@@ -46,15 +46,17 @@ class _HungUp(Exception):
 
 
 class KubernetesFake:
-    """An API server that stores only Leases, and is as strict as the real one. It listens on loopback unless `host` says
-    otherwise. Use one per test.
+    """An API server that stores only Leases, and validates them as strictly as the real one.
+
+    Use one per test. It listens on loopback unless you pass `host`::
 
         async with KubernetesFake() as fake:
             fake.kubeconfig(path)
-            engine = await incumbent.connect(f"kubernetes://default?kubeconfig={path}")
-            fake.faults.append(Fault(Harm.DROP_REPLY, "update"))
+            async with incumbent.connect(f"kubernetes://default?kubeconfig={path}") as cluster:
+                fake.faults.append(Fault(Harm.DROP_REPLY, "update"))
 
-    It has no admission, managed fields, patches, server-side apply, garbage collection by owner, or other resources.
+    It doesn't implement admission, managed fields, patches, server-side apply, garbage collection by owner,
+    or other resources.
     """
 
     def __init__(
@@ -66,7 +68,9 @@ class KubernetesFake:
         host: str = "127.0.0.1",
     ) -> None:
         self.store = Store()
+        """The stored Leases."""
         self.faults: list[Fault] = []
+        """The faults to inject."""
         self.requests: deque[tuple[str, str]] = deque(maxlen=REQUESTS_KEPT_MAX)
         """Verb and Lease name of all requests, in order."""
         self.token = token
@@ -93,7 +97,7 @@ class KubernetesFake:
         await self.stop()
 
     async def start(self) -> None:
-        """Start to listen. After `stop`, on the same port and with the same Leases."""
+        """Start listening. After `stop`, this uses the same port and the same Leases."""
         app = web.Application(client_max_size=BODY_BYTES_MAX)
         app.router.add_get("/version", self._version)
         app.router.add_get(LEASES, self._list)
@@ -116,6 +120,7 @@ class KubernetesFake:
 
     @property
     def url(self) -> str:
+        """The server's base URL."""
         return f"{'http' if self._tls is None else 'https'}://{self._host}:{self._port}"
 
     def kubeconfig(self, path: Path, *, namespace: str = "default", ca_file: Path | None = None) -> Path:
@@ -144,6 +149,7 @@ class KubernetesFake:
         self.end_watches()
 
     def end_watches(self) -> None:
+        """End all open watches."""
         self._watch_epoch += 1
         self.store.wake()
 
