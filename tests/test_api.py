@@ -8,6 +8,7 @@ import inspect
 import json
 import pickle
 import pydoc
+import re
 import subprocess
 import sys
 import typing
@@ -235,11 +236,44 @@ def test_what_the_public_classes_offer(owner: type, names: list[str]) -> None:
     assert [name for name in dir(owner) if not name.startswith("_")] == names
 
 
-def test_every_public_name_is_documented() -> None:
+@pytest.mark.parametrize("module", EXPORTING)
+def test_every_public_name_is_in_the_reference(module: ModuleType) -> None:
+    """autodoc lists all of `__all__`, so a name can only be left out by an option."""
+    directive = re.compile(rf"^\.\. automodule:: {module.__name__}\n((?:   :.*\n)*)", re.MULTILINE)
+    pages = {path.name: path.read_text() for path in (ROOT / "docs" / "api").glob("*.rst")}
+    ((page, options),) = [(name, found) for name, text in pages.items() for found in directive.findall(text)]
+    assert f"(../api/{page})" in (ROOT / "docs" / "reference" / "api.md").read_text()
+    assert re.fullmatch(r"   :members:\n(   :exclude-members: .*\n)?", options)
+    excluded = set(re.findall(r"\w+", options.rpartition(":")[2]))
+    elsewhere = {"blocking", *vars(incumbent.errors)}  # these have their own pages
+    assert "automodule:: incumbent.errors\n   :members:\n" in pages["exceptions.rst"]
+    assert excluded - elsewhere == set(re.findall(r"autoclass:: (\w+)", pages[page]))
+
+
+@pytest.mark.slow
+def test_undocumented_name_and_broken_link_fail_the_manual(tmp_path: Path) -> None:
+    (tmp_path / "sample.py").write_text('def bare(): ...\ndef described():\n    """Do it."""\n')
+    (tmp_path / "navigation.md").write_text("```{toctree}\napi\n```\n")
+    (tmp_path / "api.rst").write_text("API\n===\n\n.. automodule:: sample\n   :members:\n")
+    (tmp_path / "README.md").write_text("# Sample\n\n[Works](api.rst), [broken](missing.md).\n")
+    (tmp_path / "conf.py").write_text(
+        f"import runpy, sys\nsys.path.insert(0, {str(tmp_path)!r})\n"
+        f"settings = runpy.run_path({str(ROOT / 'docs' / 'site' / 'conf.py')!r})\n"
+        "globals().update({name: value for name, value in settings.items() if name[0] != '_'})\n"
+        "include_patterns = ['README.md', 'api.rst']\n"
+    )
+    command = [sys.executable, "-m", "sphinx", "--quiet", "--fail-on-warning", "-b", "dummy", ".", "out"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert "the public function sample.bare has no docstring" in done.stderr
+    assert "missing.md" in done.stderr
+    assert "sample.described" not in done.stderr
+
+
+def test_every_code_is_documented() -> None:
     page = (ROOT / "docs" / "reference" / "api.md").read_text()
-    assert [name for name in incumbent.__all__ if f"`{name}" not in page] == []
-    assert [name for name in recipes.__all__ if f"`{name}`" not in page] == []
-    assert [reason for reason in incumbent.Reason if f"| `{reason}` |" not in page] == []
+    codes = [*incumbent.Reason, *incumbent.ResultCode, *incumbent.StatementCode]
+    assert [code for code in codes if f"| `{code}` |" not in page] == []
     assert [state.name for state in incumbent.State if f"`{state.name}`" not in page] == []
 
 

@@ -17,10 +17,11 @@ exclude_patterns = [".*", "build", "src", "tests", "docs/site"]
 myst_heading_anchors = 4
 
 default_role = "code"
-autodoc_default_options = {"members": True, "undoc-members": True}
+autodoc_default_options = {"undoc-members": True}
 autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
 autodoc_mock_imports = ["django"]  # it can't be imported without a project's settings
+napoleon_use_ivar = True
 python_use_unqualified_type_names = True
 maximum_signature_line_length = 90
 add_module_names = False

@@ -16,6 +16,7 @@ from incumbent import _public
 incumbent.set_public_module = _public.set_public_module = lambda *_: None
 
 NEED_DOCSTRING = {"class", "exception", "function", "method", "property", "data"}
+REEXPORTED = {"incumbent.testing": "incumbent.engines.conformance"}
 
 
 def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
@@ -28,8 +29,9 @@ def find_docstring(
 ) -> None:
     """A constant or a type alias is documented where it is defined, not where it is exported."""
     module, _, short = name.rpartition(".")
-    if home := getattr(sys.modules.get(module), "_HOMES", {}).get(short):
-        attributes = ModuleAnalyzer.for_module(f"{module}.{home}").find_attr_docs()
+    home = getattr(sys.modules.get(module), "_HOMES", {}).get(short)
+    if source := f"{module}.{home}" if home else REEXPORTED.get(module):
+        attributes = ModuleAnalyzer.for_module(source).find_attr_docs()
         lines[:] = attributes.get(("", short), lines)
 
 

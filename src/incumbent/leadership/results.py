@@ -7,9 +7,7 @@ from enum import StrEnum
 
 
 class ResultCode(StrEnum):
-    """The `code` of an `Outcome` or `Handover`. The values are stable, and are explained under
-    :ref:`result-codes`.
-    """
+    """The `code` of an `Outcome` or `Handover`. The values are stable, and the API overview explains each one."""
 
     DONE = "done"
     ALREADY = "already"  # it was so before

@@ -13,7 +13,7 @@ from incumbent.leadership.rules.preference import DecisionReason, QueueEntry, na
 
 
 class StatementCode(StrEnum):
-    """The `code` of a `Statement`. The values are stable, and are explained under :ref:`statement-codes`."""
+    """The `code` of a `Statement`. The values are stable, and the API overview explains each one."""
 
     LEADS = "leads"  # there is a leader
     STARTING = "starting"  # a candidate is first and has not written yet that it leads

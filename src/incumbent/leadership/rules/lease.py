@@ -53,7 +53,7 @@ class State(StrEnum):
 
 
 class Reason(StrEnum):
-    """Why a term ended. The values are stable, and are explained under :ref:`reason-codes`."""
+    """Why a term ended. The values are stable, and the API overview explains each one."""
 
     RESIGNED = "resigned"  # the program or an operator asked the leader to stop
     BODY_ENDED = "body_ended"  # the leader's work returned, or raised
