@@ -48,7 +48,7 @@ def _demo(parser: argparse.ArgumentParser) -> None:
         help=f"{', '.join((ELECTIONS, *EXAMPLES))} (default: {ELECTIONS})",
     )
     parser.add_argument(
-        "--url", default=None, help="run it on this engine, and not on a directory; not for elections"
+        "--url", default=None, help="use this engine instead of a local directory; not for the elections demo"
     )
     parser.add_argument(
         "--rounds", type=_count, default=3, metavar="N", help="rounds of all faults (default: 3)"
@@ -63,7 +63,9 @@ def _demo(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--web", action="store_true", help="show the nodes on the dashboard, and inject the faults yourself"
     )
-    parser.add_argument("--listen", metavar="[HOST:]PORT", help="with --web (default: a free port)")
+    parser.add_argument(
+        "--listen", metavar="[HOST:]PORT", help="the dashboard's address, with --web (default: a free port)"
+    )
 
 
 def _dashboard(parser: argparse.ArgumentParser) -> None:
@@ -83,7 +85,7 @@ def _dashboard(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="NAME",
-        help="a host name that browsers use for the dashboard; repeat it for several",
+        help="a host name that browsers use for the dashboard; can be repeated",
     )
     parser.add_argument("--tls-certificate", metavar="FILE", help="serve HTTPS with this PEM certificate")
     parser.add_argument("--tls-key", metavar="FILE", help="PEM file: the certificate's key")
@@ -145,7 +147,7 @@ def _certificates(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("directory", metavar="DIRECTORY", help="where the files are, or will be")
     for role, text in (("voter", "a voter, by its node name"), ("client", "a client or an operator")):
         parser.add_argument(
-            f"--{role}", action="append", default=[], metavar="NAME", help=f"{text}; repeat it for several"
+            f"--{role}", action="append", default=[], metavar="NAME", help=f"{text}; can be repeated"
         )
     _add_cluster_name(parser)
     parser.add_argument(
@@ -180,7 +182,9 @@ def _cluster(parser: argparse.ArgumentParser) -> None:
         ("replace", "let an empty node take the place of the member of that name"),
     ):
         verb = _cluster_verb(verbs, name, text)
-        verb.add_argument("node", metavar="NAME=HOST:PORT", help="the new node, which already runs")
+        verb.add_argument(
+            "node", metavar="NAME=HOST:PORT", help="the new node, which must already be running"
+        )
         if name == "add":
             verb.add_argument("--witness", action="store_true", help="the node will vote and store no data")
     for name, text in (
@@ -197,7 +201,7 @@ def _cluster(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="NAME",
-        help="check this name, and not those in the cluster; repeat it for several",
+        help="check this election instead of those in the cluster; can be repeated",
     )
     snapshot = _cluster_verb(verbs, "snapshot", "write everything that is acknowledged into a file")
     snapshot.add_argument("file", metavar="FILE", help="a new file")
@@ -248,7 +252,7 @@ def _cluster_verb(verbs: Any, name: str, text: str, *, endpoints: bool = True) -
         "--insecure",
         action="store_true",
         default=os.environ.get(insecure) == "1",
-        help=f"send the secret beyond this host although there is no TLS ({insecure}=1)",
+        help=f"allow sending the secret to other hosts without TLS ({insecure}=1)",
     )
     _add_cluster_name(verb)
     verb.add_argument(
@@ -256,7 +260,7 @@ def _cluster_verb(verbs: Any, name: str, text: str, *, endpoints: bool = True) -
         type=float,
         default=CLUSTER_TIMEOUT_S,
         metavar="S",
-        help=f"give up after so many seconds (default: {CLUSTER_TIMEOUT_S:g})",
+        help=f"give up after this many seconds (default: {CLUSTER_TIMEOUT_S:g})",
     )
     _add_json(verb)
     verb.set_defaults(verb=name)
@@ -272,12 +276,14 @@ def _with_candidate(parser: argparse.ArgumentParser) -> None:
 
 def _with_force(parser: argparse.ArgumentParser) -> None:
     _with_candidate(parser)
-    parser.add_argument("--force", action="store_true", help="remove the candidate at once, even if it leads")
+    parser.add_argument(
+        "--force", action="store_true", help="remove the candidate immediately, even if it leads"
+    )
     parser.add_argument(
         "--reason",
         default="evicted",
         metavar="REASON",
-        help="maintenance or faulty: a leader's process is told it, and `incumbent history` shows it",
+        help="maintenance or faulty: reported to the leader's process, and shown by `incumbent history`",
     )
 
 

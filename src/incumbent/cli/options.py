@@ -118,9 +118,9 @@ class Option:
 
 
 TLS_OPTIONS: Final = (
-    Option("tls-certificate", "PEM file: your certificate, with intermediate ones"),
+    Option("tls-certificate", "PEM file: your certificate, followed by any intermediates"),
     Option("tls-key", "PEM file: the certificate's key"),
-    Option("tls-ca", "PEM file: the authorities whose certificates are accepted"),
+    Option("tls-ca", "PEM file: the CA certificates to trust"),
 )
 OPTIONS: Final = (
     Option("cluster", f"the cluster's name (default: {DEFAULT_CLUSTER})"),
@@ -129,7 +129,9 @@ OPTIONS: Final = (
     Option("listen", "host:port for voters and clients", _address),
     Option("advertise", "host:port that other nodes and clients use (default: as --listen)", _address),
     Option(
-        "peers", "name=host:port,… of all voters, with this one: the cluster then forms by itself", _peers
+        "peers",
+        "name=host:port,… of all voters, including this one, to form the cluster automatically",
+        _peers,
     ),
     Option("http", "host:port for liveness, readiness and metrics (default: none)", _address),
     Option(
@@ -142,28 +144,26 @@ OPTIONS: Final = (
     ),
     Option(
         "election-ms-max",
-        "lets the shortest election timeout grow to ten measured round trips, up to this (default: off)",
+        "raise the shortest election timeout to ten measured round trips, up to this limit (default: off)",
         _milliseconds,
     ),
     Option(
         "protocol",
         f"the consensus protocol, the same on every node (default: {DEFAULT_PROTOCOL})",
     ),
-    Option(
-        "priority", "of the voters with the whole log the one with the highest leads (default: 0)", _count
-    ),
-    Option("snapshot-entries", "most commands between two snapshots of the log (default: 100000)", _count),
-    Option("snapshot-bytes", "most bytes of commands between two snapshots (default: 256 MiB)", _bytes),
-    Option("log-tail-entries", "log entries kept for followers that are late (default: 1024)", _count),
+    Option("priority", "the up-to-date voter with the highest priority leads (default: 0)", _count),
+    Option("snapshot-entries", "maximum number of commands between snapshots (default: 100000)", _count),
+    Option("snapshot-bytes", "maximum size of the commands between snapshots (default: 256 MiB)", _bytes),
+    Option("log-tail-entries", "log entries kept for lagging followers (default: 1024)", _count),
     Option("history-changes", "changes kept for watches (default: 100000)", _count),
-    Option("history-bytes", "most bytes of keys and values in these changes (default: 64 MiB)", _bytes),
-    Option("sessions-max", "sessions in the cluster; newcomers are refused beyond it (20000)", _count),
+    Option("history-bytes", "maximum size of the changes kept for watches (default: 64 MiB)", _bytes),
+    Option("sessions-max", "maximum number of sessions in the cluster (default: 20000)", _count),
     Option(
         "stored-bytes-max",
-        "bytes of cells, and separately of members; new keys are rejected at 5/6 of it (96 MiB)",
+        "size limit for cells, and separately for members; new keys are rejected at 5/6 of it (default: 96 MiB)",
         _bytes,
     ),
-    Option("watches-max", "watches of this node's clients; new ones are rejected beyond it (10000)", _count),
+    Option("watches-max", "maximum number of client watches on this node (default: 10000)", _count),
     *TLS_OPTIONS,
-    Option("insecure", "allow to listen beyond loopback without TLS, also for --http", _flag, flag=True),
+    Option("insecure", "allow a non-loopback address without TLS, including for --http", _flag, flag=True),
 )

@@ -129,5 +129,5 @@ def decode(value: bytes) -> Mark:
         return Mark(float(content["at"]), int(content["token"]))
     except (ValueError, KeyError, TypeError) as error:
         raise InvalidInput(
-            "cell", "does not hold the mark of a schedule", "use another name for the schedule"
+            "cell", "contains data that is not a schedule checkpoint", "use another name for the schedule"
         ) from error

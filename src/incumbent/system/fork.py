@@ -25,7 +25,9 @@ class OwningProcess:
     def check(self) -> None:
         """Raise Unsupported in a forked child."""
         if os.getpid() != self._pid:
-            raise Unsupported(f"this engine belongs to process {self._pid}; after a fork, connect anew")
+            raise Unsupported(
+                f"this engine belongs to process {self._pid}; after a fork, call connect() again in the child process"
+            )
 
 
 class ForkAware(Protocol):

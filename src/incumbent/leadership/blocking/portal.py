@@ -106,7 +106,9 @@ class Portal:
             raise Unsupported("a blocking call from the event loop's own thread would wait for itself")
         if self._forked:  # before the lock, which another thread of the parent may have held at the fork
             work.close()
-            raise Unsupported("this cluster object belongs to the parent process; after a fork, connect anew")
+            raise Unsupported(
+                "this cluster object belongs to the parent process; after a fork, call connect() again in the child process"
+            )
         with self._lock:
             if not self._closed:
                 return Job(self._loop, work)
