@@ -142,4 +142,5 @@ def test_a_forked_child_is_told_to_connect_anew(tmp_path: Path) -> None:
     code, said = run(FORKED, f"local://{tmp_path}/x", python=("-W", "ignore"))
     *refused, leads = said.splitlines()
     assert (code, leads) == (0, "True")
-    assert refused == ["this cluster object belongs to the parent process; after a fork, call connect() again in the child process"] * 3
+    advice = "after a fork, call connect() again in the child process"
+    assert refused == [f"this cluster object belongs to the parent process; {advice}"] * 3
