@@ -442,7 +442,7 @@ GROUPS: Final[Mapping[str, Sequence[CliCommand]]] = {
     "Lead": (
         CliCommand(
             "run",
-            "run a program on one host at a time: on the leader",
+            "run a program on only one host at a time",
             "incumbent run etcd://10.0.0.1 scheduler -- python scheduler.py",
             "incumbent.cli.run:run",
             _run,
@@ -494,7 +494,7 @@ GROUPS: Final[Mapping[str, Sequence[CliCommand]]] = {
     "Run a cluster of your own": (
         CliCommand(
             "certificates",
-            "make or renew the certificates of voters and clients",
+            "create or renew certificates for voters and clients",
             "incumbent certificates tls --voter a --voter b --voter c --client app",
             "incumbent.cli.certificates:certificates",
             _certificates,
@@ -517,7 +517,7 @@ GROUPS: Final[Mapping[str, Sequence[CliCommand]]] = {
     "Verify": (
         CliCommand(
             "check",
-            "judge a recorded history",
+            "check a recorded history for violations",
             "incumbent check history.jsonl",
             "incumbent.cli.check:check",
             _check,
