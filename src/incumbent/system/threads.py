@@ -11,6 +11,7 @@ import os
 import queue
 import socket
 import threading
+import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor, Future
 from contextlib import suppress
@@ -132,3 +133,8 @@ async def connect_by_name(connect: Callable[[str], Awaitable[T]], host: str) -> 
         with suppress(OSError):
             return await connect(address)
     return await connect(last)
+
+
+def yield_to_other_threads() -> None:
+    """For a short wait in which no lock may be taken."""
+    time.sleep(0)

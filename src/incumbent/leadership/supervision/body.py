@@ -7,7 +7,6 @@ import ctypes
 import logging
 import os
 import threading
-import time
 from contextlib import suppress
 from typing import Final
 
@@ -16,6 +15,7 @@ from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.supervision.options import OnStuck
 from incumbent.leadership.support.environment import log_aside
 from incumbent.system.process_control import KILL
+from incumbent.system.threads import yield_to_other_threads
 
 EXIT_CODE: Final = 75
 """EX_TEMPFAIL: a supervisor may start this process again."""
@@ -60,7 +60,7 @@ class Body:
             try:
                 self._thread = None
                 while self._is_raising:
-                    time.sleep(0)
+                    yield_to_other_threads()
                 _raise_in(threading.get_ident(), None)
                 break
             except LeadershipLost:
