@@ -96,6 +96,7 @@ def absent(root: Path, *folders: str) -> list[str]:
     return found
 
 
+@pytest.mark.slow
 def test_each_class_name_stands_once() -> None:
     found = [f"{name}: {' '.join(places)}" for name, places in shared(SRC).items()]
     assert found == []

@@ -45,6 +45,7 @@ async def lab(tmp_path: Path) -> AsyncIterator[KubernetesLab]:
 # --- answers that are lost, and servers that are busy -------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", [Harm.DROP_REPLY, Harm.STATUS_AFTER, Harm.REFUSE, Harm.STATUS])
 @pytest.mark.parametrize("skip", range(6))
 async def test_a_life_survives_one_lost_answer_anywhere(lab: KubernetesLab, harm: Harm, skip: int) -> None:

@@ -225,6 +225,7 @@ async def test_who_has_let_go_to_leave_claims_no_more(lab: KubernetesLab) -> Non
     await stood(other, await opened(other))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", [Harm.DROP_REPLY, Harm.STATUS_AFTER, Harm.REFUSE, Harm.STATUS])
 @pytest.mark.parametrize("skip", range(4))
 async def test_a_turn_survives_one_lost_answer_anywhere(lab: KubernetesLab, harm: Harm, skip: int) -> None:

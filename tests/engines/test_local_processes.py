@@ -224,6 +224,7 @@ def delete_wal(directory: Path) -> None:
     (directory / "incumbent.db-wal").unlink()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delete", [delete_directory, delete_database])
 @pytest.mark.parametrize("clock_steps_back", [False, True])
 async def test_a_deleted_directory_never_lowers_a_token(

@@ -96,6 +96,7 @@ async def test_one_that_is_too_slow_is_told_whole_terms_and_the_latest(
     assert "events behind" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_term_that_goes_on_for_ever_is_not_forgotten() -> None:
     """P24: a term that changes between JEOPARDY and HELD for ever has its beginning and its end delivered."""
     dispatcher, slow = ListenerDispatcher(), Slow()
@@ -137,6 +138,7 @@ async def test_an_unhashable_listener_will_do() -> None:
     assert len(listener) == 2
 
 
+@pytest.mark.slow
 async def test_listeners_that_come_and_go_leave_nothing_behind() -> None:
     """A new listener for each term, such as a lambda, makes neither threads nor memory grow."""
     dispatcher = ListenerDispatcher()

@@ -124,6 +124,7 @@ async def bad_weather(sim: Simulation) -> tuple[Record, Lab]:
     return record, lab
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(25))
 def test_in_bad_weather_bodies_never_overlap(seed: int) -> None:
     """P10, P14, P24, P30. Replay one with ``pytest 'tests/leadership/test_overlap.py::…[<seed>]'``."""

@@ -36,6 +36,7 @@ HARMFUL = Mutant(
 GONE = Mutant("no such text", "ids.py", "no such text", "whatever")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 def test_a_mutant_can_be_planted(mutant: Mutant) -> None:
     """The quoted text stands exactly once in the source, and the changed file is valid Python. So no fault is found only because

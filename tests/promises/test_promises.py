@@ -25,6 +25,7 @@ def test_the_page_is_up_to_date() -> None:
     assert PAGE.read_text() == render(), "python -m tests.promises --rewrite"
 
 
+@pytest.mark.slow
 def test_every_promise_has_tests_and_planted_faults(found: dict[int, Evidence]) -> None:
     assert command.complaints(found) == []
 

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.run.hosts import until
 
 DIES_AT_THE_FORK = """
@@ -31,6 +33,7 @@ WaitingCommand(plan, None, proof_fd=proof, channel_fd=channel, restored=(), igno
 """
 
 
+@pytest.mark.slow
 def test_a_parent_that_dies_during_the_fork_leaves_no_child(tmp_path: Path) -> None:
     """P72: the kernel's signal for the parent's death was not ordered yet."""
     call = [sys.executable, "-c", DIES_AT_THE_FORK, str(tmp_path / "ran")]

@@ -149,6 +149,7 @@ def test_a_port_in_use_is_refused_by_field(server: StatusServer, board: Board) -
         StatusServer(pages(board), server.address)
 
 
+@pytest.mark.slow
 def test_a_probe_is_answered_among_a_thousand_silent_connections(server: StatusServer) -> None:
     """P77: a liveness probe that is closed unanswered has a healthy node restarted."""
     silent = []
@@ -180,6 +181,7 @@ def test_the_time_for_a_request_is_for_all_of_it(
         assert time.monotonic() - began < 3
 
 
+@pytest.mark.slow
 def test_a_connection_may_ask_again(server: StatusServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each request has its own time."""
     monkeypatch.setattr("incumbent.server.http.REQUEST_TIMEOUT_S", 1.0)

@@ -38,6 +38,7 @@ def slice_of(first: int, count: int) -> list[RunConfig]:
     ]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_a_slice_of_seeds_is_clean_and_everything_occurs() -> None:
@@ -128,6 +129,7 @@ ONCE_FAILED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("config", ONCE_FAILED, ids=RunConfig.command)
 def test_a_seed_that_once_failed_is_clean(config: RunConfig) -> None:
     failure = failure_of(config)

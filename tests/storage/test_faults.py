@@ -41,6 +41,7 @@ def harness(library: Path, directory: Path, seed: int, *more: str) -> dict[str, 
     return found
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [2])
 def test_a_fault_at_any_call_loses_nothing_acknowledged(library: Path, tmp_path: Path, seed: int) -> None:
@@ -50,6 +51,7 @@ def test_a_fault_at_any_call_loses_nothing_acknowledged(library: Path, tmp_path:
     assert found["trials"] > 500
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_log_that_writes_on_after_an_error_is_found(library: Path, tmp_path: Path) -> None:
     """The harness can fail."""

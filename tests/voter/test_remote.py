@@ -404,6 +404,7 @@ async def test_who_did_not_answer_a_probe_is_not_waited_for(
         await client.close()
 
 
+@pytest.mark.slow
 async def test_whom_it_asks_first_need_not_lead(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Being told who leads does not turn a refusal into an unknown outcome, however late the refusal is."""
     monkeypatch.setattr("incumbent.voter.client.client.SILENCE_GRACE_S", 0.0)

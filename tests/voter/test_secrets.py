@@ -72,6 +72,7 @@ async def listener(*says: list[Any]) -> AsyncIterator[tuple[Address, list[list[A
         await asyncio.gather(*serving)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "says",
     [[], [[*OLD_VOTER[:3], "other", *OLD_VOTER[4:]]], [OLD_CLIENT]],

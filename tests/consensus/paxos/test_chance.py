@@ -21,6 +21,7 @@ def test_many_more_walks_break_nothing(*, changes: bool) -> None:
     assert run(1000, 150, changes=changes)["leaders"] > 300
 
 
+@pytest.mark.slow
 def test_every_reason_is_given_by_some_walk() -> None:
     """A note that no walk emits would be a branch that nothing tests."""
     missing = set(PaxosNote)

@@ -17,6 +17,7 @@ def test_no_acknowledged_record_is_lost():
     lose_nothing(range(40))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_no_acknowledged_record_is_lost_in_many_seeds():
