@@ -27,7 +27,7 @@ def reopen_access(access: ApiAccess) -> ApiAccess:
     assert access.settings is not None
     found = open_access(access.settings)
     if access.location != found.location:
-        raise InvalidInput("kubeconfig", "names another server or namespace than before", "connect anew")
+        raise InvalidInput("kubeconfig", "names another server or namespace than before", "connect again")
     return found
 
 
