@@ -15,6 +15,7 @@ def require(module: str, package: str, oldest: str, *, needed_by: str) -> None:
     """
     name, hint = package.partition("[")[0], f'pip install "{package}>={oldest}"'
     try:
+        import_module(module.partition(".")[0])
         version = str(getattr(import_module(module), "__version__", ""))
     except ImportError as error:
         raise Unsupported(f"{needed_by} needs {name}: {hint}") from error
