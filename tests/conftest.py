@@ -22,6 +22,6 @@ settings.load_profile("incumbent")
 
 # A shell starts what a script runs in its background with these ignored, and children would inherit that: tests that send them to
 # a child would wait for ever. Of a handler children inherit nothing, and the tests themselves still do not end.
-for number in (signal.SIGINT, signal.SIGQUIT):
+for number in (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
     if signal.getsignal(number) is signal.SIG_IGN:
         signal.signal(number, lambda *_: None)

@@ -12,7 +12,11 @@ import pytest
 
 from tests.examples import EXAMPLE_PAGES, PAGES, ROOT, Program, example_files, programs
 
-OWN_TESTS = [ROOT / "README.md", ROOT / "docs/tutorial.md", ROOT / "docs/deployment.md", *EXAMPLE_PAGES]
+OWN_TESTS = [
+    ROOT / "README.md",
+    *(ROOT / "docs" / f"{name}.md" for name in ("tutorial", "deployment", "shutdown")),
+    *EXAMPLE_PAGES,
+]
 EVERY = [each for page in PAGES if page not in OWN_TESTS for each in programs(page)]
 
 

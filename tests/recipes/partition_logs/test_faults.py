@@ -150,7 +150,7 @@ async def test_a_leader_that_is_cut_off_from_the_engine_stops_answering(tmp_path
         async def unreachable(*_):
             raise EngineUnavailable("cut off")
 
-        monkeypatch.setattr(nodes.logs["a"]._cluster.engine, "_call", unreachable)
+        monkeypatch.setattr(nodes.logs["a"]._cluster.engine, "_start", unreachable)
         await asyncio.sleep(nodes.ttl)
         assert isinstance(await ask(2), AskAgain)
         await append(client, number, "second")
