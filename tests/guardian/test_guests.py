@@ -2,6 +2,8 @@
 
 import os
 import signal
+import subprocess
+import sys
 from contextlib import ExitStack
 
 import pytest
@@ -60,3 +62,15 @@ def test_guest_outlives_its_host_and_its_helper(start, tmp_path, monkeypatch):
     assert not of_guest.ended
     guest.kill()
     wait_until(lambda: of_guest.ended, "the guest's session ends")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_workers_that_dropped_their_privileges_can_share():
+    code = """if True:
+        import os
+        from incumbent.system import siblings
+        siblings.__file__ = os.devnull  # the other user may not read this checkout
+        os.setuid(65534)
+        print(len(siblings.surroundings()))
+    """
+    assert subprocess.check_output([sys.executable, "-c", code], text=True) == "32\n"

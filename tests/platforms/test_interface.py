@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -23,9 +24,11 @@ from incumbent.recipes import Lock
 from incumbent.system import clock, open_files, readiness
 from incumbent.system.atomic_file import link_into_place, write_atomically
 from incumbent.system.datagrams import LoopbackDatagrams
+from incumbent.system.helper_call import interpreter
 from incumbent.system.mounts import kind_of
 from incumbent.system.process import process_start_ticks
-from incumbent.system.process_watch import watch_process
+from incumbent.system.process_state import ProcessState, process_state
+from incumbent.system.process_watch import PosixWatch, watch_process
 from incumbent.system.requirements import require
 
 HOUR_NS = 3600 * 10**9
@@ -89,10 +92,30 @@ async def test_death_is_reported_only_after_it_happened():
         with closing(watch_process(process.pid, process_start_ticks(process.pid) or 0)) as watch:
             watch.call_on_death(died.set)
             assert not watch.is_dead()
+            assert process_state(process.pid) is ProcessState.UNKNOWN
             process.kill()
             process.wait()
             await died.wait()
             assert watch.is_dead()
+            assert process_state(process.pid) is ProcessState.DEAD
+
+
+def test_a_debugger_that_becomes_the_parent_proves_no_death(monkeypatch):
+    monkeypatch.setattr(os, "kill", lambda *_: None)
+    monkeypatch.setattr(os, "getppid", lambda: 4711)
+    watch = PosixWatch(4711)
+    monkeypatch.setattr(os, "getppid", lambda: 4712)
+    assert not watch.is_dead()
+    monkeypatch.setattr(os, "getppid", lambda: 1)
+    assert watch.is_dead()
+
+
+def test_a_program_that_embeds_python_is_never_started_as_a_helper(monkeypatch, tmp_path):
+    monkeypatch.setattr(sys, "executable", str(tmp_path / "uwsgi"))
+    assert "python" in Path(interpreter()).name
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    monkeypatch.setattr(sys, "base_prefix", str(tmp_path))
+    assert interpreter() == ""
 
 
 async def test_sockets_are_watched_on_the_default_loop():

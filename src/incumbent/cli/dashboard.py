@@ -27,7 +27,7 @@ from incumbent.leadership.election import Election
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.net.address import Address, show_address
 from incumbent.net.tls import Tls
-from incumbent.system.interrupt import run_interruptibly
+from incumbent.system.interrupt import call_on_signal, run_interruptibly
 from incumbent.voter.client.operator import NodeReport, Operator
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ def run_until_stopped(main: Coroutine[Any, Any, None]) -> None:
     async def cancelled_by_sigterm() -> None:
         task = asyncio.current_task()
         assert task is not None
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+        call_on_signal(asyncio.get_running_loop(), signal.SIGTERM, task.cancel)
         await main
 
     with suppress(KeyboardInterrupt, asyncio.CancelledError):

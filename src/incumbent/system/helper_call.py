@@ -45,7 +45,7 @@ def _installed_interpreter() -> str:
         for path in (Path(prefix, "bin", name), Path(prefix, "python.exe")):
             if os.access(path, os.X_OK):
                 return str(path)
-    return "" if "uwsgi" in sys.modules else sys.executable  # it may be a Python with another name
+    return ""
 
 
 def helper_mark() -> str:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import hashlib
 import os
+import sys
+from contextlib import closing
 from enum import Enum, auto
 from functools import lru_cache
 from pathlib import Path
 
+from incumbent.errors import Unsupported
 from incumbent.system.process import STAT_START_TIME, process_start_ticks
+from incumbent.system.process_watch import watch_process
 
 
 class ProcessState(Enum):
@@ -33,6 +37,23 @@ def state_of(identity: str) -> ProcessState:
 
 
 def process_state(pid: int, start_ticks: int | None = None) -> ProcessState:
+    if sys.platform == "win32":  # where signal 0 is Ctrl-C
+        return _state_by_watch(pid, start_ticks or process_start_ticks(pid) or 0)
+    else:
+        return _state_by_signal_and_proc(pid, start_ticks)
+
+
+def _state_by_watch(pid: int, start_ticks: int) -> ProcessState:
+    try:
+        with closing(watch_process(pid, start_ticks)) as watch:
+            return ProcessState.DEAD if watch.is_dead() else ProcessState.UNKNOWN
+    except ProcessLookupError:
+        return ProcessState.DEAD
+    except Unsupported:
+        return ProcessState.UNKNOWN
+
+
+def _state_by_signal_and_proc(pid: int, start_ticks: int | None) -> ProcessState:
     try:
         os.kill(pid, 0)  # /proc may hide the processes of other users
     except ProcessLookupError:

@@ -20,6 +20,8 @@ from incumbent.system.process import process_start_ticks
 from incumbent.system.syscalls import pidfd_open
 
 POLL_S: Final = 0.05
+LAUNCHD_PID: Final = 1
+"""The process that adopts orphans on macOS."""
 
 
 class ProcessWatch(ABC):
@@ -78,10 +80,11 @@ class PosixWatch(ProcessWatch):
 
     def __init__(self, pid: int) -> None:
         self._pid = pid
-        self._is_parent = os.getppid() == pid
+        self._is_parent = os.getppid() == pid != LAUNCHD_PID
 
     def is_dead(self) -> bool:
-        if self._is_parent and os.getppid() != self._pid:
+        # Not just any new parent: a debugger that attaches becomes the parent too.
+        if self._is_parent and os.getppid() == LAUNCHD_PID:
             return True
         try:
             os.kill(self._pid, 0)

@@ -14,6 +14,7 @@ from typing import Final
 from incumbent.system.linux import os, socket
 
 BACKLOG: Final = 128
+_NAMESPACES: Final = ("cgroup", "ipc", "mnt", "net", "pid", "time", "user", "uts")
 _CREDENTIALS: Final = struct.Struct("iII")  # pid, uid, gid
 
 
@@ -22,9 +23,8 @@ def surroundings() -> bytes:
 
     It depends on secrets in the environment, so only give it to this user. Raises OSError.
     """
-    links = sorted(
-        str(path.readlink()) for path in Path("/proc/self/ns").iterdir() if "children" not in path.name
-    )
+    # By name, because a process that has dropped its privileges may not list this directory.
+    links = [str(path.readlink()) for kind in _NAMESPACES if (path := Path("/proc/self/ns", kind)).exists()]
     status = Path("/proc/self/status").read_bytes().splitlines()
     rights = [line for line in status if line.startswith((b"Uid", b"Gid", b"Groups", b"Cap", b"Seccomp"))]
     root, cgroup = Path("/").stat(), Path("/proc/self/cgroup").read_bytes()
