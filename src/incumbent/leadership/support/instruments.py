@@ -34,6 +34,11 @@ def report_campaign(election: str, candidate: str) -> CampaignReport | None:
     return _Reports(instruments, election, candidate) if instruments else None
 
 
+def declare_election(election: str) -> None:
+    """Create the metrics of an election before its first campaign, which an outage may delay indefinitely."""
+    _Reports([*INSTRUMENTS], election, "").close()
+
+
 class _Reports:
     """Calls each report. An error in one is logged, and never affects the election."""
 
