@@ -13,7 +13,7 @@ from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
 
-from incumbent.cli.elections import WORDS, _engines_word, open_engine
+from incumbent.cli.elections import WORDS, engine_faults, open_engine
 from incumbent.cli.options import find_url, parse_address
 from incumbent.cli.recipes import until_drained
 from incumbent.dashboard.feed import DemoControls, FeedSources
@@ -103,7 +103,7 @@ async def serve_dashboard(
     from incumbent.dashboard.server import serve
 
     async def examine() -> list[str]:
-        return [statement.text for statement in await _engines_word(url)]
+        return [statement.text for statement in await engine_faults(url)]
 
     resolved, voters = registry.resolve(url), None
     if resolved.scheme == "cluster" and resolved.parsed is not None:

@@ -122,7 +122,7 @@ async def _history(election: Election, _: argparse.Namespace) -> CommandOutput:
 async def _why(election: Election, said: argparse.Namespace) -> CommandOutput:
     statements = await election.operations.why()
     if not any(s.code in (StatementCode.LEADS, StatementCode.STARTING) for s in statements):
-        statements = (*statements, *await _engines_word(find_url(said.url)))
+        statements = (*statements, *await engine_faults(find_url(said.url)))
     if blocked := (await recipe_status(election)).blocked:
         statements = (*statements, Statement(StatementCode.BLOCKED, blocked))
     return _statements(statements)
@@ -135,7 +135,7 @@ def _statements(statements: Iterable[Statement], code: int = 0) -> CommandOutput
     )
 
 
-async def _engines_word(url: str) -> list[Statement]:
+async def engine_faults(url: str) -> list[Statement]:
     """The faults that the engine's own examination finds: a full disk, no quorum, a missing right."""
     try:
         async with asyncio.timeout(EXAMINE_S_MAX):
@@ -243,7 +243,7 @@ async def _ask(url: str, said: argparse.Namespace) -> CommandOutput:
         if said.verb != "why":
             raise
         answered = Statement(StatementCode.ENGINE, f"who leads is not known: {in_words(error)}")
-        more = [one for one in await _engines_word(url) if str(error) not in one.text]
+        more = [one for one in await engine_faults(url) if str(error) not in one.text]
         return _statements([answered, *more], EXIT_UNKNOWN)
 
 
