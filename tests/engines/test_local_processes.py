@@ -417,3 +417,19 @@ async def test_an_ender_makes_no_directory(tmp_path: Path) -> None:
         await guardian.end(b"garbage")
     await guardian.close()
     assert not (tmp_path / "gone").exists()
+
+
+async def test_open_waits_for_its_wakeup_socket(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Python 3.13 returns the result of a thread that has already finished without running the event loop."""
+    loop = asyncio.get_running_loop()
+
+    def run_at_once(executor, function, *arguments):
+        done = loop.create_future()
+        done.set_result(executor.submit(function, *arguments).result())
+        return done
+
+    monkeypatch.setattr(loop, "run_in_executor", run_at_once)
+    engine = await LocalEngine.open(directory)
+    taken = engine._wakeup_socket
+    await engine.close()
+    assert taken is not None

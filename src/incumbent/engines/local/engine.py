@@ -101,6 +101,8 @@ class LocalEngine:
         )
         try:
             await engine._call(lambda _: None)
+            # If the thread was quick, Python 3.13 returns its result before the loop has run `_take_wakeup_socket`.
+            await asyncio.sleep(0)
         except BaseException:
             await engine.close()
             raise
