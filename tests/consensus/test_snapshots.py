@@ -396,3 +396,9 @@ def test_who_installed_a_snapshot_can_lead() -> None:
     story.settle()
     assert story.role("c") is Role.LEADER
     assert story["a"].state.commit == story["c"].state.log.last_index
+
+
+def test_a_node_can_pass_on_a_snapshot_that_it_received() -> None:
+    story = behind()
+    story.live(4)
+    assert story["c"].raft.snapshot.state[:] == WHOLE

@@ -211,6 +211,15 @@ def test_one_off_task_stays_due_during_an_outage(beats, rows):
     assert beats.run(10) == ["once"]
 
 
+def test_run_that_could_not_be_recorded_is_not_saved_at_shutdown(beats, rows):
+    leader = beats.leader()
+    beats.clock.shift(60)
+    beats.run_without_engine()
+    beats.stop(leader)
+    assert [row.total_run_count for row in rows.filter(name__in=("often", "once"))] == [0, 0]
+    assert beats.run(10) == ["often", "once"]
+
+
 def test_one_off_task_runs_again_when_enabled_again(beats, rows):
     assert beats.run(60) == ["often", "once"]
     beats.hand_over()

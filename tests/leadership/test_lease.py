@@ -183,6 +183,17 @@ def test_remaining_only_falls_except_by_a_confirmed_renewal(steps: list[tuple[in
         remaining = term_lease.remaining_ns(now)
 
 
+def test_remaining_time_ends_with_the_term_and_not_with_its_session() -> None:
+    lease = new_lease()
+    term_lease = TermLease(lease, grace_ns=NS_PER_S)
+    term_lease.joined()
+    term_lease.elected(0, 0)
+    remaining = term_lease.remaining_ns(0)
+    assert remaining == lease.deadline_ns - NS_PER_S - TTL_NS // 20
+    assert term_lease.remaining_ns(remaining) == 0
+    assert not term_lease.leads
+
+
 def test_a_term_starts_only_on_a_fresh_renewal() -> None:
     """The renewal, counted from before it was sent, and the claim are both younger than TTL/3."""
     lease = new_lease()

@@ -5,6 +5,8 @@ from __future__ import annotations
 import ast
 import json
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -43,6 +45,19 @@ def test_a_mutant_can_be_planted(mutant: Mutant) -> None:
     of a syntax error."""
     planted = ast.dump(ast.parse(mutated(mutant, ROOT)))
     assert planted != ast.dump(ast.parse((ROOT / "src" / "incumbent" / mutant.file).read_text()))
+
+
+@pytest.mark.slow
+def test_no_mutant_uses_an_undefined_name(tmp_path: Path) -> None:
+    """A NameError would kill the mutant whatever the tests check."""
+    for number, mutant in enumerate(MUTANTS):
+        (tmp_path / f"{number}.py").write_text(mutated(mutant, ROOT))
+    ruff = [sys.executable, "-m", "ruff", "check", "--isolated", "--no-cache", "--select=F821"]
+    found = subprocess.run([*ruff, "--output-format=json", tmp_path], capture_output=True, check=False)
+    undefined = {
+        MUTANTS[int(Path(at["filename"]).stem)].name: at["message"] for at in json.loads(found.stdout)
+    }
+    assert undefined == {}
 
 
 def test_a_text_that_is_gone_is_noticed() -> None:

@@ -51,7 +51,7 @@ ELECTIONS: Final[tuple[Mutant, ...]] = (
         "a pre-vote bumps the term",
         REPLICA,
         "            election.on_pre_vote(state, sender, message)\n",
-        "            state.become_follower(max(message.term, state.term), Code.HIGHER_TERM)\n"
+        "            state.become_follower(max(message.term, state.term), NoteCode.HIGHER_TERM)\n"
         "            election.on_pre_vote(state, sender, message)\n",
         promises=("P52",),
     ),

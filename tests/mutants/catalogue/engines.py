@@ -20,7 +20,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "each connection of a ZooKeeper session numbers its requests anew",
         "engines/zookeeper/session_requests.py",
         "                        self._xids,\n",
-        "                        visit.fresh_xids(),\n",
+        "                        session_connection.fresh_xids(),\n",
         (suite("tests/engines/test_zookeeper_visits.py"),),
         promises=("P3",),
     ),

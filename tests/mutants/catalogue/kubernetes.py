@@ -152,7 +152,7 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
         "who took the Lease at once does not look again",
         CLAIMS,
         "        after = await self.groups.seen(member.group, version_of(taken))\n",
-        "        return Claimed(member, token)\n",
+        "        after = None\n        return Claimed(member, token)\n",
         (TROUBLE,),
         promises=("P1", "P48"),
     ),

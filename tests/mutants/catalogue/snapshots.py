@@ -70,7 +70,7 @@ SNAPSHOTS: Final[tuple[Mutant, ...]] = (
         "consensus/leader_log/replica.py",
         "            state.snapshot = stored\n",
         "            pass\n",
-        TOLD,
+        (suite("tests/consensus/test_snapshots.py"),),
     ),
     Mutant(
         "a snapshot of any size is taken",
