@@ -1,19 +1,33 @@
 """The history says why a leader is gone when that leader could not write it."""
 
+import asyncio
 import os
 import signal
 import sqlite3
 import subprocess
 import sys
 from contextlib import closing, contextmanager
+from secrets import token_hex
 
 import pytest
 
 import incumbent
+from incumbent.engines.api import CellWrite
 from incumbent.engines.local.directory import DATABASE
-from incumbent.leadership.rules.history import PROCESS_DIED, Record, with_end, with_start
+from incumbent.leadership.rules.history import (
+    HISTORY_CELL,
+    PROCESS_DIED,
+    Record,
+    encode,
+    with_end,
+    with_start,
+)
+from incumbent.leadership.rules.member_value import member_value
 from incumbent.system.process_state import ProcessState, process_identity, state_of
-from tests.releases.processes import until
+from tests.engines.kubernetes_lab import TTL_S, joined, kubernetes_lab
+from tests.engines.leading import opened
+from tests.releases.processes import background, until
+from tests.servers.postgres import postgres
 
 LEADER = """
 import sys, time, incumbent.blocking
@@ -66,6 +80,56 @@ def stop_outside_a_write(process, directory):
         database.execute("BEGIN IMMEDIATE")
         process.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+
+
+@pytest.fixture(scope="module")
+def server():
+    with postgres(fsync="off") as server:
+        yield server
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize(("ttl", "reason"), [(1, "lease_expired"), (600, "unknown")])
+async def test_postgres_tells_an_expiry_on_another_host_from_an_early_end(server, ttl, reason):
+    url = server.new_url()
+    async with opened(url) as engine:
+        engine._observed.due = lambda _: []  # or a slow start would expire its own session
+        session = await engine.open_session(ttl, token_hex(16))
+        _, claimed = await engine.stand(session, "e", token_hex(16), member_value("old", b""))
+        records = encode((Record(claimed.token, "old", 0, process="elsewhere:1:1"),))
+        await engine.write_cells("e", [CellWrite(HISTORY_CELL, records, None)], None)
+    async with incumbent.connect(url, ttl=600, guardian=False) as cluster:
+        election = cluster.election("e", candidate="new", fenced=True)
+        elected = asyncio.Event()
+
+        async def lead(_):
+            elected.set()
+            await asyncio.Future()
+
+        async def is_waiting():
+            return len(await election.candidates()) == 2
+
+        async def replaced():
+            records = await election.operations.history()
+            return len(records) == 2 and records[0].reason
+
+        async with background(election.run(lead)):
+            if reason == "unknown":
+                await until(is_waiting)
+                await cluster.engine.end_session(session.ref)  # as a guardian does
+            await until(elected.is_set)  # reading earlier would start to time the lease before the candidate
+            assert await until(replaced) == reason
+
+
+@pytest.mark.slow
+async def test_kubernetes_tells_only_the_next_candidate_when_the_leader_expires(tmp_path):
+    async with kubernetes_lab(tmp_path) as lab:
+        engine = await lab.engine(timeout_s=45)
+        first, second, third = [(await joined(engine))[1] for _ in range(3)]
+        await engine.claim(first)
+        assert (await engine.claim(second)).expired_after == TTL_S
+        assert (await engine.claim(third)).expired_after is None
 
 
 def test_only_a_process_of_this_host_can_be_judged():

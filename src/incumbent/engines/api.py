@@ -114,6 +114,9 @@ class Waiting:
     """An opaque position from which a watch misses no change."""
     retry_after: float | None
     """Claim again within this many seconds. None if the engine reports expiry itself."""
+    expired_after: float | None = field(default=None, compare=False)
+    """Optional, and only for the member right behind the first: if the first is not gone until this many
+    seconds have passed, its session has expired. This gives the history a reason, and decides nothing."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -100,7 +100,9 @@ class Claims:
         ahead = snapshot.members[snapshot.members.index(me) - 1] if snapshot.members[0] is not me else None
         if ahead is not None:
             keys = (ahead.name, name_of(ahead.session), me.name, name_of(me.session))
-            return Waiting(ahead.name, LeaseCursor(snapshot.revision, keys), self._retry_after(ahead.session))
+            cursor = LeaseCursor(snapshot.revision, keys)
+            left_s = self._observed.left_ns(ahead.session) / NS if ahead is snapshot.members[0] else None
+            return Waiting(ahead.name, cursor, self._retry_after(ahead.session), left_s)
         election = snapshot.election or await leases.find(election_name(member.group))
         if election is None:
             election = await leases.create(new_election(member.group))

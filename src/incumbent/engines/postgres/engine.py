@@ -182,7 +182,12 @@ class PostgresEngine:
             min(self._observed.ends_ns(beat.session, now_ns) - now_ns, beat.lasts_ns // looks)
             for beat in found.ahead
         )
-        return Waiting(found.behind, found.changes, max(again_ns, 1_000_000) / NS)
+        expired_after = None
+        if len(found.ahead) == 1:  # another client may have seen the last renewal one look earlier
+            first = found.ahead[0]
+            left_ns = self._observed.ends_ns(first.session, now_ns) - now_ns
+            expired_after = (left_ns - first.lasts_ns // looks) / NS
+        return Waiting(found.behind, found.changes, max(again_ns, 1_000_000) / NS, expired_after)
 
     async def update(self, member: Member, value: bytes) -> None:
         if not queries.is_named(member):

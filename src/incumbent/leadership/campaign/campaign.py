@@ -391,7 +391,9 @@ class Campaign:
         """
         if not self._recorded:
             self._recorded = True
-            self._context.history_writer.began(self.election, self._token, self.candidate)
+            self._context.history_writer.began(
+                self.election, self._token, self.candidate, after_expiry=self._queued_candidate.follows_expiry
+            )
 
     async def _until_healthy(self) -> None:
         """An unhealthy process does not join the queue: it would win, lose and win again in a loop."""

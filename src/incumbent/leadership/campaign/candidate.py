@@ -124,6 +124,8 @@ class QueuedCandidate:
     ) -> None:
         self.election = election
         self.only_as_first = False  # set before `win`: do not wait behind another candidate
+        self.follows_expiry = False  # this attempt saw the session of the first member run out
+        self._first_expires_ns = math.inf
         self.keepalive: SessionKeepalive | None = None
         self.term_lease: TermLease | None = None  # of this attempt
         self._context = context
@@ -224,6 +226,7 @@ class QueuedCandidate:
         clock, ttl_ns = self._context.environment.clock, keepalive.lease.ttl_ns
         keepalive.check()
         keepalive.attach(self._observer)
+        self.follows_expiry, self._first_expires_ns = False, math.inf
         self.term_lease = TermLease(keepalive.lease, grace_ns=self._grace_ns)
         if self.term_lease.lasts_ns < ttl_ns // 2:
             raise NoRoomForGrace(
@@ -293,6 +296,7 @@ class QueuedCandidate:
             while True:
                 answer, asked_ns = await self._claim(keepalive, member, from_join, changed=changed)
                 from_join = None
+                self._note_expiry(answer, asked_ns)
                 if not changed and isinstance(answer, Waiting) and answer.behind == self._watched:
                     # A routine claim, with the same member in front: the last decision holds, so skip reading the queue.
                     changed = await self._wait(answer)
@@ -354,6 +358,14 @@ class QueuedCandidate:
             self._queued_ns += turn.began_ns - queued_ns
             asked_ns, self._seen_at_claim = turn.began_ns, tokens.count
             return TimedAnswer(await self._context.ask(lambda: engine.claim(member, CONTROL_CELL)), asked_ns)
+
+    def _note_expiry(self, answer: Claimed | Waiting, asked_ns: int) -> None:
+        expires_ns, self._first_expires_ns = self._first_expires_ns, math.inf
+        if isinstance(answer, Waiting):
+            if answer.expired_after is not None:
+                self._first_expires_ns = asked_ns + answer.expired_after * NS_PER_S
+        elif expires_ns < math.inf:
+            self.follows_expiry = self._context.environment.clock.now_ns() >= expires_ns
 
     # --- decide ---------------------------------------------------------------------------------------------------
 

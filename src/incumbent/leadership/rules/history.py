@@ -30,7 +30,7 @@ NOT_KNOWN: Final = "unknown"
 PROCESS_DIED: Final = "process_died"
 """The successor found that the leader's process had ended without writing a reason."""
 LEASE_EXPIRED: Final = "lease_expired"
-"""The successor found that the leader's process was stopped, so it could neither renew nor leave."""
+"""The successor saw the leader's session run out, or found that its process was stopped."""
 WRITTEN_BY_SUCCESSOR: Final = (NOT_KNOWN, PROCESS_DIED, LEASE_EXPIRED)
 """With these reasons, `ended_ms` is only the latest possible time. The leader's own report replaces them."""
 
@@ -79,7 +79,7 @@ def with_start(
     now_ms: int,
     *,
     process: str | None = None,
-    why_gone: Callable[[str], str] = lambda _: NOT_KNOWN,
+    why_gone: Callable[[str | None], str] = lambda _: NOT_KNOWN,
 ) -> tuple[Record, ...]:
     """Add the beginning of the leader with `token`. Earlier records that are still open are closed: those leaders are gone, and
     the time of their end is not known. `why_gone` returns the reason for such a record's `process`.
@@ -100,7 +100,8 @@ def with_start(
     mine = Record(token, candidate, now_ms, gap_ms=gap_ms)
     if not after:
         return (*before, replace(mine, process=process))
-    return (*before, _closed(mine, after[0].began_ms, why_gone), replace(after[0], gap_ms=None), *after[1:])
+    mine = replace(mine, ended_ms=after[0].began_ms, reason=NOT_KNOWN)
+    return (*before, mine, replace(after[0], gap_ms=None), *after[1:])
 
 
 def with_end(records: tuple[Record, ...], token: int, reason: str, now_ms: int) -> tuple[Record, ...]:
@@ -134,12 +135,11 @@ def is_open(records: tuple[Record, ...], token: int) -> bool:
     return any(record.token == token and record.reason is None for record in records)
 
 
-def _closed(record: Record, by_ms: int, why_gone: Callable[[str], str]) -> Record:
+def _closed(record: Record, by_ms: int, why_gone: Callable[[str | None], str]) -> Record:
     """Close a record that is still open."""
     if record.reason is not None:
         return record
-    reason = NOT_KNOWN if record.process is None else why_gone(record.process)
-    return replace(record, ended_ms=by_ms, reason=reason, process=None)
+    return replace(record, ended_ms=by_ms, reason=why_gone(record.process), process=None)
 
 
 def _gap_ms(before: Record, began_ms: int) -> int | None:

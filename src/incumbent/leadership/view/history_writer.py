@@ -64,7 +64,7 @@ class HistoryWriter:
         self._writing = set[asyncio.Task[None]]()
         self._closing = asyncio.Event()
 
-    def began(self, election: str, token: int, candidate: str) -> None:
+    def began(self, election: str, token: int, candidate: str, *, after_expiry: bool = False) -> None:
         now_ms = self._wall_ms()
         start = partial(
             with_start,
@@ -72,7 +72,7 @@ class HistoryWriter:
             candidate=candidate,
             now_ms=now_ms,
             process=self._process,
-            why_gone=_why_gone,
+            why_gone=partial(_why_gone, after_expiry=after_expiry),
         )
         self._note(election, start, GATHER_S)
 
@@ -117,11 +117,12 @@ class HistoryWriter:
         del self._pending[election]
 
 
-def _why_gone(process: str) -> str:
+def _why_gone(process: str | None, *, after_expiry: bool) -> str:
     """A process that runs writes its own reason when it reaches the engine again."""
-    return {ProcessState.DEAD: PROCESS_DIED, ProcessState.STOPPED: LEASE_EXPIRED}.get(
-        state_of(process), NOT_KNOWN
-    )
+    state = ProcessState.UNKNOWN if process is None else state_of(process)
+    if state is ProcessState.DEAD:
+        return PROCESS_DIED
+    return LEASE_EXPIRED if after_expiry or state is ProcessState.STOPPED else NOT_KNOWN
 
 
 def all_of(alterations: Sequence[Alteration]) -> Alteration:
