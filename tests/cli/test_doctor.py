@@ -238,6 +238,17 @@ def test_what_the_nodes_tell_together() -> None:
     assert {finding.code for finding in cluster_doctor.findings({"a": node})} == {"too-few-voters"}
 
 
+def test_cluster_without_a_majority_is_reported_as_stopped() -> None:
+    def texts(**nodes: dict[str, Any] | str) -> list[str]:
+        return [finding.words for finding in cluster_doctor.findings(nodes)]
+
+    node = {"role": "voter", "leader": "a.1", "version": "1", "commit": 1, "applied": 1}
+    assert texts(a=node, b=node, c="timed out") == ["c does not respond: one more failure may stop elections"]
+    *unreachable, fault = texts(a=node | {"leader": None}, b="timed out", c={"formed": False})
+    assert unreachable == ["b does not respond", "c has not joined the cluster"]
+    assert fault.startswith("elections have stopped")
+
+
 def test_every_code_is_documented() -> None:
     pages = (ROOT / "docs" / "engines").glob("*.md")
     page = "".join(page.read_text() for page in pages)

@@ -25,7 +25,7 @@ async def examine(url: str) -> Examination:
     parsed = read_url(url)
     if not parsed.hosts:
         raise InvalidInput(
-            "url", "embeds a voter, which is not started for this", f"name the members: {REMOTE_EXAMPLE}"
+            "url", "embeds a voter, which doctor does not start", f"list the voters: {REMOTE_EXAMPLE}"
         )
     settings = parse_remote(parsed)
     seeds, files = settings.seeds, settings.tls
@@ -66,19 +66,14 @@ def findings(everyone: dict[str, dict[str, Any] | str]) -> list[Finding]:
     """Compare the reports of all nodes. A text instead of a report says why there is none."""
     found: list[Finding] = []
     up = {name: report for name, report in everyone.items() if isinstance(report, dict) and "role" in report}
-    found += [
-        Finding(
-            Severity.WARNING,
-            "node-unreachable",
-            f"{name} does not answer: one more failure may stop elections",
-        )
-        for name in sorted(set(everyone) - set(up))
-    ]
-    leaders = {report["leader"] for report in up.values() if report["leader"]}
-    if not leaders:
-        found.append(
-            Finding(Severity.FAULT, "no-raft-leader", "no node knows a Raft leader: there is no majority")
-        )
+    has_leader = any(report["leader"] for report in up.values())
+    risk = ": one more failure may stop elections" if has_leader else ""
+    for name in sorted(set(everyone) - set(up)):
+        problem = "has not joined the cluster" if isinstance(everyone[name], dict) else "does not respond"
+        found.append(Finding(Severity.WARNING, "node-unreachable", f"{name} {problem}{risk}"))
+    if not has_leader:
+        words = "elections have stopped: there is no majority of voters to elect a Raft leader"
+        found.append(Finding(Severity.FAULT, "no-raft-leader", words))
     voters = sum(report["role"] == "voter" for report in up.values()) + len(everyone) - len(up)
     if voters < VOTERS_SAFE:
         words = f"{voters} voters survive no failure; run three or five"
@@ -91,6 +86,6 @@ def findings(everyone: dict[str, dict[str, Any] | str]) -> list[Finding]:
     for name, report in sorted(up.items()):
         behind = most - int(report["applied"])
         if behind > BEHIND_ENTRIES:
-            words = f"{name} is {behind} entries behind; it cannot take over at once"
+            words = f"{name} is {behind} entries behind; it cannot take over immediately"
             found.append(Finding(Severity.WARNING, "node-behind", words))
     return found
