@@ -85,6 +85,15 @@ def test_a_wiped_disk_never_takes_part(other: dict[str, Hello]) -> None:
         decide(hello("b", disk=WIPED), {"a": hello("a", formed=ALL), **other})
 
 
+def test_replacement_node_is_told_the_next_step() -> None:
+    survivor = {"a": hello("a", formed=ALL)}
+    with pytest.raises(IdentityMismatch, match=r"start it without peers .*INCUMBENT_PEERS.* cluster replace"):
+        decide(hello("b", disk=WIPED), survivor)
+    waiting = decide(hello("b", disk=WIPED, names=frozenset()), survivor)
+    assert isinstance(waiting, WaitForNodes)
+    assert "`incumbent cluster replace`" in waiting.why
+
+
 def test_a_node_that_the_cluster_was_formed_without_never_takes_part() -> None:
     two = Membership(frozenset({voter("a"), voter("b")}))
     with pytest.raises(IdentityMismatch, match="consists of a, b, without 'c'"):

@@ -35,6 +35,7 @@ from incumbent.voter.transport.frames import (
 
 DISK_ID_DIGITS: Final = 12
 NAMES_SHOWN_MAX: Final = 8
+PEERS_SETTING: Final = "peers (--peers, INCUMBENT_PEERS or the configuration file)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +173,8 @@ def decide(mine: Hello, heard: Mapping[str, Hello]) -> FormCluster | WaitForNode
             raise IdentityMismatch(f"node {hello.node} says: {refuse.problem}; {refuse.fix}")
     if not mine.names:
         return WaitForNodes(
-            "an operator has to form the cluster (cluster init), or to add this node (cluster add)"
+            "run `incumbent cluster init` to form a new cluster, `incumbent cluster add` to add this node "
+            "to an existing one, or `incumbent cluster replace` if it replaces a member of the same name"
         )
     missing = [name for name in mine.names if name != mine.node and name not in heard]
     if missing:
@@ -210,13 +212,14 @@ def _unknown_disk(members: tuple[NodeId, ...], theirs: Hello) -> Refuse:
                 RefuseCode.IDENTITY,
                 "data_dir",
                 f"disk {theirs.disk} is new; the cluster knows node {theirs.node} with disk {known}",
-                "restore the old disk, or replace the node (cluster replace)",
+                "restore the old disk, or replace the node: "
+                f"start it without {PEERS_SETTING}, then run `incumbent cluster replace`",
             )
     return Refuse(
         RefuseCode.IDENTITY,
         "node",
         f"the cluster consists of {', '.join(map(name_of, members))}, without {_shown(theirs.node)}",
-        "add the node (cluster add)",
+        f"add the node: start it without {PEERS_SETTING}, then run `incumbent cluster add`",
     )
 
 
