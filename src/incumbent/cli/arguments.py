@@ -33,7 +33,7 @@ EXAMPLES: Final[Mapping[str, str]] = {
 """The systems that `incumbent demo NAME` runs, and the module whose `main` gets `--url`, `--rounds` and `--seed`."""
 SHELLS: Final = ("bash", "zsh", "fish")
 URL_HELP: Final = (
-    f"the engine's URL; @FILE reads it from a file (default: {URL_VARIABLE} of the environment). "
+    f"the engine's URL; @FILE reads it from a file (default: ${URL_VARIABLE}). "
     "Other users of this host can see a password on the command line"
 )
 
@@ -51,10 +51,18 @@ def _demo(parser: argparse.ArgumentParser) -> None:
         "--url", default=None, help="use this engine instead of a local directory; not for the elections demo"
     )
     parser.add_argument(
-        "--rounds", type=_count, default=3, metavar="N", help="rounds of all faults (default: 3)"
+        "--rounds",
+        type=_count,
+        default=3,
+        metavar="N",
+        help="how many times to inject each fault (default: 3)",
     )
     parser.add_argument(
-        "--seed", type=int, default=None, metavar="S", help="fix the order of the faults (default: random)"
+        "--seed",
+        type=int,
+        default=None,
+        metavar="S",
+        help="seed for the order of the faults (default: random)",
     )
     _add_json(parser)
     parser.add_argument(
@@ -75,7 +83,7 @@ def _dashboard(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--prefix", default="", help="show only elections whose names start with this")
     parser.add_argument(
-        "--credentials-file", metavar="FILE", help="require a login; the file has lines user:password"
+        "--credentials-file", metavar="FILE", help="require authentication; each line is user:password"
     )
     parser.add_argument(
         "--allow-changes", action="store_true", help="let users pause, resume, drain and hand over"
@@ -107,7 +115,7 @@ def _check(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--progress-within",
         metavar="DURATION",
-        help="also fail if an available candidate exists and no work is done for this long",
+        help="also fail if no work is done for this long although a candidate is available",
     )
     parser.add_argument("--html", metavar="FILE", help="also write a timeline, as one HTML file")
     _add_json(parser)
@@ -144,7 +152,7 @@ def _engine(parser: argparse.ArgumentParser) -> None:
 
 
 def _certificates(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("directory", metavar="DIRECTORY", help="where the files are, or will be")
+    parser.add_argument("directory", metavar="DIRECTORY", help="the directory for the certificates and keys")
     for role, text in (("voter", "a voter, by its node name"), ("client", "a client or an operator")):
         parser.add_argument(
             f"--{role}", action="append", default=[], metavar="NAME", help=f"{text}; can be repeated"
@@ -172,14 +180,16 @@ def _completion(parser: argparse.ArgumentParser) -> None:
 def _cluster(parser: argparse.ArgumentParser) -> None:
     """Every verb with its own arguments, and those that all have."""
     verbs = parser.add_subparsers(title="verbs", required=True, metavar="VERB")
-    init = _cluster_verb(verbs, "init", "form a cluster of empty nodes; once", endpoints=False)
-    init.add_argument("nodes", nargs="+", metavar="NAME=HOST:PORT", help="every voter")
-    init.add_argument("--witness", action="append", default=[], metavar="NAME", help="a voter without data")
+    init = _cluster_verb(verbs, "init", "form a new cluster from empty, running nodes", endpoints=False)
+    init.add_argument("nodes", nargs="+", metavar="NAME=HOST:PORT", help="the name and address of each voter")
+    init.add_argument(
+        "--witness", action="append", default=[], metavar="NAME", help="a node that votes but stores no data"
+    )
     _cluster_verb(verbs, "status", "show the state of every node")
     _cluster_verb(verbs, "digest", "compare the nodes' states")
     for name, text in (
         ("add", "add an empty node as a learner"),
-        ("replace", "let an empty node take the place of the member of that name"),
+        ("replace", "replace a member with an empty node of the same name"),
     ):
         verb = _cluster_verb(verbs, name, text)
         verb.add_argument(
@@ -203,23 +213,26 @@ def _cluster(parser: argparse.ArgumentParser) -> None:
         metavar="NAME",
         help="check this election instead of those in the cluster; can be repeated",
     )
-    snapshot = _cluster_verb(verbs, "snapshot", "write everything that is acknowledged into a file")
-    snapshot.add_argument("file", metavar="FILE", help="a new file")
+    snapshot = _cluster_verb(verbs, "snapshot", "write a backup of all acknowledged writes")
+    snapshot.add_argument("file", metavar="FILE", help="the backup file to create")
     restored = _cluster_verb(
-        verbs, "restore", "make a data directory from such a file: a new cluster of one node", endpoints=False
+        verbs, "restore", "create a new one-node cluster's data directory from a backup", endpoints=False
     )
     restored.add_argument("file", metavar="FILE", help="a file that `snapshot` wrote")
     restored.add_argument(
         "--node", required=True, metavar="NAME", help="the name of the new cluster's first node"
     )
     restored.add_argument(
-        "--data-dir", required=True, metavar="DIR", help="that node's data directory: empty, or a new one"
+        "--data-dir",
+        required=True,
+        metavar="DIR",
+        help="that node's data directory, which must be new or empty",
     )
     restored.add_argument(
         "--protocol",
         default=os.environ.get(f"{ENVIRONMENT_PREFIX}PROTOCOL", DEFAULT_PROTOCOL),
         metavar="NAME",
-        help=f"that node's consensus protocol ({ENVIRONMENT_PREFIX}PROTOCOL, {DEFAULT_PROTOCOL})",
+        help=f"that node's consensus protocol (default: ${ENVIRONMENT_PREFIX}PROTOCOL, or else {DEFAULT_PROTOCOL})",
     )
 
 
@@ -230,7 +243,8 @@ def _cluster_verb(verbs: Any, name: str, text: str, *, endpoints: bool = True) -
             "--endpoints",
             default=os.environ.get(f"{ENVIRONMENT_PREFIX}ENDPOINTS"),
             metavar="HOST:PORT,…",
-            help=f"any nodes of the cluster ({ENVIRONMENT_PREFIX}ENDPOINTS)",
+            help=f"addresses of any of the nodes (default: ${ENVIRONMENT_PREFIX}ENDPOINTS, "
+            f"or else the hosts and options of ${URL_VARIABLE})",
         )
     for option in TLS_OPTIONS:
         variable = ENVIRONMENT_PREFIX + option.key.upper()
@@ -238,21 +252,21 @@ def _cluster_verb(verbs: Any, name: str, text: str, *, endpoints: bool = True) -
             f"--{option.name}",
             default=os.environ.get(variable),
             metavar="FILE",
-            help=f"{option.help} ({variable})",
+            help=f"{option.help} (default: ${variable})",
         )
     secret = f"{ENVIRONMENT_PREFIX}SECRET_FILE"
     verb.add_argument(
         "--secret-file",
         default=os.environ.get(secret),
         metavar="FILE",
-        help=f"the operators' secret, where the nodes require one ({secret})",
+        help=f"a file with the operators' secret, if the nodes require one (default: ${secret})",
     )
     insecure = f"{ENVIRONMENT_PREFIX}INSECURE"
     verb.add_argument(
         "--insecure",
         action="store_true",
         default=os.environ.get(insecure) == "1",
-        help=f"allow sending the secret to other hosts without TLS ({insecure}=1)",
+        help=f"allow sending the secret to other hosts without TLS (or set {insecure}=1)",
     )
     _add_cluster_name(verb)
     verb.add_argument(
@@ -327,7 +341,7 @@ def _election(verb: str, more: Callable[[argparse.ArgumentParser], None]) -> Cal
         _add_url(parser)
         parser.add_argument("election", metavar="ELECTION", help="the election's name")
         more(parser)
-        _add_timeout(parser, "give up when the engine does not answer for so many seconds")
+        _add_timeout(parser, "give up if the engine does not respond for this many seconds")
         _add_json(parser)
         parser.set_defaults(verb=verb)
 
@@ -406,26 +420,26 @@ def _verb(
 
 
 LOOK: Final = (
-    _verb("status", "show the leader, the candidates, and what operators have set"),
+    _verb("status", "show the leader, the candidates and the operator settings"),
     _verb("leader", "show the leader"),
-    _verb("candidates", "list the candidates in their order"),
-    _verb("history", "list the last leaders, and why each stopped leading"),
+    _verb("candidates", "list the candidates in queue order"),
+    _verb("history", "list recent leaders, and why each stopped leading"),
     _verb("why", "explain why there is no leader, or why this one leads"),
 )
 CHANGE: Final = (
     _verb(
         "pause",
-        "let no candidate begin to lead; a leader stays",
+        "prevent new leaders; the current leader continues",
         _with_reason,
         '--reason "moving the database"',
     ),
     _verb("resume", "end a pause"),
-    _verb("drain", "keep a candidate from leading; if it leads, it stops", _with_candidate, "host-1"),
+    _verb("drain", "prevent a candidate from leading; a leader steps down", _with_candidate, "host-1"),
     _verb("undrain", "allow a drained candidate to lead again", _with_candidate, "host-1"),
-    _verb("remove", "give the partitions of a stopped node to the others", _with_candidate, "host-1"),
+    _verb("remove", "reassign the partitions of a stopped node", _with_candidate, "host-1"),
     _verb("anoint", "make a candidate the leader now", _with_candidate, "host-2"),
     _verb("evict", "remove a candidate", _with_force, "host-1 --reason maintenance"),
-    _verb("resign", "ask the leader to stop leading"),
+    _verb("resign", "ask the leader to step down"),
     _verb("handover", "let a successor warm up, then make it the leader", _with_successor, "--to host-2"),
 )
 ELECTION_VERBS: Final = (*LOOK, *CHANGE)
@@ -433,7 +447,7 @@ GROUPS: Final[Mapping[str, Sequence[CliCommand]]] = {
     "Try it": (
         CliCommand(
             "demo",
-            "start three nodes here, make leaders fail, and check what happened",
+            "start three local nodes, make leaders fail, and check the result",
             "incumbent demo --rounds 1",
             "incumbent.cli.demo:demo",
             _demo,
@@ -478,7 +492,7 @@ GROUPS: Final[Mapping[str, Sequence[CliCommand]]] = {
     "Examine an engine": (
         CliCommand(
             "doctor",
-            "examine an engine, measure it, and propose a TTL",
+            "check an engine's settings and latency, and suggest a TTL",
             "incumbent doctor postgresql://localhost/app",
             "incumbent.cli.doctor:doctor",
             _doctor,
@@ -491,7 +505,7 @@ GROUPS: Final[Mapping[str, Sequence[CliCommand]]] = {
             _engine,
         ),
     ),
-    "Run a cluster of your own": (
+    "Run the built-in cluster": (
         CliCommand(
             "certificates",
             "create or renew certificates for voters and clients",
@@ -549,9 +563,20 @@ def _add_url(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("url", nargs="?", default=None, metavar="URL", help=URL_HELP)
 
 
+class _StoreClusterName(argparse.Action):
+    """Also records that the option was passed, so that even the default name overrides the one in a URL."""
+
+    def __call__(
+        self, _parser: argparse.ArgumentParser, namespace: argparse.Namespace, value: Any, *_: Any
+    ) -> None:
+        namespace.cluster, namespace.cluster_given = value, True
+
+
 def _add_cluster_name(parser: argparse.ArgumentParser) -> None:
+    parser.set_defaults(cluster_given=False)
     parser.add_argument(
         "--cluster",
+        action=_StoreClusterName,
         default=os.environ.get(f"{ENVIRONMENT_PREFIX}CLUSTER", DEFAULT_CLUSTER),
         metavar="NAME",
         help=f"the cluster's name (default: {DEFAULT_CLUSTER})",

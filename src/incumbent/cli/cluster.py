@@ -5,13 +5,23 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from incumbent.cli.options import TLS_OPTIONS, parse_address, parse_named
+from incumbent.cli.options import (
+    ENVIRONMENT_PREFIX,
+    TLS_OPTIONS,
+    URL_VARIABLE,
+    find_url,
+    parse_address,
+    parse_named,
+)
 from incumbent.cli.settings import read_rules
+from incumbent.engines.cluster import parse_remote
 from incumbent.engines.cluster.backup import read_backup, restore, write_backup
+from incumbent.engines.url import read_url
 from incumbent.errors import EngineUnavailable, InvalidInput
 from incumbent.ids import ClusterName, NodeId, name_of
 from incumbent.net.tls import Tls, TlsFiles
@@ -49,18 +59,39 @@ def _endpoints(arguments: argparse.Namespace) -> Sequence[tuple[str, int]]:
     if not hasattr(arguments, "endpoints") or getattr(arguments, "election", None):
         return ()
     if not arguments.endpoints:
-        raise InvalidInput("endpoints", "are missing", "give --endpoints host:port,… of any nodes")
+        return _apply_url(arguments)
     return [parse_address("endpoints", text) for text in arguments.endpoints.split(",")]
+
+
+def _apply_url(arguments: argparse.Namespace) -> Sequence[tuple[str, int]]:
+    """Return the hosts of INCUMBENT_URL, and copy its options into the `arguments` that are not set.
+
+    The URL is only read without endpoints, so that its credentials are never sent to another cluster.
+    """
+    url = read_url(find_url(None)) if os.environ.get(URL_VARIABLE) else None
+    if url is None or url.scheme != "cluster" or not url.hosts:
+        fix = f"pass --endpoints HOST:PORT,… or set {URL_VARIABLE} to cluster://HOST:PORT,…"
+        raise InvalidInput("endpoints", "are missing", fix)
+    remote = parse_remote(url)
+    if remote.tls is not None:
+        arguments.tls_certificate = arguments.tls_certificate or str(remote.tls.certificate)
+        arguments.tls_key = arguments.tls_key or str(remote.tls.key)
+        arguments.tls_ca = arguments.tls_ca or str(remote.tls.ca)
+    arguments.secret_file = arguments.secret_file or remote.secret_file
+    arguments.insecure = arguments.insecure or remote.insecure
+    if remote.cluster and not (arguments.cluster_given or f"{ENVIRONMENT_PREFIX}CLUSTER" in os.environ):
+        arguments.cluster = remote.cluster
+    return remote.seeds
 
 
 async def _init(operator: Operator, arguments: argparse.Namespace) -> Output:
     named = [parse_named("nodes", text) for text in arguments.nodes]
     nodes = dict(named)
     if len(nodes) != len(named):
-        raise InvalidInput("nodes", "name one twice", "name each node once")
+        raise InvalidInput("nodes", "contain a name twice", "list each node once")
     for witness in arguments.witness:
         if witness not in nodes:
-            raise InvalidInput("witness", f"{witness} is none of the nodes", "name one of them")
+            raise InvalidInput("witness", f"{witness} is not one of the nodes", "specify one of them")
     await operator.init(nodes, arguments.witness)
     return {"formed": sorted(nodes), "witnesses": sorted(arguments.witness)}
 
@@ -198,7 +229,7 @@ def _digests(output: Output) -> str:
     said = {
         True: "all nodes have the same state",
         False: "THE NODES HAVE DIFFERENT STATES AT ONE INDEX",
-        None: "the nodes were at different indexes: compare what a majority agreed on, or ask again while little is written",
+        None: "the nodes were at different indexes: compare what a majority agreed on, or try again when there are fewer writes",
     }
     lines = []
     for name, node in output["nodes"].items():

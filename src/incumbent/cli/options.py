@@ -46,7 +46,7 @@ def find_url(given: str | None) -> str:
                 url = file.read(URL_BYTES_MAX).strip()
         except (OSError, UnicodeDecodeError) as error:
             raise InvalidInput(
-                "URL", f"the file {url[1:]} cannot be read", "name a file that holds a URL"
+                "URL", f"the file {url[1:]} cannot be read", "specify a file that contains a URL"
             ) from error
     if not url:
         raise InvalidInput("URL", "is missing", f"give one, @FILE, or set {URL_VARIABLE}")
@@ -97,8 +97,8 @@ def _flag(field: str, value: Any) -> Any:
     if value not in ("0", "1"):
         raise InvalidInput(
             field,
-            f"{str(value)[:20]!r} is neither yes nor no",
-            "write true or false, in the environment 1 or 0",
+            f"{str(value)[:20]!r} is not a boolean",
+            "write true or false in the file, and 1 or 0 in the environment",
         )
     return value == "1"
 
@@ -126,8 +126,10 @@ OPTIONS: Final = (
     Option("cluster", f"the cluster's name (default: {DEFAULT_CLUSTER})"),
     Option("node", "this node's name"),
     Option("data-dir", "the directory for this node's log; created if it does not exist"),
-    Option("listen", "host:port for voters and clients", _address),
-    Option("advertise", "host:port that other nodes and clients use (default: as --listen)", _address),
+    Option("listen", "host:port to listen on, for both voters and clients", _address),
+    Option(
+        "advertise", "host:port that other nodes and clients use (default: the --listen address)", _address
+    ),
     Option(
         "peers",
         "name=host:port,… of all voters, including this one, to form the cluster automatically",

@@ -70,7 +70,9 @@ def _run_one(arguments: argparse.Namespace) -> int:
 
 def _run_all(arguments: argparse.Namespace) -> int:
     if arguments.url or arguments.program:
-        raise InvalidInput("--config", "has the elections and commands", "give neither beside it")
+        raise InvalidInput(
+            "--config", "cannot be combined with a URL, election or command", "put them in the file"
+        )
     return asyncio.run(Supervisors(partial(load_config, arguments)).run())
 
 
@@ -104,7 +106,7 @@ def _validated(url: str | None, arguments: argparse.Namespace) -> RunOptions:
         check_name("--candidate", options.candidate)
     Preference(priority=options.priority)
     if options.isolate and not can_isolate():
-        raise InvalidInput("--isolate", "needs the right to make namespaces", "run it as root")
+        raise InvalidInput("--isolate", "needs permission to create namespaces", "run it as root")
     return options
 
 
@@ -124,7 +126,7 @@ async def _supervise(
 
 
 def _http(text: str | None) -> tuple[str, int] | None:
-    """Without a host other hosts cannot read the pages: they have no login."""
+    """The default host is loopback, because the endpoints have no authentication."""
     if text is None:
         return None
     return parse_address("--http", text if ":" in text else f"127.0.0.1:{text}")

@@ -81,6 +81,6 @@ def _of_file(file: str | None) -> dict[str, Any]:
     for key in content:
         if key not in known:
             raise InvalidInput(
-                key, f"is not a setting, but stands in {file}", f"use one of {', '.join(sorted(known))}"
+                key, f"is not a setting, but appears in {file}", f"use one of {', '.join(sorted(known))}"
             )
     return content
