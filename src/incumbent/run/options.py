@@ -26,7 +26,7 @@ EXIT_NOT_FOUND: Final = 127
 HELP: Final = f"""\
 COMMAND starts when this host is elected. It is stopped, with all its child processes, before another
 host can take over. The fencing token is in INCUMBENT_TOKEN and in the file $INCUMBENT_TOKEN_FILE.
-Times are seconds, or have a unit: 500ms, 5m, 1h, 1d.
+Durations are in seconds, unless they have a unit: 500ms, 5m, 1h, 1d.
 
 examples (use the same line on every host):
   a service   incumbent run --restart etcd://10.0.0.1 scheduler -- python scheduler.py
@@ -37,7 +37,7 @@ COMMAND is stopped with SIGTERM, followed by SIGKILL:
   on SIGTERM               after --stop-grace; the lease is renewed until COMMAND has exited
 Other signals are forwarded to COMMAND.
 
-exit codes: that of COMMAND, 128 + N if signal N ended it, or
+exit codes: COMMAND's own, 128 + N if signal N killed it, or
   {EXIT_NOT_LEADING}   skipped by --once-per, not elected in time, or leadership was lost
   {EXIT_OWN_ERROR}  incumbent itself failed, or a value is invalid; 2 for a usage error
   {EXIT_CANNOT_EXECUTE}  COMMAND cannot be executed
@@ -60,7 +60,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--wait",
         metavar="S",
-        help="give up if not elected within this time; 0: if another host is ahead "
+        help="give up if not elected within this time; with 0, give up if another host is ahead "
         "(default: no limit, or 0 with --once-per)",
     )
     add("--ttl", metavar="S", help=f"replace an unresponsive leader after this time (default: {TTL_S:g})")
@@ -73,14 +73,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--fenced",
         action="store_true",
-        help="every resource checks the token, so a successor need not wait a second for late writes",
+        help="declare that every resource checks the fencing token; this removes the 1 s release delay",
     )
     add(
         "--restart",
         action="store_true",
         help="restart COMMAND when it exits, and campaign again when leadership is lost",
     )
-    add("--standby", metavar="COMMAND", help="shell command to run while this host waits")
+    add("--standby", metavar="COMMAND", help="shell command to run while this host is not the leader")
     add("--health", metavar="COMMAND", help="shell command to run every TTL/3; resign if it fails")
     add(
         "--health-start",
@@ -88,7 +88,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="ignore failed health checks for this long after a start, until one succeeds "
         f"(default: {HEALTH_START_S:g})",
     )
-    add("--priority", type=int, metavar="N", help="the waiting host with the highest leads next (default: 0)")
+    add(
+        "--priority",
+        type=int,
+        metavar="N",
+        help="the waiting host with the highest priority leads next (default: 0)",
+    )
     add(
         "--http",
         metavar="[HOST:]PORT",

@@ -13,62 +13,77 @@ from incumbent.sim.topology import Topology
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--seed", type=int, default=0, metavar="S", help="the first seed (0)")
-    parser.add_argument("--seeds", type=_positive, default=1, metavar="N", help="number of seeds (1)")
-    parser.add_argument("--nodes", type=_positive, default=NODES_DEFAULT, help=f"voters ({NODES_DEFAULT})")
+    parser.add_argument("--seed", type=int, default=0, metavar="S", help="the first seed (default: 0)")
+    parser.add_argument(
+        "--seeds",
+        type=_positive,
+        default=1,
+        metavar="N",
+        help="number of runs, each with the next seed (default: 1)",
+    )
+    parser.add_argument(
+        "--nodes", type=_positive, default=NODES_DEFAULT, help=f"number of voters (default: {NODES_DEFAULT})"
+    )
     parser.add_argument(
         "--protocol",
         type=_protocol,
         metavar="NAME",
         default=DEFAULT_PROTOCOL,
-        help=f"the consensus protocol ({DEFAULT_PROTOCOL})",
+        help=f"the consensus protocol (default: {DEFAULT_PROTOCOL})",
     )
     parser.add_argument(
         "--events",
         type=_positive,
-        help=f"events with faults in each run ({EVENTS_DEFAULT}, more for large clusters)",
+        help=f"number of events during which faults are injected (default: {EVENTS_DEFAULT}, more for large clusters)",
     )
     parser.add_argument(
-        "--faults", choices=PLANS, default="all", metavar="PLAN", help=f"one of {', '.join(PLANS)} (all)"
+        "--faults",
+        choices=PLANS,
+        default="all",
+        metavar="PLAN",
+        help=f"which faults to inject: {', '.join(PLANS)} (default: all)",
     )
     parser.add_argument(
         "--topology",
         type=Topology,
         choices=tuple(Topology),
         default=Topology.LAN,
-        help="distance between the voters (lan)",
+        help="the simulated network between the voters (default: lan)",
     )
     parser.add_argument(
         "--gear",
         type=Gear,
         choices=tuple(Gear),
         default=Gear.FAST,
-        help="fast: pure nodes; whole: real drivers, engines and leadership code; standby: also replicas of a state machine (fast)",
+        help="how much to simulate: fast runs only the voters' logic, whole adds the real drivers, engines and "
+        "leadership code, and standby also adds standby replicas (default: fast)",
     )
-    parser.add_argument("--jobs", type=_positive, default=1, metavar="J", help="processes (1)")
+    parser.add_argument(
+        "--jobs", type=_positive, default=1, metavar="J", help="number of parallel processes (default: 1)"
+    )
     parser.add_argument("--json", action="store_true", help="print the summary as JSON")
     parser.add_argument(
         "--skip",
         type=_numbers,
         default=(),
         metavar="1,4",
-        help="leave out these faults, by their numbers (with one seed)",
+        help="skip the faults with these numbers; use with a single seed",
     )
-    parser.add_argument("--trace", action="store_true", help="print everything that happens (with one seed)")
+    parser.add_argument("--trace", action="store_true", help="print every event; use with a single seed")
     parser.add_argument(
         "--draw", metavar="FILE.svg", help="draw the first events of one seed as a sequence diagram"
     )
     parser.add_argument(
         "--compare",
         metavar="FILE.svg",
-        help="draw an election, a write and the death of a leader in all protocols, side by side",
+        help="draw an election, a write and a leader crash in all protocols, side by side",
     )
     parser.add_argument("--fail-fast", action="store_true", help="stop at the first violation")
     parser.add_argument(
         "--no-shrink", action="store_true", help="do not reduce a failing run to fewer faults and events"
     )
     parser.add_argument(
-        "--cover", action="store_true", help="fail if a kind of fault or a note never occurred"
+        "--cover", action="store_true", help="fail if some kind of fault or protocol event never occurred"
     )
 
 

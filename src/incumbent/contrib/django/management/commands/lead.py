@@ -28,12 +28,19 @@ class Command(BaseCommand):
     requires_system_checks: tuple[str, ...] = ()
 
     def add_arguments(self, parser: CommandParser) -> None:
-        parser.add_argument("--database", default="default", help="the alias of the database to use")
+        parser.add_argument(
+            "--database",
+            default="default",
+            help="the alias of the database that holds the election (default: default)",
+        )
         for action in _run_options():
             parser._add_action(action)  # noqa: SLF001  - `parents=` cannot leave out --config
         parser.add_argument("election", metavar="ELECTION", help="the election's name")
         parser.add_argument(
-            "words", metavar="COMMAND", nargs=argparse.REMAINDER, help="the command and its arguments"
+            "words",
+            metavar="COMMAND",
+            nargs=argparse.REMAINDER,
+            help="the management command and its arguments",
         )
 
     def handle(self, *_: object, election: str, words: list[str], **options: Any) -> NoReturn:
