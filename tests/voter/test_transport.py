@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import random
 import socket
+import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -19,7 +22,7 @@ from incumbent.net.address import Address
 from incumbent.net.connection_slots import GRACE_S
 from incumbent.net.framing import LENGTH_BYTES, FrameReader
 from incumbent.net.tls import Tls
-from incumbent.voter.transport.connection import NetworkLimits
+from incumbent.voter.transport.connection import FrameConnection, NetworkLimits
 from incumbent.voter.transport.formation import client_hello, peer_hello
 from incumbent.voter.transport.frames import (
     Frame,
@@ -428,3 +431,20 @@ async def test_a_connection_that_arrives_during_close_is_closed(turns) -> None:
         await peer.network.close()
         client.shutdown(socket.SHUT_WR)
         await until(lambda: accepted[0].fileno() == -1)
+
+
+@pytest.mark.parametrize(("deliberate", "notes"), [(True, []), (False, ["network_unreachable"])])
+async def test_tls_error_after_a_deliberate_close_is_not_logged(
+    *, deliberate: bool, notes: list[str]
+) -> None:
+    """A rejected node closes its connections as it exits, while a second peer's rejection is still in flight."""
+    peer = Peer("a", {"a": ("127.0.0.1", 1), "b": ("127.0.0.1", 2)})
+    on_closed = partial(peer.network._on_dialled_closed, peer.network._links["b"])
+    connection = FrameConnection(LIMITS, on_connected=Mock(), on_frame=Mock(), on_closed=on_closed)
+    connection.connection_made(Mock(get_extra_info={"socket": Mock()}.get))
+    if deliberate:
+        connection.bye()
+    error = ssl.SSLError("application data after close notify")
+    error.reason = "APPLICATION_DATA_AFTER_CLOSE_NOTIFY"
+    connection.connection_lost(error)
+    assert [note.code for note in peer.notes] == notes

@@ -338,7 +338,8 @@ class Network:
             link.outgoing = None
             if link.bulk is not None:
                 link.bulk.bye()
-        if connection.hello is None and connection.failure:
+        # After a Bye or Refuse, TLS reports data that was still in flight as an error. The peer was reachable.
+        if connection.hello is None and connection.failure and not connection.ended:
             self._note(link, "unreachable", connection.failure)
 
     # accepting
