@@ -106,6 +106,7 @@ def test_leader_with_an_older_schedule_causes_no_repeat(beats):
     assert [beats.run(60), beats.run(HOUR - 120)] == [[], ["added"]]
 
 
+@pytest.mark.timeout(180)
 def test_thousand_tasks_due_together_are_all_sent(beats, monkeypatch):
     monkeypatch.setattr(adapter, "BROKER_TRUSTED_S", 60)
     names = sorted(f"t{number}" for number in range(1000))

@@ -71,6 +71,7 @@ def fetch_all(needed: Mapping[str, Callable[[], object]]) -> dict[str, NotAvaila
                 print(f"is not available, so its tests are skipped: {reason}", flush=True)
             except FetchFailed as error:
                 sys.exit(f"failed: {error}")
+    os.sync()  # or the tests' own writes would wait behind gigabytes of downloads
     return missing
 
 

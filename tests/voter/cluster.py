@@ -13,6 +13,7 @@ from incumbent.net.address import Address
 from incumbent.net.tls import TlsFiles
 from incumbent.node.limits import Limits
 from incumbent.voter.client.client import ClusterClient
+from incumbent.voter.loop.driver import Driver
 from incumbent.voter.voter import Voter, VoterConfig
 from tests.net.ports import free_addresses
 
@@ -20,7 +21,17 @@ MS = 1_000_000
 TIMING = Timing(heartbeat_ns=20 * MS, election_timeout_min_ns=100 * MS, election_timeout_max_ns=200 * MS)
 PATIENT = Timing(heartbeat_ns=50 * MS, election_timeout_min_ns=800 * MS, election_timeout_max_ns=1200 * MS)
 """For tests that need one leader to stay, also when the machine stalls."""
+STEADY = Timing(
+    heartbeat_ns=20 * MS, election_timeout_min_ns=30_000 * MS, election_timeout_max_ns=31_000 * MS
+)
+"""For a lone voter, which would otherwise step down whenever the machine's disk stalls. See `campaign_now`."""
 CLUSTER = "app"
+
+
+def campaign_now(driver: Driver) -> None:
+    """End the voter's first election timeout."""
+    driver._node._replica.state.election_ns = 0
+    driver._wake.set()
 
 
 class Cluster:
@@ -28,7 +39,7 @@ class Cluster:
         self,
         path: Path,
         *names: str,
-        timing: Timing = TIMING,
+        timing: Timing | None = None,
         tls: Callable[[str], TlsFiles] | None = None,
         limits: Limits = Limits(),
         protocol: str = DEFAULT_PROTOCOL,
@@ -37,7 +48,7 @@ class Cluster:
         self._tls = tls  # the files of a node; no TLS without
         self._limits = limits
         self.path = path
-        self.timing = timing
+        self.timing = timing or (STEADY if len(names) == 1 else TIMING)
         self.names = names
         self.addresses: dict[str, Address] = free_addresses(*names)
         self.voters: dict[str, Voter] = {}
@@ -63,6 +74,8 @@ class Cluster:
         stack = AsyncExitStack()
         self.voters[name] = await stack.enter_async_context(Voter.open(self.config(name)))
         self._stacks[name] = stack
+        if self.timing is STEADY:
+            campaign_now(self.voters[name].driver)
 
     async def stop(self, *names: str) -> None:
         await asyncio.gather(*map(self._stop, names or list(self.voters)))
@@ -108,7 +121,7 @@ class Cluster:
 async def cluster(
     path: Path,
     *names: str,
-    timing: Timing = TIMING,
+    timing: Timing | None = None,
     tls: Callable[[str], TlsFiles] | None = None,
     limits: Limits = Limits(),
     protocol: str = DEFAULT_PROTOCOL,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -20,7 +21,6 @@ from incumbent.consensus.api import (
     Role,
     Saved,
     Snapshot,
-    Timing,
 )
 from incumbent.consensus.raft.messages import Vote, VoteReply
 from incumbent.errors import EngineUnavailable, InvariantViolated, StorageFailed, WatchLost
@@ -34,11 +34,8 @@ from incumbent.system.clock import BoottimeClock
 from incumbent.voter.loop import driver as driver_module
 from incumbent.voter.loop.driver import Driver
 from incumbent.voter.loop.write_policy import FAST_WRITES_MIN
+from tests.voter.cluster import STEADY, TIMING, campaign_now
 
-MS = 1_000_000
-TIMING = Timing(heartbeat_ns=10 * MS, election_timeout_min_ns=30 * MS, election_timeout_max_ns=60 * MS)
-PATIENT = Timing(heartbeat_ns=10 * MS, election_timeout_min_ns=200 * MS, election_timeout_max_ns=220 * MS)
-"""For a test that holds the disk: on a busy machine it holds it for longer than it wants to, and the leader then steps down."""
 ME = make_node_id("a", DiskId("aaaaaaaaaaaa"))
 B = make_node_id("b", DiskId("bbbbbbbbbbbb"))
 C = make_node_id("c", DiskId("cccccccccccc"))
@@ -55,6 +52,7 @@ class Gate:
         self.failure: Exception | None = None
         self.writes: list[Sequence[DurableRecord]] = []
         self.closed = False
+        self.delay_s = 0.0
         self.threads = set[int]()
 
     def load(self) -> Saved:
@@ -64,6 +62,8 @@ class Gate:
         assert not self.closed
         self.threads.add(threading.get_ident())
         assert self._open.wait(5)
+        if self.delay_s:
+            time.sleep(self.delay_s)
         if self.failure is not None:
             raise self.failure
         self.writes.append(records)
@@ -105,15 +105,17 @@ class Wire:
 
 
 class Rig:
-    def __init__(self, path: Path, voters: frozenset[NodeId], timing: Timing) -> None:
+    def __init__(self, path: Path, voters: frozenset[NodeId]) -> None:
         self.gate = Gate(RaftLog(path, DiskId("aaaaaaaaaaaa")))
         self.wire = Wire(self.gate)
         clock = BoottimeClock()
         node = Node(
-            ME, Membership(voters), self.gate.load(), random=Random(1), now_ns=clock.now_ns(), timing=timing
+            ME, Membership(voters), self.gate.load(), random=Random(1), now_ns=clock.now_ns(), timing=STEADY
         )
         self.driver = Driver(node, self.gate, self.wire, clock)
         self.task = asyncio.create_task(self.driver.run())
+        if len(voters) == 1:
+            campaign_now(self.driver)
 
     async def led(self) -> None:
         async with asyncio.timeout(5):
@@ -132,8 +134,8 @@ class Rig:
 
 
 @asynccontextmanager
-async def rig(path: Path, *others: NodeId, timing: Timing = TIMING) -> AsyncIterator[Rig]:
-    made = Rig(path, frozenset({ME, *others}), timing)
+async def rig(path: Path, *others: NodeId) -> AsyncIterator[Rig]:
+    made = Rig(path, frozenset({ME, *others}))
     try:
         yield made
     finally:
@@ -173,7 +175,7 @@ async def test_what_was_acknowledged_is_there_after_a_restart(tmp_path: Path) ->
 
 async def test_what_arrives_during_a_write_shares_the_next(tmp_path: Path) -> None:
     """Group commit: the loop goes on stepping while the disk works, on one thread that is not the loop's."""
-    async with rig(tmp_path, timing=PATIENT) as r:
+    async with rig(tmp_path) as r:
         await r.led()
         before = len(r.gate.writes)
         r.gate.hold()
@@ -274,8 +276,9 @@ async def test_a_leader_whose_disk_stalls_under_its_loop_knows_it_first(tmp_path
     async with rig(tmp_path) as r:
         await r.led()
         r.driver._write_policy._fast = FAST_WRITES_MIN
-        r.gate.hold()
-        threading.Timer(0.1, r.gate.release).start()  # more than an election timeout
+        state = r.driver._node._replica.state
+        state.timing, state.election_min_ns = TIMING, TIMING.election_timeout_min_ns
+        r.gate.delay_s = 2 * TIMING.election_timeout_min_ns / 1e9
         outcome = await r.driver.submit(put(b"k"))
         assert r.driver.status().counts["disk_stalled"] == 1
         assert isinstance(outcome, RequestUnknown)
@@ -357,7 +360,7 @@ async def test_who_waits_for_a_key_is_woken_before_it_is_gone_and_asks_in_time(
 ) -> None:
     """Also where the write stops the loop: he is told before that. What he asks under his lease is answered after it."""
     happened: list[str] = []
-    async with rig(tmp_path, timing=PATIENT) as r:
+    async with rig(tmp_path) as r:
         await r.led()
         await r.driver.submit(LeaseGrant(SEVEN, 60 * 10**9))
         done = await r.driver.submit(put(b"k"))
