@@ -27,7 +27,7 @@ from incumbent.errors import (
     Unsupported,
     WatchLost,
 )
-from incumbent.leadership.connect import Cluster, connect
+from incumbent.leadership.connect import Cluster, connect, context_of
 from incumbent.leadership.listing import as_listing, for_each_group, stored_groups
 from incumbent.leadership.rules.control import CONTROL_CELL
 from incumbent.leadership.rules.history import HISTORY_CELL
@@ -234,7 +234,7 @@ class SharedReader:
 
     async def _read(self, group: StoredGroup, look_for: Collection[str] = ()) -> None:
         assert self.cluster is not None
-        context = self.cluster._context  # noqa: SLF001  - the recipes' readers take it
+        context = context_of(self.cluster)
         name, began_s = group.name, monotonic()
         noticed = self._tracked[name].unrecorded_end if name in self._tracked else None
         try:
