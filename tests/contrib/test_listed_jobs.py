@@ -4,7 +4,7 @@ import time
 from datetime import UTC, datetime
 
 import pytest
-from celery.schedules import crontab
+from celery.schedules import crontab, schedule
 
 import incumbent.blocking
 from incumbent.contrib.apscheduler import BackgroundScheduler
@@ -38,13 +38,29 @@ def test_apscheduler(election_engine):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("schedule", [3600, crontab(minute=0)])
-def test_celery(beats, election_engine, schedule):
-    beats.start(beats.app(beat_schedule={"a": {"task": "a", "schedule": schedule}}))
+@pytest.mark.parametrize("when", [3600, crontab(minute=0)])
+def test_celery(beats, election_engine, when):
+    beats.start(beats.app(beat_schedule={"a": {"task": "a", "schedule": when}}))
     assert beats.run() + beats.run(3600) == ["a"]
     job = jobs_at(election_engine.url)["a"]
     assert job.host
     assert 0 < job.next_run_ms - job.last_run_ms < 3700_000
+
+
+class OnlyIsDue(schedule):
+    def is_due(self, last_run_at):
+        return schedule(self.run_every, app=self.app).is_due(last_run_at)
+
+    def remaining_estimate(self, last_run_at):
+        raise NotImplementedError
+
+
+@pytest.mark.slow
+def test_a_celery_task_without_a_next_run_is_sent_and_logged_once(beats, election_engine, caplog):
+    beats.start(beats.app(beat_schedule={"a": {"task": "a", "schedule": OnlyIsDue(3600)}}))
+    assert beats.run() + beats.run(3600) + beats.run(3600) == ["a", "a"]
+    assert jobs_at(election_engine.url)["a"].overdue is None
+    assert caplog.text.count("a is sent, but is never shown as overdue, because OnlyIsDue.") == 1
 
 
 def test_the_details_survive_a_failover_and_a_removed_job_is_not_overdue():

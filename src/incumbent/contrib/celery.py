@@ -15,7 +15,7 @@ import math
 import os
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -74,6 +74,7 @@ class _LeaderBeat(beat.Scheduler):
     def __init__(self, app: Any, *, lazy: bool = False, **options: Any) -> None:
         self._term: Term | None = None  # the term for which the heap was built
         self._names = frozenset[str]()
+        self._unpredictable = frozenset[str]()  # tasks for which `_next_run` has logged a warning
         self._reserved: dict[str, bool] | None = None  # during a tick: whether to send each reserved task
         self._asleep = (0.0, 0.0)  # the Unix times between which the wrapped scheduler has nothing to do
         self._ticked_s = time.monotonic()
@@ -210,6 +211,24 @@ class _LeaderBeat(beat.Scheduler):
         last = self._leader.last(entry.name) or 0.0
         return max(_timestamp(entry.default_now()), math.nextafter(last, math.inf))
 
+    def _next_run(self, entry: Any) -> float | None:
+        """Return when a task that is sent now will be due again, for intervals and crontabs."""
+        if not isinstance(entry.schedule, schedule | crontab):
+            return None
+        try:
+            now = entry.schedule.now()
+            return _timestamp(now) + float(entry.schedule.remaining_estimate(now).total_seconds())
+        except Exception as error:  # a subclass may implement only `is_due`, and must still be sent
+            if entry.name not in self._unpredictable:
+                self._unpredictable = self._unpredictable & self._names | {entry.name}
+                logger.warning(
+                    "%s is sent, but is never shown as overdue, because %s.remaining_estimate failed: %r",
+                    entry.name,
+                    type(entry.schedule).__name__,
+                    error,
+                )
+            return None
+
     def _record_run(self, entry: Any) -> bool:
         """Record a due task, and return whether to send it. Raises _StaysDue."""
         started_s = time.monotonic()
@@ -217,7 +236,7 @@ class _LeaderBeat(beat.Scheduler):
             raise _StaysDue
         _ = self.producer  # connecting can block or fail, which must not lose a recorded run
         begun = self._leader.begin_all(
-            {entry.name: self._run_time(entry)}, {entry.name: self._zone}, {entry.name: _next_run(entry)}
+            {entry.name: self._run_time(entry)}, {entry.name: self._zone}, {entry.name: self._next_run(entry)}
         )
         if begun is None:
             raise _StaysDue
@@ -265,15 +284,6 @@ class _DatabaseBeat(_LeaderBeat):
     def _run_time(self, entry: Any) -> float:
         # A clocked task that is not one-off is due forever. A fixed time makes the record reject repeats.
         return (not entry.model.one_off and _clocked_time(entry)) or super()._run_time(entry)
-
-
-def _next_run(entry: Any) -> float | None:
-    """Return when a task that is sent now will be due again, for intervals and crontabs."""
-    if isinstance(entry.schedule, schedule | crontab):
-        with suppress(Exception):  # a subclass may implement only `is_due`, and must still be sent
-            now = entry.schedule.now()
-            return _timestamp(now) + float(entry.schedule.remaining_estimate(now).total_seconds())
-    return None
 
 
 class _StaysDue(Exception):
