@@ -16,6 +16,7 @@ from playwright.sync_api import expect
 
 from incumbent.cli import main
 from tests.benches.scripts import printed
+from tests.contrib.differential import until
 from tests.dashboard.processes import WAIT_S, served
 from tests.dashboard.scene import HOSTILE
 from tests.servers import browser as browsers
@@ -26,6 +27,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
 
 LOGIN = {"username": "ada", "password": "correct-horse-battery"}
 DESKTOP, PHONE = {"width": 1200, "height": 820}, {"width": 360, "height": 740}
+HIDE_IF_LIVE = """() => {
+  if ((document.getElementById("connection")?.textContent ?? "Live") !== "Live") return false;
+  Object.defineProperty(document, "hidden", { value: true, configurable: true });
+  return document.dispatchEvent(new Event("visibilitychange"));
+}"""
 expect.set_options(timeout=WAIT_S * 1000)
 
 
@@ -94,11 +100,26 @@ def screenshot(page, name, selector=None):
             page.screenshot(path=path)
 
 
+@contextmanager
+def frozen(page):
+    """Waits until the page is live, and then stops its updates by hiding the tab."""
+    until(lambda: page.evaluate(HIDE_IF_LIVE), WAIT_S)
+    yield
+    page.evaluate("delete document.hidden; document.dispatchEvent(new Event('visibilitychange'))")
+
+
 def accessibility_faults(page):
     if not page.evaluate("'axe' in window"):
         page.evaluate(browsers.axe().read_text())
-    found = page.evaluate("axe.run({preload: false, resultTypes: ['violations']})")["violations"]
+    with frozen(page):  # axe takes seconds, and assumes that the document does not change
+        found = page.evaluate("axe.run({preload: false, resultTypes: ['violations']})")["violations"]
     return [(one["id"], [node["html"] for node in one["nodes"]]) for one in found]
+
+
+def add_hostile_election(page, scene):
+    """Waits for its final state, because its row moves with each change."""
+    scene.stdin.write(b"\n")
+    expect(page.locator("li.row.warning", has=page.get_by_role("link", name=HOSTILE))).to_be_visible()
 
 
 def section(title):
@@ -130,11 +151,15 @@ def test_the_timeline_has_lanes_bars_gaps_and_reasons(browser, site):
         show(page, site, "billing")
         expect(page.locator(".lane-name")).to_have_text(["web-1", "web-2", "web-3", "No leader"])
         expect(page.locator(".bar.past")).to_have_count(4)
-        expired = page.get_by_role(
-            "img", name=re.compile("web-2.*for 9 min, ended: lease expired")
-        ).bounding_box()
-        closed = page.get_by_role("img", name=re.compile("web-3.*ended: shut down")).bounding_box()
-        gap = page.get_by_role("img", name="No leader for 2 min 50 s").bounding_box()
+        with frozen(page):
+            expired, closed, gap = (
+                page.get_by_role("img", name=re.compile(name)).bounding_box()
+                for name in (
+                    "web-2.*for 9 min, ended: lease expired",
+                    "web-3.*ended: shut down",
+                    "No leader for 2 min 50 s",
+                )
+            )
         assert expired["width"] / closed["width"] == pytest.approx(540 / 620, abs=0.02)
         assert gap["x"] == pytest.approx(closed["x"] + closed["width"], abs=10)
         page.get_by_role("button", name="1 min").click()
@@ -183,8 +208,7 @@ def test_nothing_is_cut_off_on_a_phone(browser, scene, site):
     with opened(browser, site, PHONE) as page:
         expect(page.locator("#connection")).to_have_text("Live")
         screenshot(page, "phone-overview")
-        scene.stdin.write(b"\n")
-        expect(page.get_by_role("link", name=HOSTILE)).to_be_visible()
+        add_hostile_election(page, scene)
         assert page.evaluate(cut_off) == []
         for name in ("orders", "sessions", "standby/ledger", f"odd/{HOSTILE}", "billing"):
             show(page, site, name)
@@ -194,12 +218,12 @@ def test_nothing_is_cut_off_on_a_phone(browser, scene, site):
 
 
 def test_names_stay_text(browser, scene, site):
-    scene.stdin.write(b"\n")
     with opened(browser, site) as page:
+        add_hostile_election(page, scene)
         page.get_by_role("link", name=HOSTILE).click()
         expect(page.locator("h1")).to_have_text(f"odd/{HOSTILE}")
         expect(page.locator(".lane-name").first).to_have_text(f"{HOSTILE}web-1")
-        expect(page.locator(".notice strong")).to_contain_text(f"paused by ada: {HOSTILE}")
+        expect(page.locator("#view .notice strong")).to_contain_text(f"paused by ada: {HOSTILE}")
         page.get_by_role("button", name="Resume").click()
         expect(page.locator("dialog h2")).to_have_text(f"Resume odd/{HOSTILE}")
         assert page.locator("main script, main img, dialog script, dialog img").count() == 0
@@ -232,8 +256,9 @@ def test_an_operator_needs_only_the_keyboard(browser, site):
         page.keyboard.press("Enter")
         expect(page.get_by_role("heading", name="outbox-relay")).to_be_focused()
         change("Pause", "maintenance")
-        expect(page.locator(".notice")).to_contain_text("paused by ada: maintenance")
+        expect(page.locator("#view .notice")).to_contain_text("paused by ada: maintenance")
         change("Resume", "finished")
+        expect(page.locator("#view .notice")).to_have_count(0)
         change("Hand over: web-3", "rebalancing")
         expect(fact(page, "Leader")).to_have_text("web-3")
         change("Drain: web-3", "rebooting")
