@@ -4,22 +4,29 @@ import asyncio
 import os
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import ExitStack, closing
+from datetime import UTC
 
 import pytest
-from prometheus_client import CollectorRegistry
+from prometheus_client import CollectorRegistry, values
+from prometheus_client.mmap_dict import MmapedDict
 from prometheus_client.multiprocess import MultiProcessCollector
 
 import incumbent
-from incumbent.contrib import prometheus
-from incumbent.contrib.job_leader import JobLeader
+from incumbent.contrib import fastapi, prometheus
+from incumbent.contrib.apscheduler import BackgroundScheduler
+from incumbent.contrib.pytest import election_engine
+from incumbent.errors import EngineUnavailable
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.support.instruments import INSTRUMENTS, report_campaign
 from incumbent.recipes import Lock
 from incumbent.server.labels import NAMES_MAX
 from tests.contrib import differential
+from tests.contrib.beats import beats, broker_down
 from tests.releases.processes import until
+
+__all__ = ["beats", "election_engine"]
 
 
 @pytest.fixture
@@ -94,11 +101,35 @@ def test_many_names_give_a_bounded_number_of_labels(registry):
 
 
 @pytest.mark.slow
-def test_the_schedulers_of_celery_and_apscheduler_are_covered(registry, tmp_path):
-    with closing(JobLeader(tmp_path, "beat", ttl=600)) as leader:
-        leader.start()
-        differential.until(lambda: leader.leads)
-        assert value(registry, "leads", "beat") == 1
+def test_apscheduler(registry, election_engine):
+    scheduler = BackgroundScheduler(election_engine.url, "jobs", ttl=600, timezone=UTC)
+    scheduler.start()
+    try:
+        differential.until(lambda: value(registry, "leads", "jobs"))
+    finally:
+        scheduler.shutdown()
+    differential.until(lambda: value(registry, "campaigns", "jobs") == 0)
+    assert (value(registry, "leads", "jobs"), value(registry, "terms_total", "jobs")) == (0, 1)
+
+
+@pytest.mark.slow
+def test_celery_beat_is_exported_even_while_it_cannot_campaign(registry, beats):
+    app = beats.app()
+    with broker_down(app):
+        beats.start(app)
+        assert value(registry, "leads", "celery-beat") == value(registry, "campaigns", "celery-beat") == 0
+    beats.run()
+    assert value(registry, "leads", "celery-beat") == 1
+
+
+async def test_a_lifespan_is_exported_even_while_the_engine_is_unreachable(registry, tmp_path, monkeypatch):
+    def unreachable(*_, **__):
+        raise EngineUnavailable("on purpose")
+
+    lifespan = fastapi.leader_lifespan(tmp_path, "web", lambda _: asyncio.Future())
+    monkeypatch.setattr(fastapi, "connect", unreachable)
+    async with lifespan(None):
+        assert value(registry, "leads", "web") == 0
 
 
 def test_a_file_that_cannot_be_removed_does_not_hide_the_leader(registry, tmp_path, monkeypatch, caplog):
@@ -111,6 +142,31 @@ def test_a_file_that_cannot_be_removed_does_not_hide_the_leader(registry, tmp_pa
     report.close()
     assert value(registry, "campaigns", "e") == 0
     assert "dead worker 7 still counts" in caplog.text
+
+
+@pytest.mark.parametrize("is_same_pid", [False, True])
+def test_a_new_worker_forgets_the_lock_of_a_killed_one(tmp_path, monkeypatch, is_same_pid):
+    monkeypatch.setenv("PROMETHEUS_MULTIPROC_DIR", str(tmp_path))
+    states = {7: prometheus.ProcessState.UNKNOWN, 8: prometheus.ProcessState.UNKNOWN}
+    monkeypatch.setattr(prometheus, "process_state", states.get)
+    monkeypatch.setattr(values, "MmapedDict", lambda path: files.enter_context(closing(MmapedDict(path))))
+    scraped = CollectorRegistry()
+    MultiProcessCollector(scraped)
+
+    def worker(pid):
+        monkeypatch.setattr(values, "ValueClass", values.MultiProcessValue(lambda: pid))
+        return closing(prometheus.instrument(CollectorRegistry()))
+
+    with ExitStack() as files:
+        with worker(7):
+            report_campaign("lock/a", "a").tell(event(EventKind.ELECTED))
+        assert value(scraped, "leads", "lock/*") == 1
+        if not is_same_pid:
+            states[7] = prometheus.ProcessState.DEAD
+        with worker(7 if is_same_pid else 8):
+            report_campaign("lock/b", "b").close()
+        assert value(scraped, "leads", "lock/*") == value(scraped, "campaigns", "lock/*") == 0
+        assert value(scraped, "terms_total", "lock/*") == 1
 
 
 WORKER = """

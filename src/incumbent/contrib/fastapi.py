@@ -24,6 +24,7 @@ from incumbent.engines.inputs import check_name
 from incumbent.engines.registry import check_url
 from incumbent.errors import InvalidInput, NotAllowed, Unsupported
 from incumbent.leadership.connect import connect
+from incumbent.leadership.support.instruments import declare_election
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
 
@@ -96,6 +97,7 @@ def leader_lifespan(
 
     @asynccontextmanager
     async def lifespan(_app: object) -> AsyncIterator[None]:
+        declare_election(election)
         started: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         task = asyncio.create_task(campaign(started), name=f"incumbent-lifespan-{election}")
         try:

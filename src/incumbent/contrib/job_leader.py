@@ -27,6 +27,7 @@ from incumbent.leadership.blocking.portal import CallingThread, Job
 from incumbent.leadership.connect import context_of
 from incumbent.leadership.election import RELEASE_DELAY_S, Election
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S, in_words
+from incumbent.leadership.support.instruments import declare_election
 from incumbent.leadership.term import Term
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
@@ -118,6 +119,7 @@ class JobLeader:
         self._application, self._tasks = application[:NAME_SHOWN_MAX], {digest(task) for task in tasks}
         self._pid = os.getpid()
         self._record = TickRecord(self._name, self._scheduled)  # forked workers must not share a writer id
+        declare_election(self._name)
         self._thread = threading.Thread(target=self._run, name=f"incumbent-jobs-{self._name}", daemon=True)
         self._thread.start()
         atexit.register(self._close_at_exit)

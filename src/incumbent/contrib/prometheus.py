@@ -140,21 +140,28 @@ class _Series:
         self._directory = os.environ.get("PROMETHEUS_MULTIPROC_DIR")
         if self._directory is None:
             self.leads.set_function(self._count_valid_terms)
+        else:
+            for gauge in (self.leads, self.jeopardy, self.campaigns):
+                gauge.set(0)  # a killed process with the same pid may have left its values in the file
+            self._forget_dead_workers(self._directory)
 
     def _count_valid_terms(self) -> int:
         """Reads the clock, so the gauge falls at the deadline even if the event loop is blocked."""
         now_ns = _clock.now_ns()
         return sum(now_ns < event.deadline_ns for event in self.terms.copy().values())
 
-    def forget_dead_workers(self) -> None:
+    def refresh(self) -> None:
+        if self._directory is not None and not self._is_shared:  # too slow for every lock
+            self._forget_dead_workers(self._directory)
+
+    @staticmethod
+    def _forget_dead_workers(directory: str) -> None:
         """A killed leader would count as leading forever, and Uvicorn has no hook for `mark_process_dead`."""
-        if self._directory is None or self._is_shared:  # too slow for every lock
-            return
-        for path in Path(self._directory).glob("gauge_livesum_*.db"):
+        for path in Path(directory).glob("gauge_livesum_*.db"):
             pid = path.stem.rpartition("_")[2]
             if pid.isdecimal() and process_state(int(pid)) is ProcessState.DEAD:
                 try:
-                    mark_process_dead(pid, self._directory)  # type: ignore[no-untyped-call]
+                    mark_process_dead(pid, directory)  # type: ignore[no-untyped-call]
                 except FileNotFoundError:
                     continue  # another worker was faster
                 except OSError as error:
@@ -166,7 +173,7 @@ class _CampaignMetrics:
         self._series = series
         self._since_ns = _clock.now_ns()
         series.campaigns.inc()
-        series.forget_dead_workers()
+        series.refresh()
 
     def tell(self, event: TermEvent) -> None:
         series = self._series
@@ -174,7 +181,7 @@ class _CampaignMetrics:
         elapsed_s = max(0, event.time_ns - self._since_ns) / NS_PER_S
         if event.kind is EventKind.ELECTED:
             self._since_ns = event.time_ns
-            series.forget_dead_workers()
+            series.refresh()
             series.leads.inc()
             series.begun.inc()
             series.waits.observe(elapsed_s)
