@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import _sqlite3
 import asyncio
+import ctypes
 import shutil
 import time
 from contextlib import closing
@@ -164,3 +166,18 @@ async def test_damage_is_detected(tmp_path, fault):
     }[fault]()
     with pytest.raises(StorageCorrupt), opened(home) as journal:
         records_of(journal[0].log)
+
+
+async def test_sqlite_keeps_no_chunks_in_memory_after_writing_or_reading_them(tmp_path):
+    try:
+        used = ctypes.CDLL(_sqlite3.__file__).sqlite3_memory_used
+    except (AttributeError, OSError):
+        pytest.skip("this Python does not export SQLite's functions")
+    used.restype, payloads = ctypes.c_int64, [b"x" * 10_000] * 200
+    with opened(tmp_path) as journal:
+        if not (before := used()):
+            pytest.skip("this SQLite does not count its memory")
+        await store(journal, payloads)
+        assert used() - before < 500_000
+        assert list(records_of(journal[0].log)) == list(range(200))
+        assert used() - before < 500_000

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 
 import msgspec
 import pytest
@@ -115,3 +116,21 @@ def test_the_first_frame_of_another_release_is_read():
     for fields, takes_tables in ((known, False), ([*known, True, 0, "later"], True)):
         hello = CODEC.decode(msgspec.msgpack.encode(fields))
         assert hello == NodeFollows(1, "lines", "b", "B", "b1", takes_tables=takes_tables)
+
+
+@pytest.mark.slow
+async def test_a_follower_that_catches_up_gets_small_portions(tmp_path, monkeypatch):
+    sent, stream = [], NodeStream(lambda *_: None)
+    monkeypatch.setattr(stream, "send_encoded", sent.append)
+    with closing(SharedJournal(tmp_path, "lines", "a")) as journal:
+        journal[0].log.append(1, [b"x" * 100] * 15_000)
+        leading = LedPartitions("a", journal, journal.changed)
+        leading.follower_joined(stream, NodeFollows(1, "lines", "b", "B", "b1"))
+        leading.lead(0, InSyncSet(epoch=7, leader="a", minimum=1, in_sync={"a": "A"}))
+        leading.heard(stream, 0, LogPosition(7, 0, 0))
+        async with asyncio.timeout(30):
+            while leading.led[0].leader.has_more("b"):
+                before = sum(map(len, sent))
+                await asyncio.sleep(0)
+                assert sum(map(len, sent)) - before < 500_000
+        assert sum(map(len, sent)) > 1_500_000

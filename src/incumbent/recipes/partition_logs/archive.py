@@ -39,6 +39,8 @@ DELETED_CHUNKS_MAX: Final = 50_000
 ROWS_AT_ONCE_MAX: Final = 128
 ROWS_BYTES_MAX: Final = 2 << 20
 """Rows are inserted in bulk, because the thread waits for the GIL after every statement."""
+READ_CACHE_KIB: Final = 128
+"""Enough for the upper pages of the index. The operating system caches the chunks."""
 
 # A log that is dropped or replaced loses its `number`, and its chunks are deleted gradually.
 # `total` counts the payload bytes of a log from its beginning. `at` is Unix time.
@@ -104,6 +106,7 @@ class RecordArchive:
             self._db.execute(f"PRAGMA journal_size_limit = {ROWS_BYTES_MAX}")
             files.fsync_directory(directory)
             self._reader = stack.enter_context(closing(self._connect()))
+            self._reader.execute(f"PRAGMA cache_size = -{READ_CACHE_KIB}")
             self.index = self._load()
             self._last_id: int = self._db.execute("SELECT max(id) FROM logs").fetchone()[0] or 0
             self.close = stack.pop_all().close
@@ -142,6 +145,7 @@ class RecordArchive:
             self._db.execute("UPDATE progress SET applied = ?, logs = ?", (index, len(self._copies)))
             self._db.execute("COMMIT")
             self._db.execute("PRAGMA wal_checkpoint(RESTART)").fetchall()
+            self._db.execute("PRAGMA shrink_memory")  # else the cache fills with chunks that nobody reads
             self.index, self.is_deleting = index, bool(deleted or parts)
 
     # --- applying parts

@@ -23,8 +23,9 @@ from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
 
-SENT_AT_ONCE_BYTES_MAX: Final = 4 << 20
-"""In one turn of the event loop, so that a follower that copies old records does not delay the lease."""
+SENT_AT_ONCE_BYTES_MAX: Final = 256 << 10
+"""In one turn of the event loop, so that a follower that copies old records does not delay the lease. The
+allocator keeps several times this much after such a copy."""
 OPENING_S: Final = 0.004
 """How long the first record of an epoch waits for a client's, to be written and sent with it."""
 
