@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tracemalloc
 from pathlib import Path
 from random import Random
 
@@ -211,3 +212,15 @@ def test_leftovers_of_an_interrupted_deletion_are_removed(tmp_path: Path) -> Non
     saved = loaded(tmp_path)
     assert not first.exists()
     assert sorted(saved.entries) == list(range(51, 61))
+
+
+def test_extending_a_segment_allocates_no_buffer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(files, "ZEROS_BYTES", 5 << 20)
+    tracemalloc.start()
+    try:
+        loaded(tmp_path)
+        assert tracemalloc.get_traced_memory()[1] < 4 << 20
+    finally:
+        tracemalloc.stop()
+    (path,) = (tmp_path / "log").iterdir()
+    assert path.stat().st_size == segments.HEADER_BYTES + (5 << 20)

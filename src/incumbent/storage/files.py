@@ -10,10 +10,12 @@ from incumbent.errors import InvalidInput
 from incumbent.system.atomic_file import fsync_directory, sync
 from incumbent.system.open_files import drop_cached, try_lock, write_at
 
-__all__ = ["fsync_directory", "lock_file", "read_from_disk", "sync", "sync_data", "write_all"]
+__all__ = ["fsync_directory", "lock_file", "read_from_disk", "sync", "sync_data", "write_all", "write_zeros"]
 
 ZEROS_BYTES: Final = 4 * 1024 * 1024
 """Files are extended with zeros in steps of this size. So most writes do not change a file's length."""
+_ZEROS: Final = memoryview(bytes(ZEROS_BYTES))
+"""Pages that are only read take no memory. A new buffer for each step would stay in the allocator's heap."""
 
 
 def write_all(fd: int, data: bytes | bytearray | memoryview, offset: int) -> None:
@@ -21,6 +23,11 @@ def write_all(fd: int, data: bytes | bytearray | memoryview, offset: int) -> Non
     while view:
         written = write_at(fd, view, offset)
         view, offset = view[written:], offset + written
+
+
+def write_zeros(fd: int, size: int, offset: int) -> None:
+    for done in range(0, size, len(_ZEROS)):
+        write_all(fd, _ZEROS[: size - done], offset + done)
 
 
 def sync_data(fd: int) -> None:

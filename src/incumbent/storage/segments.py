@@ -169,9 +169,9 @@ class Segment:
         self.top = max(self.top, *(stored.highest.index for stored, _ in batch))
 
     def _extend(self, needed: int) -> None:
-        zeros = bytes(max(files.ZEROS_BYTES, needed - self._length))
-        files.write_all(self._fd, zeros, self._length)
-        self._length += len(zeros)
+        size = max(files.ZEROS_BYTES, needed - self._length)
+        files.write_zeros(self._fd, size, self._length)
+        self._length += size
         files.sync(self._fd)  # with the new length
 
     # --- reading -----------------------------------------------------------------------------------------------------
