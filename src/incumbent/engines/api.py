@@ -197,34 +197,61 @@ class Engine(Protocol):
         ...
 
     async def open_session(self, ttl: float, request_id: str, *, release_delay: float = 0.0) -> Session:
-        """Open a session, or find the live session that the same `request_id` (at least 128 random bits as text) opened.
-        Either way the session has its full ttl from this call on.
+        """Open a session, or return the live session that the same `request_id` opened.
 
-        Without renewals the engine ends the session ttl + release_delay after the last renewal that it acknowledged, never sooner.
-        An engine that knows that the holder's process is dead still waits `release_delay` before it ends the session.
-        Raises InvalidInput when the engine cannot honour the ttl exactly.
+        Either way, the session has its full TTL from this call on. `request_id` is text with at least 128
+        random bits.
+
+        Without renewals, the engine ends the session ``ttl + release_delay`` after the last renewal that it
+        acknowledged, and never sooner. Even if it knows that the holder's process is dead, it first waits for
+        `release_delay`.
+
+        Raises:
+            InvalidInput: The engine can't grant exactly this TTL.
         """
         ...
 
     async def renew(self, session: Session) -> None:
-        """Extend the session by its full ttl, counted from this call or later. The caller reads its clock BEFORE it calls. When
-        this returns, the engine's quorum has acknowledged the renewal. Raises SessionGone."""
+        """Extend the session by its full TTL, counted from this call or later.
+
+        The caller reads its clock before the call. When this returns, the engine's quorum has acknowledged
+        the renewal.
+
+        Raises:
+            SessionGone: The session has ended.
+        """
         ...
 
     async def end_session(self, ref: Ref) -> bool:
-        """End a session at once, from any process. True: this call ended it. False: it had ended before. Idempotent.
-        All its members leave in one step. The caller needs no session."""
+        """End a session immediately, and remove all its members in one step.
+
+        This is idempotent. Any process can call it, without a session of its own.
+
+        Returns:
+            True if this call ended the session, and False if it had already ended.
+        """
         ...
 
     async def join(self, session: Session, group: str, request_id: str, value: bytes) -> Member:
-        """Join `group` as its last member. A session that is a member already gets that member back, with its old value.
-        Raises SessionGone."""
+        """Join `group` as its last member.
+
+        If the session is already a member, this returns the existing member with its old value.
+
+        Raises:
+            SessionGone: The session has ended.
+        """
         ...
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
-        """Decide in one linearizable step whether this live member is first. Two members are never first at the same time.
-        With `cell`, a Claimed brings that cell of the group, read in the same step or after it, so it holds everything that was
-        written before the claim. Raises MemberGone, IncarnationChanged."""
+        """Decide in one linearizable step whether this live member is first.
+
+        Two members are never first at the same time. If you pass `cell`, a `Claimed` result includes that
+        cell of the group. It is read in the same step or later, so it reflects every write before the claim.
+
+        Raises:
+            MemberGone: The member left, was removed, or its session ended.
+            IncarnationChanged: The engine was restored or replaced.
+        """
         ...
 
     async def stand(
@@ -238,39 +265,61 @@ class Engine(Protocol):
         ...
 
     async def update(self, member: Member, value: bytes) -> None:
-        """Change the member's value. Its place and revision stay. Raises MemberGone."""
+        """Change the member's value, keeping its position and revision.
+
+        Raises:
+            MemberGone: The member left, was removed, or its session ended.
+        """
         ...
 
     async def leave(self, member: Member) -> None:
-        """Leave the group. Compares the revision, so a late retry never removes a member that joined again. A member that is gone
-        is no error."""
+        """Leave the group. It is not an error if the member is already gone.
+
+        This compares the revision, so that a late retry never removes a member that has rejoined.
+        """
         ...
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
-        """Remove another session's member, for operators. False: there is no such member with that revision."""
+        """Remove another session's member, on behalf of an operator.
+
+        Returns:
+            False if there is no such member with that revision.
+        """
         ...
 
     async def roster(self, group: str) -> Roster:
-        """The live members at one revision. It includes every change that was acknowledged before the call."""
+        """Return the live members at one revision, including every change acknowledged before the call."""
         ...
 
     def watch(self, group: str, after: object) -> AsyncIterator[None]:
-        """Yields wake-ups, never data. With the cursor of a Roster: at least one after any later change of the group's members or
-        cells. With the cursor of a Waiting: at least one when the member in front, or the waiting member itself, is gone; so one
-        member that leaves need not wake a thousand. Wake-ups may be spurious or merged. Raises WatchLost: read again, then watch
-        from there."""
+        """Yield a wake-up when the group may have changed. Wake-ups carry no data, and may be spurious or
+        merged.
+
+        With the cursor of a `Roster`, at least one wake-up follows any later change to the group's members or
+        cells. With the cursor of a `Waiting`, at least one follows when the member in front, or the waiting
+        member itself, is gone. One departure therefore doesn't have to wake the whole queue.
+
+        Raises:
+            WatchLost: The watch ended. Read the group again, and watch from there.
+        """
         ...
 
     async def read_cell(self, group: str, name: str) -> Cell:
-        """The cell as it is now (linearizable). An absent cell has value None, and version 0 if it never existed."""
+        """Return the cell's current state, with a linearizable read.
+
+        An absent cell has the value None. Its version is 0 if it has never existed.
+        """
         ...
 
     async def write_cells(
         self, group: str, writes: Sequence[CellWrite], claimed: Claimed | None
     ) -> tuple[Cell, ...]:
-        """Write all cells in one atomic step, or none. With `claimed`, only while that member is still first.
+        """Write all the cells atomically. With `claimed`, write only if that member is still first.
 
-        Raises VersionConflict, NotFirst (also when the member is gone), InvalidInput (too large, the same name twice).
+        Raises:
+            VersionConflict: A cell doesn't have the expected version.
+            NotFirst: The member is not first, or is gone.
+            InvalidInput: A write is too large, or a name appears twice.
         """
         ...
 
@@ -334,7 +383,7 @@ class Ender(Protocol):
         ...
 
     async def end(self, ref: Ref) -> bool:
-        """As Engine.end_session. Retries until the engine answers; the caller sets a timeout."""
+        """End the session, like `Engine.end_session`. Retries until the engine responds, so set a timeout."""
         ...
 
     async def close(self) -> None:

@@ -34,12 +34,12 @@ class Service(Protocol):
 
     @property
     def expiry_late_max_s(self) -> float:
-        """Seconds after ttl + release_delay by which the engine must have ended a silent session."""
+        """How many seconds after ``ttl + release_delay`` an unrenewed session must have ended."""
         ...
 
     @property
     def patience_s(self) -> float:
-        """Real seconds after which a missing wake-up counts as lost."""
+        """How many real seconds to wait for a wake-up before it is considered lost."""
         ...
 
     async def client(self) -> Engine:
@@ -47,7 +47,7 @@ class Service(Protocol):
         ...
 
     def now_s(self) -> float:
-        """The clock of the service: real, or injected."""
+        """Return the time in seconds on the service's clock, which is real or injected."""
         ...
 
     async def pass_time(self, seconds: float) -> None:
@@ -55,12 +55,19 @@ class Service(Protocol):
         ...
 
     async def restart(self) -> bool:
-        """Stop the service and start it again with its stored data. All clients are closed before.
-        False: this engine has nothing to restart."""
+        """Stop the service and start it again with its stored data. The suite closes all clients first.
+
+        Returns:
+            False if this engine has nothing to restart.
+        """
         ...
 
     async def kill(self, client: Engine) -> bool:
-        """Remove a client as SIGKILL would, without closing its session. False: this harness cannot do it."""
+        """Remove a client as SIGKILL would, without closing its session.
+
+        Returns:
+            False if this harness can't do that.
+        """
         ...
 
 
@@ -73,7 +80,7 @@ class EngineHarness(Protocol):
 
 
 class NotConforming(AssertionError):
-    """The engine breaks a promise of `incumbent.engines.api`."""
+    """The engine violates the protocol in `incumbent.engines.api`."""
 
 
 class NotApplicable(Exception):
