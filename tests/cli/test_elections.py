@@ -62,7 +62,7 @@ async def test_an_empty_election_is_explained(url: str, capsys: pytest.CaptureFi
     )
     assert await shell("status") == (0, "nobody leads\nno candidate stands\n")
     assert await shell("resign") == (1, "no_leader: nobody leads\n")
-    assert await shell("evict", "a") == (1, "no_candidate a: no candidate of that name can do it\n")
+    assert await shell("evict", "a") == (1, "no_candidate a: no candidate has that name, or none can lead\n")
     assert (await shell.json("why"))["why"][0]["code"] == "no_candidates"
 
 
@@ -159,11 +159,11 @@ def test_whether_somebody_still_leads_is_not_the_historys_to_say() -> None:
     """A killed leader has written no end."""
     record = Record(7, "a", 0)
     assert _record(record, leads=True) == "7  a  1970-01-01T00:00:00Z to now"
-    assert _record(record, leads=False).endswith("to an end that is not written down")
+    assert _record(record, leads=False).endswith("to an unrecorded end")
     gone = Record(7, "a", 0, ended_ms=1000, reason=NOT_KNOWN)
     assert _record(gone, leads=False).endswith("to 1970-01-01T00:00:01Z  at the latest, unknown")
     late = replace(gone, reason=None)
-    assert _record(late, leads=False).endswith("at the latest, why is not written yet")
+    assert _record(late, leads=False).endswith("at the latest, reason not recorded yet")
 
 
 def test_every_code_but_the_good_one_has_words() -> None:
@@ -228,7 +228,7 @@ async def test_why_tells_what_keeps_everybody_from_leading(
         for verb in ("leader", "status"):
             assert await asyncio.to_thread(main, [verb, as_nobody, "e"]) == 2
             printed = capsys.readouterr()
-            assert "does not answer" not in printed.out
+            assert "does not respond" not in printed.out
             assert "right" in printed.err
         server.kill()
         code, out = await shell("why")

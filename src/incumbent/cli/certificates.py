@@ -62,8 +62,8 @@ def certificates(arguments: argparse.Namespace) -> int:
         return 0
     for file, name in names.items():
         print(f"{directory / file}.pem and .key: for {name}, valid until {expires}")
-    print(f"{ca}.pem: the authority's certificate; every voter and every client needs a copy")
-    print(f"{ca}.key: signs certificates; no voter and no client needs it, so keep it elsewhere")
+    print(f"{ca}.pem: the CA certificate; every voter and every client needs a copy")
+    print(f"{ca}.key: signs certificates; voters and clients do not need it, so keep it elsewhere")
     print(f"To renew them before {expires}, run the same command again.")
     return 0
 
@@ -96,7 +96,7 @@ def _names(cluster: str, voters: Sequence[str], clients: Sequence[str]) -> dict[
 def _make_authority(ca: Path, cluster: str) -> None:
     there = [Path(f"{ca}{suffix}").exists() for suffix in (".pem", ".key")]
     if any(there) and not all(there):
-        fix = "bring the other one back, or name a new directory"
+        fix = "restore the missing file, or use a new directory"
         raise InvalidInput("DIRECTORY", f"{ca.parent} has only one of ca.pem and ca.key", fix)
     if not any(there):
         _make_certificate(ca, f"authority of {cluster}", "authority", AUTHORITY_DAYS)
@@ -129,9 +129,7 @@ def _openssl(*arguments: str, given: str = "") -> str:
             ["openssl", *arguments], input=given, capture_output=True, text=True, check=False
         )
     except FileNotFoundError as error:
-        raise Unsupported(
-            "the program openssl was not found: install it, or have another authority make the certificates"
-        ) from error
+        raise Unsupported("the program openssl was not found: install it, or use your own CA") from error
     if done.returncode != 0:
         reason = (done.stderr.strip().splitlines() or ["no reason given"])[0]
         raise Unsupported(f"openssl {arguments[0]} failed ({reason}); it must be version 3.0 or newer")

@@ -78,7 +78,7 @@ def _summary(judgement: ElectionJudgement) -> str:
     stall_ns = judgement.longest_stall_ns
     return join_lines(
         [
-            f"{len(judgement.leaderships)} leaderships, {judgement.accepted} writes accepted, {judgement.refused} refused",
+            f"{len(judgement.leaderships)} leaderships, {judgement.accepted} writes accepted, {judgement.refused} rejected",
             *(
                 f"  {f.election}: {f.fault}: {f.explanation} (lines {', '.join(map(str, f.lines))})"
                 for f in judgement.findings

@@ -108,7 +108,7 @@ async def serve_dashboard(
     resolved, voters = registry.resolve(url), None
     if resolved.scheme == "cluster" and resolved.parsed is not None:
         if not resolved.parsed.hosts:
-            raise InvalidInput("URL", "would start a voter", f"name the running ones: {REMOTE_EXAMPLE}")
+            raise InvalidInput("URL", "would start a voter", f"list the running voters: {REMOTE_EXAMPLE}")
         voters = partial(_read_voters, parse_remote(resolved.parsed))
     opener = partial(open_engine, url, OPEN_TIMEOUT_S, read_only=settings.operate is None)
     await serve(

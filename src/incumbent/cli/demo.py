@@ -42,7 +42,7 @@ def demo(arguments: argparse.Namespace) -> int:
         return _example(arguments)
     if arguments.url is not None:
         raise InvalidInput(
-            "--url", "is not for elections", "leave it out: they run on three nodes of their own"
+            "--url", "is not for elections", "leave it out: that demo starts its own three nodes"
         )
     if arguments.web:
         return _web(arguments)
@@ -117,7 +117,7 @@ def _summary(report: DemoReport) -> str:
     judgement = report.judgement
     counts = (
         f"seed {report.seed}: {len(report.failovers)} failovers, {len(report.tokens)} leaderships, "
-        f"{judgement.accepted} writes accepted, {judgement.refused} late writes refused, {judgement.overlaps} overlaps"
+        f"{judgement.accepted} writes accepted, {judgement.refused} late writes rejected, {judgement.overlaps} overlaps"
     )
     lines = [
         counts,

@@ -106,16 +106,16 @@ def _measured(measured: Measured) -> list[tuple[str, str]]:
 
 
 def _proposed(proposal: Proposal, guarantees: Guarantees) -> list[tuple[str, str]]:
-    believed = f"a leader believes in a renewal for {proposal.hold_s:.3f} s and renews every {proposal.renew_every_s:.2f} s"
-    how = "by itself when a process dies" if guarantees.detects_process_death else "with a guardian"
-    silent = f"{proposal.failover_silent_min_s:.2f} to {proposal.failover_silent_max_s:.2f} s after silence"
+    believed = f"a leader trusts each renewal for {proposal.hold_s:.3f} s and renews every {proposal.renew_every_s:.2f} s"
+    how = "after a crash" if guarantees.detects_process_death else "after a crash, with a guardian"
+    silent = f"{proposal.failover_silent_min_s:.2f} to {proposal.failover_silent_max_s:.2f} s if the leader is unresponsive"
     return [
         (
             "TTL",
             f"{proposal.ttl_s:g} s proposed: {believed}; a call may take {proposal.call_timeout_s:.2f} s",
         ),
         ("failover", f"{silent}, {proposal.failover_proven_s:.2f} s {how}"),
-        ("", f"{proposal.release_delay_s:g} s of it is the release delay, which fenced=True saves"),
+        ("", f"{proposal.release_delay_s:g} s of it is the release delay, which fenced=True removes"),
     ]
 
 

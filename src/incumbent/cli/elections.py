@@ -50,14 +50,14 @@ EXAMINE_S_MAX: Final = 20.0
 WORDS: Final[Mapping[ResultCode, str]] = {
     ResultCode.ALREADY: "nothing to change",
     ResultCode.NO_LEADER: "nobody leads",
-    ResultCode.NO_CANDIDATE: "no candidate of that name can do it",
+    ResultCode.NO_CANDIDATE: "no candidate has that name, or none can lead",
     ResultCode.UNABLE: "the candidate is drained or not eligible",
-    ResultCode.FOREIGN: "a candidate of another library is before it in the queue, and does not understand the request",
+    ResultCode.FOREIGN: "another library's candidate is ahead in the queue, and cannot be asked to yield",
     ResultCode.PAUSED: "the election is paused, so no successor could begin",
-    ResultCode.NOT_READY: "the successor's warm-up failed or took too long, or other candidates did not step back",
+    ResultCode.NOT_READY: "the successor's warm-up failed or took too long, or other candidates did not yield",
     ResultCode.GONE: "the candidate left meanwhile",
-    ResultCode.BUSY: "another hand-over is in progress",
-    ResultCode.TERM_OVER: "the leader's term ended before the hand-over",
+    ResultCode.BUSY: "another handover is in progress",
+    ResultCode.TERM_OVER: "the leader's term ended before the handover",
     ResultCode.NOT_YET: "requested, but not confirmed in time; it may still happen",
 }
 """What each code means when the request was not simply done."""
@@ -288,7 +288,7 @@ def _leader(sighting: Sighting) -> CommandOutput:
             return CommandOutput({"leader": None}, ["nobody leads"], EXIT_NOT_SO)
         case _:
             return CommandOutput(
-                {"leader": None, "unknown": True}, ["unknown: the engine does not answer"], EXIT_UNKNOWN
+                {"leader": None, "unknown": True}, ["unknown: the engine does not respond"], EXIT_UNKNOWN
             )
 
 
@@ -322,7 +322,7 @@ def _said(control: Control) -> list[str]:
             if paused
             else []
         ),
-        *([f"{control.successor.candidate} was named to lead next"] if control.successor else []),
+        *([f"{control.successor.candidate} was chosen to lead next"] if control.successor else []),
         *([f"drained: {', '.join(control.drained)}"] if control.drained else []),
     ]
 
@@ -330,10 +330,10 @@ def _said(control: Control) -> list[str]:
 def _record(record: Record, *, leads: bool) -> str:
     """One line of the history. A record without an end does not prove that the leader still leads: `leads` is the engine's answer."""
     if record.ended_ms is None:
-        ended = "now" if leads else "an end that is not written down"
+        ended = "now" if leads else "an unrecorded end"
     else:
         at_the_latest = "at the latest, " if record.reason in (None, *WRITTEN_BY_SUCCESSOR) else ""
-        ended = f"{format_time(record.ended_ms)}  {at_the_latest}{record.reason or 'why is not written yet'}"
+        ended = f"{format_time(record.ended_ms)}  {at_the_latest}{record.reason or 'reason not recorded yet'}"
     gap = "" if record.gap_ms is None else f"  after {record.gap_ms} ms without a leader"
     return f"{record.token}  {record.candidate}  {format_time(record.began_ms)} to {ended}{gap}"
 

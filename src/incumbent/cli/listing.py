@@ -130,9 +130,7 @@ def _job(job: ScheduledJob) -> str:
 def prune_command(arguments: argparse.Namespace) -> int:
     """Remove unused elections, and print their names. Raises IncumbentError."""
     if arguments.include_data and not arguments.prefix:
-        raise InvalidInput(
-            "--include-data", "needs --prefix", "name the elections whose data is to be deleted"
-        )
+        raise InvalidInput("--include-data", "needs --prefix", "specify the elections whose data to delete")
     options = PruneOptions(
         older_than_s=seconds("--older-than", arguments.older_than, 0.0),
         prefix=arguments.prefix,
