@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import signal
 
 from hypothesis import HealthCheck, settings
@@ -25,3 +26,9 @@ settings.load_profile("incumbent")
 for number in (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
     if signal.getsignal(number) is signal.SIG_IGN:
         signal.signal(number, lambda *_: None)
+
+
+def pytest_collection_finish():
+    """A full garbage collection over all imported modules and collected tests would outlast short timeouts."""
+    gc.collect()
+    gc.freeze()

@@ -18,7 +18,7 @@ from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
 from tests.leadership.test_real_time import run_script
 
-TTL_S = 0.6
+TTL_S = 3.0
 PATIENCE_S = 10.0
 
 

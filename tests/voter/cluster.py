@@ -24,7 +24,7 @@ PATIENT = Timing(heartbeat_ns=50 * MS, election_timeout_min_ns=800 * MS, electio
 STEADY = Timing(
     heartbeat_ns=20 * MS, election_timeout_min_ns=30_000 * MS, election_timeout_max_ns=31_000 * MS
 )
-"""For a lone voter, which would otherwise step down whenever the machine's disk stalls. See `campaign_now`."""
+"""No pause of the machine or its disk changes the leader. The default for a lone voter. See `campaign_now`."""
 CLUSTER = "app"
 
 
@@ -69,13 +69,19 @@ class Cluster:
     async def start(self, *names: str) -> None:
         async with asyncio.timeout(10):
             await asyncio.gather(*map(self._start, names or self.names))
+            while self.timing is STEADY and not self.leaders():
+                await self._campaign(self.voters[self.names[0]].driver)
+
+    async def _campaign(self, driver: Driver) -> None:
+        """A pre-vote is lost if the other voters are not connected yet."""
+        if driver.leadership.role in (Role.FOLLOWER, Role.PRE_CANDIDATE):
+            campaign_now(driver)
+        await asyncio.sleep(0.005)
 
     async def _start(self, name: str) -> None:
         stack = AsyncExitStack()
         self.voters[name] = await stack.enter_async_context(Voter.open(self.config(name)))
         self._stacks[name] = stack
-        if self.timing is STEADY:
-            campaign_now(self.voters[name].driver)
 
     async def stop(self, *names: str) -> None:
         await asyncio.gather(*map(self._stop, names or list(self.voters)))

@@ -189,9 +189,9 @@ async def test_reads_and_renewals_are_asked_again_after_a_death() -> None:
 async def test_a_read_without_an_answer_is_not_done_and_a_renewal_unknown() -> None:
     async with scripted(a=silence) as (addresses, _), asking(addresses) as client:
         with pytest.raises(EngineUnavailable, match="did not answer"):
-            await client.read(READ, timeout=0.05)
+            await client.read(READ, timeout=0.5)  # long enough to connect
         with pytest.raises(OutcomeUnknown, match="did not answer"):
-            await client.renew(LeaseId(3), timeout=0.05)
+            await client.renew(LeaseId(3), timeout=0.5)
 
 
 async def test_a_full_voter_is_reported_and_not_pressed() -> None:

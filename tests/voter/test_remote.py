@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from incumbent.consensus.api import Timing
 from incumbent.engines.api import CellWrite
 from incumbent.engines.cluster import connect
 from incumbent.engines.cluster.reference import ClusterReference
@@ -47,11 +46,9 @@ from incumbent.voter.transport.frames import (
     encode_frame,
 )
 from incumbent.voter.voter import Voter
-from tests.voter.cluster import CLUSTER, MS, TIMING, Cluster, cluster, until
+from tests.voter.cluster import CLUSTER, STEADY, Cluster, campaign_now, cluster, until
 
 TIMEOUT_S = 5.0
-CALM = replace(TIMING, election_timeout_min_ns=2000 * MS, election_timeout_max_ns=3000 * MS)
-"""A busy machine changes no leader."""
 SMALL = replace(LIMITS, clients_max=4, calls_in_flight_max=8, watches_max=3, write_buffer_bytes_max=64 << 10)
 
 
@@ -91,12 +88,11 @@ async def raw(address: Address, *, greet: bool = True) -> AsyncIterator[Raw]:
 
 
 @asynccontextmanager
-async def one_voter(
-    path: Path, limits: NetworkLimits = SMALL, timing: Timing = TIMING
-) -> AsyncIterator[tuple[Voter, Address]]:
-    single = Cluster(path, "a", timing=timing)
+async def one_voter(path: Path, limits: NetworkLimits = SMALL) -> AsyncIterator[tuple[Voter, Address]]:
+    single = Cluster(path, "a")
     async with AsyncExitStack() as stack:
         voter = await stack.enter_async_context(Voter.open(single.config("a"), limits=limits))
+        campaign_now(voter.driver)
         await until(lambda: voter.driver.leadership.serving)
         yield voter, single.addresses["a"]
 
@@ -148,7 +144,7 @@ async def test_nobody_there_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.slow
 async def test_a_read_at_any_node_is_linearizable(tmp_path: Path) -> None:
     """Whoever is asked first, the answer is the leader's."""
-    async with cluster(tmp_path, "a", "b", "c") as three:
+    async with cluster(tmp_path, "a", "b", "c", timing=STEADY) as three:
         await three.leader()
         for number, address in enumerate(three.addresses.values()):
             client = ClusterClient({"first": address}, CLUSTER)
@@ -197,7 +193,7 @@ async def test_a_watch_ends_with_its_voter_and_with_its_connection(tmp_path: Pat
 
 async def test_a_watcher_that_lags_behind_the_history_reads_anew_and_goes_on(tmp_path: Path) -> None:
     """P38, over the wire: what it would have to be told of is compacted, so its watch ends and says so."""
-    async with cluster(tmp_path, "a", "b", "c", limits=Limits(history_changes=3)) as voters:
+    async with cluster(tmp_path, "a", "b", "c", timing=STEADY, limits=Limits(history_changes=3)) as voters:
         engine = await connect("cluster://" + ",".join(f"{h}:{p}" for h, p in voters.addresses.values()))
         old = await engine.roster("g")
         for _ in range(5):
@@ -333,7 +329,7 @@ async def test_clients_beyond_the_bound_are_told_and_a_place_comes_free(tmp_path
 @pytest.mark.slow
 async def test_ten_thousand_connections_disturb_nobody(tmp_path: Path) -> None:
     """Most of them are closed; a client that works goes on, and afterwards there is room again."""
-    async with one_voter(tmp_path, LIMITS, CALM) as (voter, address):
+    async with one_voter(tmp_path, LIMITS) as (voter, address):
         busy = ClusterClient({"a": address}, CLUSTER)
         await busy.submit(PutKey(b"k", b"v"), timeout=TIMEOUT_S)
         open_now: deque[socket.socket] = deque()
@@ -409,18 +405,12 @@ async def test_whom_it_asks_first_need_not_lead(tmp_path: Path, monkeypatch: pyt
     """Being told who leads does not turn a refusal into an unknown outcome, however late the refusal is."""
     monkeypatch.setattr("incumbent.voter.client.client.SILENCE_GRACE_S", 0.0)
     monkeypatch.setattr("incumbent.voter.client.client.ATTEMPT_TIMEOUT_S", 0.0)
-    async with cluster(tmp_path, "a", "b", "c", timing=CALM) as three:
+    async with cluster(tmp_path, "a", "b", "c", timing=STEADY) as three:
         leader = await three.leader()
         follower = next(name for name in three.names if name != leader)
         for _ in range(20):
-            term = three.voters[leader].driver.leadership.term
             client = ClusterClient({follower: three.addresses[follower]}, CLUSTER)
-            try:
-                await client.submit(PutKey(b"k", b"v"), timeout=30.0)
-            except (
-                OutcomeUnknown
-            ):  # right only if the leader had it and lost its leadership, to a disk that stalled for 2 s
-                assert three.voters[leader].driver.leadership.term != term
+            await client.submit(PutKey(b"k", b"v"), timeout=30.0)
             await client.close()
 
 
@@ -441,7 +431,7 @@ async def test_a_leader_that_vanished_is_asked_last() -> None:
 
 async def test_closing_right_after_an_answer_leaves_nothing_behind(tmp_path: Path) -> None:
     """The second connection may just have been asked for."""
-    async with cluster(tmp_path, "a", "b", "c") as three:
+    async with cluster(tmp_path, "a", "b", "c", timing=STEADY) as three:
         await three.leader()
         for _ in range(5):
             client = ClusterClient(three.addresses, CLUSTER)

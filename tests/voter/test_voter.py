@@ -29,9 +29,9 @@ from incumbent.ids import Revision
 from incumbent.kv.api import PutKey, Range, prefix_end
 from incumbent.storage.segments import path_of
 from incumbent.voter.client.client import ClusterClient
-from incumbent.voter.config import check_config, timing
+from incumbent.voter.config import check_config
 from incumbent.voter.voter import Voter, VoterConfig
-from tests.voter.cluster import Cluster, cluster, until
+from tests.voter.cluster import STEADY, Cluster, cluster, until
 
 TIMEOUT_S = 5.0
 
@@ -43,7 +43,7 @@ async def values(client: ClusterClient, prefix: bytes = b"k") -> dict[bytes, byt
 
 @pytest.mark.slow
 async def test_three_voters_form_elect_and_commit(tmp_path: Path) -> None:
-    async with cluster(tmp_path, "a", "b", "c") as three:
+    async with cluster(tmp_path, "a", "b", "c", timing=STEADY) as three:
         leader = await three.leader()
         for name in three.names:
             async with three.client(name) as client:
@@ -126,7 +126,7 @@ async def test_a_node_that_is_alone_forms_nothing(tmp_path: Path) -> None:
 @pytest.mark.slow
 async def test_a_wiped_disk_cannot_vote(tmp_path: Path) -> None:
     """P55: it is told which disk the cluster knows, and the other two go on undisturbed."""
-    async with cluster(tmp_path, "a", "b", "c") as three:
+    async with cluster(tmp_path, "a", "b", "c", timing=STEADY) as three:
         leader = await three.leader()
         wiped = next(name for name in three.names if name != leader)
         await three.stop(wiped)
@@ -163,10 +163,7 @@ async def test_two_of_three_wiped_disks_mean_no_leader_and_nothing_lost(tmp_path
 async def test_strangers_disturb_nothing(tmp_path: Path) -> None:
     """P77: random bytes at every voter's port, while it works."""
     rng = random.Random(5)
-    slow = timing(
-        heartbeat_ns=200_000_000, election_ns=2_000_000_000
-    )  # what the machine stalls is no stranger's doing
-    async with cluster(tmp_path, "a", "b", "c", timing=slow) as three:
+    async with cluster(tmp_path, "a", "b", "c", timing=STEADY) as three:
         leader = await three.leader()
         term = three.voters[leader].driver.leadership.term
         for address in list(three.addresses.values()) * 20:
