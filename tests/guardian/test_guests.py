@@ -1,14 +1,30 @@
 """Identical workers share a few helpers, and each one's sessions end only at its own death."""
 
+import asyncio
+import logging
 import os
 import signal
+import socket
 import subprocess
 import sys
 from contextlib import ExitStack
 
 import pytest
+from msgspec.structs import replace
 
 from incumbent.guardian.guests import HELPERS_MAX
+from incumbent.guardian.session_ender import guard
+from incumbent.guardian.wire import (
+    COMMAND_CODEC,
+    FRAME_BYTES_MAX,
+    REPLY_CODEC,
+    GuardianHello,
+    GuardianLogLine,
+    GuardianReady,
+    Quit,
+)
+from incumbent.net.framing import FrameReader
+from incumbent.system.process import process_start_ticks
 from tests.guardian.harness import Order, guarded, install_recorder, is_guardian, wait_until
 
 pytestmark = pytest.mark.slow
@@ -74,3 +90,35 @@ def test_workers_that_dropped_their_privileges_can_share():
         print(len(siblings.surroundings()))
     """
     assert subprocess.check_output([sys.executable, "-c", code], text=True) == "32\n"
+
+
+async def test_a_failure_with_a_guest_is_logged_by_the_guest_and_the_host(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)  # the path of a socket must be short
+    loop = asyncio.get_running_loop()
+
+    async def next_reply(link, frames):
+        while (body := frames.take()) is None:
+            data = await loop.sock_recv(link, FRAME_BYTES_MAX)
+            assert data
+            frames.feed(data)
+        return REPLY_CODEC.decode(body)
+
+    hello = GuardianHello(os.getpid(), process_start_ticks(os.getpid()), 1.0)
+    host, helper = socket.socketpair()
+    listener = socket.create_server("guests", family=socket.AF_UNIX)
+    with host, helper, socket.socket(socket.AF_UNIX) as cancelled, socket.socket(socket.AF_UNIX) as guest:
+        cancelled.connect("guests")
+        cancelled.close()  # this is no failure
+        guest.connect("guests")
+        guest.sendall(COMMAND_CODEC.encode(hello) * 2)
+        host.sendall(COMMAND_CODEC.encode(replace(hello, listener_fd=listener.detach())))
+        for link in (host, helper, guest):
+            link.setblocking(False)
+        guarding = asyncio.create_task(guard(helper, helper))
+        text = f"stopped guarding process {os.getpid()}: ProtocolViolation: a second hello"
+        for link in (guest, host):
+            frames = FrameReader(FRAME_BYTES_MAX)
+            assert await next_reply(link, frames) == GuardianReady(os.getpid())
+            assert await next_reply(link, frames) == GuardianLogLine(logging.WARNING, text)
+        host.sendall(COMMAND_CODEC.encode(Quit()))
+        assert await guarding == 0

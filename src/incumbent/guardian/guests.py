@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from functools import cache
 from typing import Any, Final
 
@@ -26,9 +25,13 @@ GuardGuest = Callable[[socket.socket, int, Callable[[], None]], Coroutine[Any, A
 class Guests:
     """Accepts guests as long as one of the guarded processes is running."""
 
-    def __init__(self, listener_fd: int, guard: GuardGuest) -> None:
+    def __init__(
+        self, listener_fd: int, guard: GuardGuest, report: Callable[[socket.socket, str], None]
+    ) -> None:
+        """`report` gets a guest's connection and a message if `guard` fails."""
         self.tasks = set[asyncio.Task[None]]()
         self._guard = guard
+        self._report = report
         self._running = 1  # the process that started this helper
         self._listener = None if listener_fd < 0 else socket.socket(fileno=listener_fd)
         if self._listener is not None:
@@ -70,11 +73,10 @@ class Guests:
 
     async def _serve(self, link: socket.socket, pid: int) -> None:
         on_over = cache(self.on_process_over)  # counts once
-        with (
-            link,
-            suppress(Exception),
-        ):  # the guest sees the closed connection, and the others are not affected
+        with link:
             try:
                 await self._guard(link, pid, on_over)
+            except Exception as error:  # the other processes are still guarded
+                self._report(link, f"stopped guarding process {pid}: {type(error).__name__}: {error}")
             finally:
                 on_over()

@@ -17,7 +17,7 @@ import asyncio
 import logging
 import os
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -114,7 +114,7 @@ class SessionEnder:
         self._dropping: set[asyncio.Task[None]] = set()
         self.quit = False
 
-    def handle(self, commands: list[Command]) -> None:
+    def handle(self, commands: Sequence[Command]) -> None:
         """Carry out commands. Raises ProtocolViolation on one that may not come here."""
         for command in commands:
             match command:
@@ -199,16 +199,26 @@ async def guard(incoming: ByteChannel, outgoing: ByteChannel) -> int:
 
     async def guard_guest(link: socket.socket, pid: int, on_over: Callable[[], None]) -> None:
         commands = CommandReader(link)
-        guest, more = await _first_command(commands)
+        try:
+            guest, more = await _first_command(commands)
+        except ProtocolViolation:
+            if commands.ended:  # its start was cancelled
+                return
+            raise
         if (guest.pid, guest.surroundings, guest.descriptors) == (pid, hello.surroundings, ()):
             await _guard_process(commands, ReplyWriter(link), guest, more, on_over)
+
+    def report(link: socket.socket, text: str) -> None:
+        # A helper has no log of its own, and either process may be gone.
+        for writer in (ReplyWriter(link), replies):
+            writer.write(GuardianLogLine(logging.WARNING, text))
 
     def on_host_over() -> None:
         guests.on_process_over()
         if guests.tasks:
             replies.write(GuardianStays())
 
-    guests = Guests(hello.listener_fd, guard_guest)
+    guests = Guests(hello.listener_fd, guard_guest, report)
     code = await _guard_process(reader, replies, hello, rest, on_host_over)
     await guests.wait()
     return code
@@ -235,8 +245,11 @@ async def _guard_process(
     sessions = SessionEnder(replies, hello.end_timeout_s)
     proofs = None if hello.proofs_fd < 0 else ProofReader(hello.proofs_fd, hello.cgroups, hello.living)
     replies.write(GuardianReady(os.getpid()))
-    sessions.handle(rest)
-    has_quit = await _until_quit_or_death(reader, sessions, process)
+    try:
+        has_quit = await _until_quit_or_death(reader, sessions, process, rest)
+    except Exception:  # the helper may continue for other processes
+        await sessions.drop_all()
+        raise
     on_over()
     if has_quit:
         await sessions.drop_all()
@@ -278,7 +291,9 @@ async def _first_command(reader: CommandReader) -> tuple[GuardianHello, list[Com
             )
 
 
-async def _until_quit_or_death(reader: CommandReader, sessions: SessionEnder, process: ProcessWatch) -> bool:
+async def _until_quit_or_death(
+    reader: CommandReader, sessions: SessionEnder, process: ProcessWatch, rest: Sequence[Command] = ()
+) -> bool:
     """Carry out commands until "quit" (returns True) or until the guarded process is dead (returns False)."""
     loop = asyncio.get_running_loop()
     over: asyncio.Future[bool] = loop.create_future()
@@ -304,6 +319,7 @@ async def _until_quit_or_death(reader: CommandReader, sessions: SessionEnder, pr
     loop.add_reader(reader.fd, on_command)
     process.call_on_death(on_death)
     try:
+        sessions.handle(rest)
         on_command()
         return await over
     finally:
