@@ -270,7 +270,8 @@ def test_the_helper_is_small(site: Path, tmp_path: Path) -> None:
     with guarded(site) as process:
         helper = process.start()
         process.watch(Order(tmp_path / "session"))
-        assert rss_mb(helper) < 32
+        # Free-threaded Python itself takes about 12 MB more.
+        assert rss_mb(helper) < (48 if "t" in sys.abiflags else 32)
 
 
 def rss_mb(pid: int) -> float:

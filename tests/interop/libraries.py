@@ -8,8 +8,10 @@ import hashlib
 import os
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
+from tests.interop import extras
 from tests.servers.packages import ROOT, _once, _run, conda, fetch_all
 
 LOCK = ROOT / "requirements-dev.lock"
@@ -46,9 +48,6 @@ CORE = (
     "tests/system/test_syscalls.py",
 )
 """What depends on the build of Python: failover, `on_stuck` and `incumbent run`. It needs no optional library."""
-ANY_SIZE = "not helper_is_small"
-WITHOUT_GIL = f"{ANY_SIZE} and not code-None and not raising_in_a_thread"
-"""Those tests rely on the GIL: C code that holds it, and a thread that forces another one in a tight loop."""
 PYTHON = ("3.11", "3.13")
 LIBRARIES = {
     "apscheduler": ("3.11.0", "3.11.3"),
@@ -96,8 +95,8 @@ ENVIRONMENTS = {
     name: Environment(PYTHON[at], tuple(f"{library}=={both[at]}" for library, both in LIBRARIES.items()))
     for at, name in enumerate(("oldest", "newest"))
 } | {
-    "3.14": Environment("3.14", (), ((*CORE, "-k", ANY_SIZE),)),
-    "free-threaded": Environment("3.14", (), ((*CORE, "-k", WITHOUT_GIL),), "python-freethreading"),
+    "3.14": Environment("3.14", (), (CORE,)),
+    "free-threaded": Environment("3.14", (), (CORE,), "python-freethreading"),
 }
 
 
@@ -107,21 +106,26 @@ def table():
     return "| | oldest tested | newest tested |\n|---|---|---|\n" + "".join(lines)
 
 
+def passes(each, steps):
+    print(f"\n{each.package} {each.python} {' '.join(each.pins)}", flush=True)
+    programs = each.build()
+    environment = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}"}
+    command = [programs / "python", "-m", "pytest", "-q"]
+    codes = [subprocess.call([*command, *step], cwd=ROOT, env=environment) for step in steps]
+    return not any(codes)
+
+
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.interop.libraries", description=__doc__)
     parser.add_argument("--only", choices=ENVIRONMENTS)
     options, words = parser.parse_known_args()
     chosen = {name: each for name, each in ENVIRONMENTS.items() if options.only in (None, name)}
     fetch_all({f"the {name} versions": each.build for name, each in chosen.items()})
-    failed = set()
-    for name, each in chosen.items():
-        print(f"\n{each.package} {each.python} {' '.join(each.pins)}", flush=True)
-        programs = each.build()
-        environment = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}"}
-        for step in [words] if words else each.steps:
-            command = [programs / "python", "-m", "pytest", "-q", *step]
-            if subprocess.run(command, cwd=ROOT, env=environment, check=False).returncode:
-                failed.add(name)
+    with ThreadPoolExecutor(1) as thread:  # the resolver mostly waits for the package index
+        resolved = None if options.only or words else thread.submit(extras.check)
+        failed = {name for name, each in chosen.items() if not passes(each, [words] if words else each.steps)}
+    if resolved is not None and not resolved.result():
+        failed.add("neighbouring")
     return f"FAILED on the {' and the '.join(sorted(failed))} versions" if failed else 0
 
 

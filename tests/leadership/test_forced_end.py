@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import queue
 import signal
+import sysconfig
 import threading
 import time
 from contextlib import suppress
@@ -26,6 +28,7 @@ from tests.leadership.lab import NS, TTL_S, Lab, cut, mend, until
 from tests.leadership.test_real_time import run_script
 
 GRACE_S = 1.0
+FREE_THREADED = bool(sysconfig.get_config_var("Py_GIL_DISABLED"))
 Forced = tuple[float, OnStuck, Reason]
 
 
@@ -274,32 +277,74 @@ def test_the_watchdog_is_told_every_deadline_beforehand_and_none_after_the_end(
 # --- the force itself -------------------------------------------------------------------------------------------------
 
 
+def work_until(done: list[bool]) -> None:
+    """Takes no lock, which an exception from another thread could leave locked."""
+    while not done:
+        time.sleep(0.001)
+
+
 async def test_raising_in_a_thread_ends_python_code_and_nothing_after_it() -> None:
     """P27: the exception is repeated while the body runs, and never raised after that."""
     body = Body(asyncio.get_running_loop(), asyncio.create_task(asyncio.sleep(0)))
-    raised: list[BaseException] = []
-    ready = threading.Event()
+    raised: list[str] = []
+    done: list[bool] = []
+    steps = queue.SimpleQueue[str]()
+
+    def step(name: str) -> None:
+        try:
+            steps.put(name)
+            work_until(done)
+        except LeadershipLost as error:
+            raised.append(str(error))
 
     def work() -> None:
-        try:
-            with body:
-                ready.set()
-                while True:
-                    time.sleep(0.001)
-        except LeadershipLost as error:
-            raised.append(error)
+        with body:
+            step("first")
+            step("second")
+        step("left")
 
     thread = threading.Thread(target=work)
     thread.start()
-    assert ready.wait(10)
-    while body._thread is not None:
-        body.force(OnStuck.RAISE, "e", Reason.STUCK)
+    try:
+        for name in ("first", "second", "left"):
+            assert steps.get(timeout=30) == name
+            body.force(OnStuck.RAISE, "e", Reason.STUCK)
+    finally:
+        done.append(True)
+        thread.join()
+    assert raised == ["leadership lost: stuck (raised because the body did not end)"] * 2
+
+
+async def test_an_exception_for_a_thread_that_is_leaving_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The thread must not wait for a lock here: on Python 3.14 the exception left it locked."""
+    body = Body(asyncio.get_running_loop(), asyncio.create_task(asyncio.sleep(0)))
+    done: list[bool] = []
+    steps = queue.SimpleQueue[str]()
+    raise_in = body_module._raise_in
+
+    def raise_during_the_exit(thread_id: int, error: type[BaseException] | None) -> None:
+        if error is not None:
+            done.append(True)
+            deadline_s = time.monotonic() + 30
+            while body.works_in_thread:
+                assert time.monotonic() < deadline_s
+                time.sleep(0.001)
+        raise_in(thread_id, error)
+
+    def work() -> None:
+        with body:
+            steps.put("entered")
+            work_until(done)
+        steps.put("left")
+
+    monkeypatch.setattr(body_module, "_raise_in", raise_during_the_exit)
+    thread = threading.Thread(target=work)
+    thread.start()
+    assert steps.get(timeout=30) == "entered"
+    body.force(OnStuck.RAISE, "e", Reason.STUCK)
+    assert steps.get(timeout=30) == "left"
+    thread.join()
     body.end()
-    thread.join(10)
-    assert not thread.is_alive()
-    assert {str(error) for error in raised} == {
-        "leadership lost: stuck (raised because the body did not end)"
-    }
 
 
 async def test_force_does_not_wait_for_the_log() -> None:
@@ -406,7 +451,7 @@ STUCK = """
         ("raise", "C code", None),
         ("exit", "Python code", body_module.EXIT_CODE),
         ("exit", "a thread", body_module.EXIT_CODE),
-        ("exit", "C code", None),
+        ("exit", "C code", body_module.EXIT_CODE if FREE_THREADED else None),
         ("kill", "Python code", -signal.SIGKILL),
         ("kill", "a thread", -signal.SIGKILL),
         ("kill", "C code", -signal.SIGKILL),

@@ -59,14 +59,18 @@ class Body:
         while True:
             try:
                 self._thread = None
-                while self._is_raising:
-                    yield_to_other_threads()
+                self._wait_for_force()
                 _raise_in(threading.get_ident(), None)
                 break
             except LeadershipLost:
                 continue
         with suppress(RuntimeError):  # the loop is closed, so no caller waits
             self._loop.call_soon_threadsafe(self._thread_left.set)
+
+    def _wait_for_force(self) -> None:
+        # A separate function, because in Python 3.12 and 3.13 a `try` does not cover the backward jump of a loop in it.
+        while self._is_raising:
+            yield_to_other_threads()
 
     @property
     def works_in_thread(self) -> bool:
