@@ -1,4 +1,4 @@
-"""``make test-platforms``: check the types for macOS and Windows, and run the platform tests as on those systems.
+"""``make test-platforms``: check the workflow and the types for macOS and Windows, and run the platform tests.
 
 Windows is CPython for Windows under Wine. macOS is its code path on Linux. The servers run on Linux.
 """
@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.platforms import wine
+from tests.platforms import wine, workflow
 from tests.servers.etcd import etcd
 from tests.servers.every import EVERY
 from tests.servers.packages import ROOT, fetch_all
@@ -22,7 +22,7 @@ from tests.servers.zookeeper import zookeeper
 PYTEST = ("-m", "pytest", "-q", "-p", "no:cacheprovider", "--confcutdir=tests/platforms")
 FILES = ("tests/platforms/test_interface.py", "tests/platforms/outside_linux.py")
 TTL_S = 60
-PARTS = ("types", "macos", "windows")
+PARTS = ("workflow", "types", "macos", "windows")
 
 
 def start_servers(stack):
@@ -57,7 +57,7 @@ def main():
     parser.add_argument("--only", choices=PARTS)
     options, words = parser.parse_known_args()
     parts = [options.only] if options.only else PARTS
-    failed = []
+    failed = workflow.check() if "workflow" in parts else []
     with ThreadPoolExecutor(1) as thread, ExitStack() as stack:
         types = thread.submit(check_types if "types" in parts else list)
         has_wine = "windows" in parts and not fetch_all(wine.NEEDED)

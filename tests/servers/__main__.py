@@ -4,6 +4,7 @@ from functools import partial
 
 from bench.rivals import etcd as etcd_baseline
 
+from tests.platforms import workflow
 from tests.servers import (
     apiservers,
     browser,
@@ -27,6 +28,8 @@ NEEDED = {
     **{name: partial(tool, name) for name in ("java", "zsh", "fish")},
     **{f"Python {version}": partial(programs.other_python, version) for version in programs.OTHERS},
     "gevent, uvloop and others": partial(programs.installed, programs.PACKAGES),
+    "uWSGI": programs.uwsgi,
+    "actionlint": workflow.actionlint,
     "Chromium": browser.chromium,
     "axe-core": browser.axe,
     "Prometheus": prometheus.program,

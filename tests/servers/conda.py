@@ -1,4 +1,4 @@
-"""Installs one conda-forge package, for `packages.conda`: SPEC DIRECTORY FINAL_DIRECTORY CACHE."""
+"""Installs conda-forge packages, for `packages.conda`: SPECS DIRECTORY FINAL_DIRECTORY CACHE."""
 
 import asyncio
 import sys
@@ -7,9 +7,9 @@ from pathlib import Path
 from rattler import Gateway, VirtualPackage, install, solve
 
 
-async def main(spec, directory, final_directory, cache):
+async def main(specs, directory, final_directory, cache):
     gateway = Gateway(cache_dir=Path(cache, "index"))
-    records = await solve(["conda-forge"], [spec], gateway, virtual_packages=VirtualPackage.detect())
+    records = await solve(["conda-forge"], specs.split(), gateway, virtual_packages=VirtualPackage.detect())
     await install(
         records,
         directory,

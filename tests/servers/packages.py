@@ -128,13 +128,15 @@ def _update_apt() -> None:
         _run(["apt-get", *_apt_options(), "update"], CACHE)
 
 
-def conda(name: str, version: str) -> Path:
-    """The `bin` folder of a conda-forge package, installed with its dependencies."""
-    folder = f"conda-{name}-{version}"
+def conda(name: str, version: str, **pins: str) -> Path:
+    """The `bin` folder of a conda-forge package, installed with its dependencies. `pins` are versions for those."""
+    versions = {name: version, **pins}
+    folder = "-".join(["conda", *(f"{package}-{each}" for package, each in versions.items())])
 
     def fetch(directory: Path) -> None:
         # In another process, because the caller may be running an event loop.
-        words = [f"{name}={version}", str(directory), str(CACHE / folder), str(CACHE / "conda")]
+        specs = " ".join(f"{package}={each}" for package, each in versions.items())
+        words = [specs, str(directory), str(CACHE / folder), str(CACHE / "conda")]
         _run([sys.executable, "-m", "tests.servers.conda", *words], ROOT)
 
     return _once(folder, fetch) / "bin"

@@ -114,3 +114,10 @@ def other_python(version: str) -> str:
     python = str(conda("python", version) / "python")
     installed(CORE, python)
     return python
+
+
+def uwsgi() -> tuple[Path, Path]:
+    """conda-forge's uWSGI, and a folder with CORE for the Python that it embeds."""
+    # It contains this version of the interpreter, which cannot load the standard library of a later one.
+    folder = conda("uwsgi", "2.0.31", python="3.13.11")
+    return folder / "uwsgi", installed(CORE, str(folder / "python"))
