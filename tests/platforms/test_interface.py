@@ -211,3 +211,11 @@ def test_missing_or_old_library_is_named(module, oldest, message):
     require("msgspec", "msgspec", "0.9", needed_by="this")
     with pytest.raises(Unsupported, match=message):
         require(module, module, oldest, needed_by="this")
+
+
+@pytest.mark.parametrize(("flags", "package"), [("", "absent[binary]"), ("t", "absent")])
+def test_installation_hint_fits_the_build_of_python(monkeypatch, flags, package):
+    monkeypatch.setattr(sys, "abiflags", flags, raising=False)
+    with pytest.raises(Unsupported) as raised:
+        require("absent", "absent[binary]", "1", needed_by="this", note="a side effect")
+    assert str(raised.value) == f'this needs absent: pip install "{package}>=1" (a side effect)'
