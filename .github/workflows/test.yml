@@ -42,7 +42,7 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: ${{ matrix.python }}
-      - run: python -m pip install ".[postgres,zookeeper,kubernetes]" pytest pytest-asyncio pytest-timeout
+      - run: python -m pip install ".[postgres,zookeeper,kubernetes,dashboard]" pytest pytest-asyncio pytest-timeout
       - run: >-
           python -m pytest -q --confcutdir=tests/platforms
           tests/platforms/test_interface.py tests/platforms/outside_linux.py

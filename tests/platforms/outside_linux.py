@@ -6,14 +6,16 @@ import pkgutil
 import re
 import socket
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 from importlib import import_module
+from urllib.parse import urlsplit
 
 import pytest
 
 import incumbent
 from incumbent.errors import InvalidInput, Unsupported
-from tests.platforms.programs import CANDIDATE, ROOT, command, running, until
+from tests.platforms.programs import CANDIDATE, PATIENCE_S, ROOT, command, running, until
 
 SERVERS = json.loads(os.environ.get("INCUMBENT_TEST_URLS", "{}"))
 """The URL and the TTL of each server that the caller has started."""
@@ -88,6 +90,22 @@ if SERVERS:
     @pytest.mark.parametrize("engine", SERVERS)
     def test_server_fails_over_before_the_ttl(tmp_path, engine):
         fails_over_before_the_ttl(tmp_path, *SERVERS[engine])
+
+
+def test_dashboard_shows_the_leader(tmp_path):
+    url = f"local://{tmp_path}/e"
+    with running(tmp_path, "-c", CANDIDATE, url, 60, "job") as leader:
+        leader.wait_for("leading with token")
+        with running(tmp_path, "-m", "incumbent", "dashboard", url, "--listen", "0") as dashboard:
+            page = urlsplit(dashboard.wait_for("The dashboard is at ").split()[0])
+            with closing(HTTPConnection(page.netloc, timeout=PATIENCE_S)) as client:
+                client.request("GET", "/")
+                assert b"<html" in client.getresponse().read()
+                client.request("GET", "/api/events")
+                with client.getresponse() as events:
+                    assert events.status == 200
+                    assert any(f"-{leader.process.pid}-".encode() in line for line in events)
+            assert "Traceback" not in dashboard.output
 
 
 def test_demo():

@@ -16,7 +16,7 @@ from tests.servers.packages import CACHE, ROOT, FetchFailed, NotAvailable, _once
 LOCK = ROOT / "requirements-dev.lock"
 PYTHON = "3.12"
 LIBRARIES = (
-    *("msgspec", "kazoo", "psycopg[binary]", "redis", "pyyaml", "cronsim"),
+    *("msgspec", "kazoo", "psycopg[binary]", "redis", "pyyaml", "cronsim", "starlette", "uvicorn"),
     *("pytest", "pytest-asyncio", "pytest-timeout"),
 )
 BOOT_TIMEOUT_S = 300
@@ -112,7 +112,8 @@ def _running(directory):
         "DISPLAY": "",
         "LD_LIBRARY_PATH": libraries(programs.parents[2]),
         "WINEDEBUG": "-all",
-        "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe=",
+        # Without wbemprox, because Python's `platform` module crashes in the WMI of Wine 8.
+        "WINEDLLOVERRIDES": "mscoree,mshtml,wbemprox,winemenubuilder.exe=",
         "WINELOADER": str(programs / "wine64"),
         "WINEPREFIX": str(directory),
         "WINESERVER": str(programs / "wineserver"),
