@@ -39,4 +39,5 @@ async def open_engine(settings: PostgresSettings, *, look: bool = False) -> Engi
 
 
 def check_driver(_: PostgresSettings) -> None:
-    require("psycopg", "psycopg[binary]", "3.2", needed_by="postgresql://")
+    note = "Django then uses it instead of psycopg2"
+    require("psycopg", "psycopg[binary]", "3.2", needed_by="postgresql://", note=note)
