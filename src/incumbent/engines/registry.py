@@ -23,6 +23,7 @@ from incumbent.engines.api import Ender, Engine, Guarantees
 from incumbent.engines.examination import Examination
 from incumbent.engines.url import EngineUrl, in_own_scheme, read_url, scheme_of
 from incumbent.errors import InvalidInput, Unsupported
+from incumbent.system.requirements import require_bundled
 
 ENTRY_POINT_GROUP: Final = "incumbent.engines"
 BUILT_IN: Final = {
@@ -199,6 +200,7 @@ def _engine_scheme(url: str) -> str:
 def _find(scheme: str) -> tuple[str, str]:
     """The engine's package and the name of its connect function. A registered engine cannot replace a built-in one."""
     if scheme in BUILT_IN:
+        require_bundled(BUILT_IN[scheme])
         return BUILT_IN[scheme], "connect"
     try:
         return _registered()[scheme]
