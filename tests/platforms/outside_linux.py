@@ -91,6 +91,14 @@ if SERVERS:
     def test_server_fails_over_before_the_ttl(tmp_path, engine):
         fails_over_before_the_ttl(tmp_path, *SERVERS[engine])
 
+    def test_status_on_postgresql(tmp_path):
+        """psycopg rejects the default event loop of Windows."""
+        (url, ttl_s), name = SERVERS["postgresql"], f"job-{os.urandom(4).hex()}"
+        with running(tmp_path, "-c", CANDIDATE, url, ttl_s, name) as leader:
+            leader.wait_for("leading with token")
+            status = command("status", url, name, "--timeout", "60")
+            assert f"-{leader.process.pid}-" in status.stdout, status.stderr
+
 
 def test_dashboard_shows_the_leader(tmp_path):
     url = f"local://{tmp_path}/e"

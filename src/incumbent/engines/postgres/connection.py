@@ -99,7 +99,7 @@ class PostgresConnection:
         """The rows of each statement that returns rows. Raises psycopg.Error."""
         if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:
             statements = self._set_role.decode().replace("%", "%%" if values else "%") + statements
-        await self._cursor.execute(statements, values or None)
+        await readiness.on_selector_loop(self._cursor.execute(statements, values or None))
         found: list[Rows] = []
         while True:
             if self._cursor.description is not None:
