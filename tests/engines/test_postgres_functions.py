@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Iterator
+from dataclasses import replace
 from itertools import count
 
 import psycopg
@@ -13,9 +14,9 @@ import pytest
 from incumbent.engines.api import Cell, CellWrite, Claimed, Waiting
 from incumbent.engines.postgres import connect, functions
 from incumbent.engines.postgres.engine import SCHEME, PostgresEngine
-from incumbent.engines.postgres.pool import PostgresHeader
+from incumbent.engines.postgres.pool import PostgresHeader, PostgresQuery, PostgresReply
 from incumbent.engines.reference import Reference
-from incumbent.errors import IncarnationChanged, NotAllowed
+from incumbent.errors import IncarnationChanged, NotAllowed, OutcomeUnknown
 from tests.engines.leading import lead, opened
 from tests.servers.postgres import Postgres, postgres
 
@@ -44,7 +45,7 @@ def schema() -> str:
 
 @pytest.fixture
 def url(server: Postgres, schema: str) -> str:
-    return f"{server.url()}?schema={schema}&timeout=5"
+    return f"{server.url()}?schema={schema}&timeout=30"
 
 
 @pytest.fixture
@@ -72,6 +73,47 @@ async def test_who_waited_for_the_groups_lock_sees_who_came_before(
     assert isinstance(answer, Waiting)
     first, second = (await engine.roster("g")).members
     assert (answer.behind, member.id) == (first.id, second.id)
+
+
+async def test_an_unguarded_write_locks_a_group_that_appears_during_the_call(
+    server: Postgres, engine: PostgresEngine, schema: str
+) -> None:
+    """Otherwise a sweep could delete the row, and the write would compare versions without the group's lock."""
+    server.ask(f"""
+        CREATE FUNCTION {schema}.pause() RETURNS trigger LANGUAGE plpgsql AS
+        'BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END'
+    """)
+    server.ask(f"CREATE TRIGGER pause AFTER INSERT ON {schema}.team EXECUTE FUNCTION {schema}.pause()")
+    with psycopg.connect(server.url()) as other:
+        other.execute(f"SET search_path = {schema}; SELECT pg_advisory_lock(1)".encode())
+        other.execute("INSERT INTO team (name) VALUES ('g')")
+        writing = asyncio.create_task(engine.write_cells("g", [CellWrite("c", b"v", 0)], None))
+        await waits_for_a_lock(server)
+        other.commit()
+        await waits_for_a_lock(server, "advisory")
+        sweepable = other.execute("SELECT name FROM team FOR UPDATE SKIP LOCKED").fetchall()
+    assert await writing == (await engine.read_cell("g", "c"),)
+    assert sweepable == []
+
+
+async def test_a_committed_write_is_unknown_if_another_call_noticed_a_loss_meanwhile(
+    engine: PostgresEngine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P3: IncarnationChanged would mean that nothing was written."""
+    _, claimed = await lead(engine)
+    real = engine._calls.ask
+
+    async def ask(query: PostgresQuery[object]) -> PostgresReply:
+        reply = await real(query)
+        engine._history.look(engine._history.position, replace(reply.head, flushed=0))
+        return reply
+
+    monkeypatch.setattr(engine._calls, "ask", ask)
+    with pytest.raises(OutcomeUnknown, match="went back"):
+        await engine.write_cells("g", [CellWrite("c", b"first", None)], claimed)
+    with pytest.raises(IncarnationChanged):
+        await engine.write_cells("g", [CellWrite("c", b"second", None)], claimed)
+    assert (await engine.read_cell("g", "c")).value == b"first"
 
 
 async def test_the_same_stand_twice_at_once_is_one_member(engine: PostgresEngine) -> None:
@@ -175,7 +217,8 @@ async def test_who_may_use_the_tables_may_call_the_functions(
         await connect(theirs)
 
 
-async def waits_for_a_lock(server: Postgres) -> None:
-    async with asyncio.timeout(5):
-        while not await asyncio.to_thread(server.ask, "SELECT 1 FROM pg_locks WHERE NOT granted"):
+async def waits_for_a_lock(server: Postgres, kind: str = "%") -> None:
+    query = "SELECT 1 FROM pg_locks WHERE NOT granted AND locktype LIKE %s"
+    async with asyncio.timeout(30):
+        while not await asyncio.to_thread(server.ask, query, kind):
             await asyncio.sleep(0.01)

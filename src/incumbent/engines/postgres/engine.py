@@ -43,6 +43,7 @@ from incumbent.errors import (
     IncumbentError,
     InvalidInput,
     NotAllowed,
+    OutcomeUnknown,
     WatchLost,
 )
 from incumbent.ports import Clock
@@ -325,7 +326,12 @@ class PostgresEngine:
         floor, changes = self._history.position, self._history.changes(group)
 
         def read(reply: PostgresReply) -> T:
-            self._history.check(floor, reply.head)
+            try:
+                self._history.check(floor, reply.head)
+            except IncarnationChanged as error:
+                if query.operation == "write_cells" and not reply.said:
+                    raise OutcomeUnknown(f"the cells were written, but may be lost: {error}") from error
+                raise
             answer = query.read(reply)
             self._history.check_group(group, changes, reply.before.get(group, changes))
             return answer

@@ -369,6 +369,13 @@ _STAMPED: Final = b"""
 """Records when a session was opened or renewed, as a hint for `Entry.expires_in`. A `member` row needs no
 migration or new grants, and every release deletes it with its session. It is written outside the functions
 so that their digest stays the same, and roles that do not own the schema can upgrade first."""
+WITH_GROUP_LOCK: Final = "+lock"
+"""A suffix for operations whose first value is a group."""
+_LOCK_GROUP: Final = (
+    b"INSERT INTO team (name) VALUES (%s) ON CONFLICT (name) DO UPDATE SET changes = 0 WHERE false; "
+)
+"""Creates the row or locks it, in one step. `write_cells` takes two, and a sweep can delete the row between
+them. Like the timestamp, this is outside the functions so that their digest stays the same."""
 RECENTLY_RENEWED: Final = """EXISTS (
     SELECT FROM member stamp WHERE stamp.session = s.id AND stamp.team = '' AND CASE WHEN stamp.team = '' THEN
         abs(extract(epoch FROM clock_timestamp()) - convert_from(stamp.value, 'UTF8')::numeric) * 1e9
@@ -410,6 +417,8 @@ def statement(operation: str, values: Sequence[bytes]) -> bytes:
     if operation.endswith(WITH_TIMESTAMP):
         call = statement(operation.removesuffix(WITH_TIMESTAMP), values)
         return _STAMPED % {b"call": call, b"session": values[0]}
+    if operation.endswith(WITH_GROUP_LOCK):
+        return _LOCK_GROUP % values[0] + statement(operation.removesuffix(WITH_GROUP_LOCK), values)
     if operation not in _READS:
         return b"SELECT * FROM %s(%s)" % (function(operation).encode(), b", ".join(values))
     names, columns, source = _READS[operation]

@@ -9,7 +9,7 @@ from typing import Final
 
 from incumbent.engines.api import Cell, CellWrite, Claimed, Entry, Member, Roster, StoredGroup
 from incumbent.engines.postgres import cleanup_sql
-from incumbent.engines.postgres.functions import WITH_TIMESTAMP
+from incumbent.engines.postgres.functions import WITH_GROUP_LOCK, WITH_TIMESTAMP
 from incumbent.engines.postgres.history import HistoryNeed
 from incumbent.engines.postgres.observed import ObservedSession, ServerRun
 from incumbent.engines.postgres.pool import PostgresHeader, PostgresQuery, PostgresReply, RenewalCount
@@ -245,7 +245,9 @@ def write_cells(
         [write.expected_version for write in writes],
     )
     first = None if claimed is None else claimed.member.revision
-    return PostgresQuery("write_cells", (group, *columns, first, changes_before, *need.values), read)
+    # A group with a member is never swept.
+    operation = "write_cells" + WITH_GROUP_LOCK if claimed is None else "write_cells"
+    return PostgresQuery(operation, (group, *columns, first, changes_before, *need.values), read)
 
 
 # --- all groups -------------------------------------------------------------------------------------------------------
