@@ -9,9 +9,11 @@ from pathlib import Path
 import pytest
 
 from incumbent.engines import registry
-from incumbent.engines.api import Claimed
+from incumbent.engines.api import CellWrite, Claimed
 from incumbent.engines.redis.engine import RedisEngine
-from incumbent.errors import IncarnationChanged, InvalidInput, NotAllowed
+from incumbent.engines.redis.wakeups import subscribe
+from incumbent.engines.redis.wire import Wire, Word
+from incumbent.errors import EngineUnavailable, IncarnationChanged, InvalidInput, NotAllowed, OutcomeUnknown
 from tests.engines.leading import lead, opened, until_reached
 from tests.servers.redis import Redis, redis
 
@@ -120,3 +122,43 @@ async def test_a_rotated_password_is_read_on_reconnection(server: Redis, url: st
             assert await ender.end(session.ref) is True
         finally:
             await ender.close()
+
+
+async def test_a_guarded_write_on_older_data_is_unknown_at_first_and_then_not_sent(
+    server: Redis, engine: RedisEngine
+) -> None:
+    """P3, P46: the older data still has the member, so the server would accept both writes."""
+    _, claimed = await lead(engine)
+    set_time(engine, 0)
+    server.ask("HSET", "{incumbent}meta", "revision", "0")
+    with pytest.raises(OutcomeUnknown, match="went back"):
+        await engine.write_cells("g", [CellWrite("c", b"first", None)], claimed)
+    with pytest.raises(IncarnationChanged, match="for earlier leases to expire"):
+        await engine.write_cells("g", [CellWrite("c", b"second", None)], claimed)
+    assert (await engine.read_cell("g", "c")).value == b"first"
+
+
+async def test_a_rejected_write_that_reveals_the_loss_is_not_unknown(
+    server: Redis, engine: RedisEngine
+) -> None:
+    _, claimed = await lead(engine)
+    server.ask("FLUSHALL")
+    with pytest.raises(IncarnationChanged):
+        await engine.write_cells("g", [CellWrite("c", b"v", None)], claimed)
+
+
+async def test_a_subscription_without_a_response_closes_its_connection(
+    engine: RedisEngine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    real, wires = Wire.ask, list[Wire]()
+
+    async def ask(wire: Wire, *words: Word) -> object:
+        if words[0] != "SUBSCRIBE":
+            return await real(wire, *words)
+        wires.append(wire)
+        raise TimeoutError
+
+    monkeypatch.setattr(Wire, "ask", ask)
+    with pytest.raises(EngineUnavailable):
+        await subscribe(engine._calls, engine._settings)
+    assert [wire.is_open for wire in wires] == [False]

@@ -43,6 +43,7 @@ from incumbent.errors import (
     MemberGone,
     NotAllowed,
     NotFirst,
+    OutcomeUnknown,
     SessionGone,
     Unsupported,
     VersionConflict,
@@ -312,9 +313,14 @@ class RedisEngine:
             highest = split_token(recovery.highest_token)[1]
             await self._run(scripts.RESUME, loss.incarnation, highest, reads=True, pool=pool)
             recovery.resumed(loss)
+        guarded_write = to_lead and script is scripts.WRITE
+        if guarded_write:
+            recovery.check()  # older data may still have the member, and would accept the write
         history, floor = recovery.history, recovery.history.position
         head, answer = await pool.run(script, *arguments, reads=reads)
         recovery.see(history, floor, head)
+        if guarded_write and answer[0] == b"ok" and recovery.loss is not None:
+            raise OutcomeUnknown(f"the cells were written, but may be lost: {recovery.loss.reason}")
         if to_lead:
             recovery.check()
         return head, answer
