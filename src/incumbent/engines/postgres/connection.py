@@ -10,14 +10,16 @@ import asyncio
 import functools
 import math
 import socket
+from binascii import hexlify
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import repeat
 from typing import Any, Final, TypeAlias, cast
 
 import psycopg
 from psycopg import AsyncClientCursor, AsyncConnection
 from psycopg.errors import error_from_result
-from psycopg.pq import Escaping, ExecStatus, TransactionStatus
+from psycopg.pq import ConnStatus, Escaping, ExecStatus, TransactionStatus
 
 from incumbent.engines.postgres.refusals import refused, translated
 from incumbent.engines.postgres.settings import HostParameters, PostgresSettings
@@ -45,6 +47,7 @@ class PostgresConnection:
     def __init__(self, connection: AsyncConnection[tuple[Any, ...]]) -> None:
         self._connection = connection
         self._cursor = AsyncClientCursor(connection)
+        self._escaping = Escaping(connection.pgconn)
         self.unreplicated = False  # set to True when a commit stopped waiting for its standby
         self.pooled = False  # behind a connection pool: state of the server session may be lost
         self.follows = False  # the server is a standby
@@ -133,7 +136,7 @@ class PostgresConnection:
             if result is None:
                 break
             if result.status == ExecStatus.TUPLES_OK:
-                row = tuple(result.get_value(0, column) for column in range(result.nfields))
+                row = tuple(map(result.get_value, repeat(0), range(result.nfields)))
             elif result.status != ExecStatus.COMMAND_OK:
                 raise error_from_result(result)
             last = result.command_status
@@ -170,11 +173,13 @@ class PostgresConnection:
                 return b"NULL"
             case int():
                 return b"%d" % value
-            case str() | bytes():
-                text = _text(value)
+            case bytes():
+                return b"E'\\\\x%s'" % hexlify(value)
+            case str():
+                text = value.encode()
             case _:
                 text = b"{%s}" % b",".join(map(_element, value))
-        return bytes(Escaping(self._connection.pgconn).escape_literal(text))
+        return bytes(self._escaping.escape_literal(text))
 
     async def _ready(self, *, sending: bool = False) -> None:
         loop, descriptor = asyncio.get_running_loop(), self._connection.pgconn.socket
@@ -197,10 +202,11 @@ class PostgresConnection:
     @property
     def usable(self) -> bool:
         """Whether the connection is still open. First reads what the server has sent: a last error, and the end of the stream."""
+        connection = self._connection.pgconn
         with suppress(psycopg.Error):
-            self._connection.pgconn.consume_input()
-            self._connection.pgconn.consume_input()
-        return not self._connection.broken and not self._connection.closed
+            connection.consume_input()
+            connection.consume_input()
+        return connection.status == ConnStatus.OK
 
     def abort(self) -> None:
         """Make a waiting call fail now. Does not close the descriptor, which the event loop still uses."""

@@ -7,6 +7,7 @@ import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from functools import lru_cache
 from typing import Final, TypeVar
 
 from incumbent.engines.api import (
@@ -60,6 +61,8 @@ LOOKS_PER_TTL: Final = 8
 LOOKS_PER_TTL_BEHIND: Final = 2
 """The same for members further behind."""
 RETRY_S: Final = 0.5
+SESSION_IDS_MAX: Final = 16
+"""Sessions whose reference stays parsed."""
 JOINS_MAX: Final = 4
 """Attempts of one join, if the session leaves the group at the same time."""
 
@@ -80,6 +83,7 @@ class PostgresEngine:
         self._wakeups = wakeups(hosts, self._announcer)
         self._sweeper = PostgresSweeper(self._call)
         self._has_cleanup = False
+        self._session_id = lru_cache(SESSION_IDS_MAX)(lambda ref: Reference.from_bytes(ref, SCHEME).session)
         self._history = PostgresHistory()
         self._observed = ObservedSessions()
         self._next_expiry_ns: int | None = (
@@ -124,7 +128,7 @@ class PostgresEngine:
         return Session(Reference(SCHEME, session, self._settings.url).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
-        own = Reference.from_bytes(session.ref, SCHEME).session
+        own = self._session_id(session.ref)
         await self._end_silent_sessions(
             own
         )  # our own session may have expired, and no other client has ended it yet
@@ -142,7 +146,7 @@ class PostgresEngine:
     # --- members --------------------------------------------------------------------------------------------------
 
     async def join(self, session: Session, group: str, request_id: str, value: bytes) -> Member:
-        own = Reference.from_bytes(session.ref, SCHEME).session
+        own = self._session_id(session.ref)
         return await self._joined(
             own, group, lambda since: self._call(queries.join(own, group, value, since))
         )
@@ -154,7 +158,7 @@ class PostgresEngine:
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None
     ) -> tuple[Member, Claimed | Waiting]:
-        own = Reference.from_bytes(session.ref, SCHEME).session
+        own = self._session_id(session.ref)
         await self._end_silent_sessions()
         member, found = await self._joined(
             own,
@@ -336,9 +340,11 @@ class PostgresEngine:
             self._history.check_group(group, changes, reply.before.get(group, changes))
             return answer
 
-        return await self._ask(replace(query, read=read), pool)
+        return await self._ask(query, pool, read)
 
-    async def _ask(self, query: PostgresQuery[T], pool: PostgresPool) -> T:
+    async def _ask(
+        self, query: PostgresQuery[T], pool: PostgresPool, read: Callable[[PostgresReply], T] | None = None
+    ) -> T:
         floor = self._history.position
         try:
             reply = await pool.ask(query)
@@ -353,7 +359,7 @@ class PostgresEngine:
         for head in filter(None, (reply.before_adopted, reply.head)):
             self._history.look(floor, head)
         try:
-            answer = query.read(reply)
+            answer = (read or query.read)(reply)
         except IncarnationChanged:
             pool.forget()
             raise
@@ -362,11 +368,12 @@ class PostgresEngine:
 
     def _learn(self, reply: PostgresReply) -> None:
         self._history.learn(reply.head)
-        now_ns, server = self._clock.now_ns(), queries.server_of(reply.head)
-        for beat in reply.seen:
-            ends_ns = self._observed.see(beat.session, beat.beats, server, beat.lasts_ns, now_ns)
-            if self._next_expiry_ns is None or ends_ns < self._next_expiry_ns:
-                self._due_earlier.set()
+        if reply.seen:
+            now_ns, server = self._clock.now_ns(), queries.server_of(reply.head)
+            for beat in reply.seen:
+                ends_ns = self._observed.see(beat.session, beat.beats, server, beat.lasts_ns, now_ns)
+                if self._next_expiry_ns is None or ends_ns < self._next_expiry_ns:
+                    self._due_earlier.set()
         for group, changes in reply.changes.items():
             self._history.learn_group(group, changes)
 

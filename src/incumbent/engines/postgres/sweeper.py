@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import islice
@@ -37,7 +36,7 @@ class PostgresSweeper:
     def __init__(self, ask: Callable[[PostgresQuery[Any]], Awaitable[Any]]) -> None:
         self._ask = ask
         self._sessions: dict[bytes, None] = {}  # for which this client has sent joins
-        self._joining = Counter[str]()
+        self._joining = dict[str, int]()
         self._unanswered: dict[str, int] = {}  # by group: the revision of the mark that is kept, or 0
         self._marks: dict[tuple[str, int], None] = {}  # groups and revisions
         self._events = 0
@@ -47,7 +46,7 @@ class PostgresSweeper:
     def joining(self, session: bytes, group: str) -> Iterator[None]:
         """Surrounds every join."""
         _remember(self._sessions, session, REMEMBERED_MAX)
-        self._joining[group] += 1
+        self._joining[group] = self._joining.get(group, 0) + 1
         try:
             yield
         except (OutcomeUnknown, asyncio.CancelledError):

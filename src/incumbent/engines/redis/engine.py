@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import AsyncGenerator, Mapping, Sequence
+from functools import lru_cache
 from typing import Any, Final, NoReturn
 
 from incumbent.engines.api import (
@@ -52,6 +53,8 @@ from incumbent.errors import (
 from incumbent.ids import make_token, split_token
 
 SCHEME: Final = "redis"
+SESSION_IDS_MAX: Final = 16
+"""Sessions whose reference stays parsed."""
 JOINS_MAX: Final = 4
 """Attempts of one join, if the session leaves the group at the same time."""
 SCAN_COUNT: Final = 1000
@@ -73,6 +76,7 @@ class RedisEngine:
         self._wakeups = wakeups(self._calls, settings)
         self._subscriptions: set[RedisConnection] = set()
         self._recovery = Recovery(settings.shown)
+        self._session_id = lru_cache(SESSION_IDS_MAX)(lambda ref: Reference.from_bytes(ref, SCHEME).session)
 
     @classmethod
     async def open(cls, settings: RedisSettings) -> RedisEngine:
@@ -116,7 +120,7 @@ class RedisEngine:
         return Session(Reference(SCHEME, session, self._settings.url).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
-        own = Reference.from_bytes(session.ref, SCHEME).session
+        own = self._session_id(session.ref)
         _, (said, *_) = await self._run(scripts.RENEW, own.hex(), to_lead=True, pool=self._renewals)
         _check(said)
 
@@ -128,7 +132,7 @@ class RedisEngine:
     # --- members --------------------------------------------------------------------------------------------------
 
     async def join(self, session: Session, group: str, request_id: str, value: bytes) -> Member:
-        own = Reference.from_bytes(session.ref, SCHEME).session
+        own = self._session_id(session.ref)
         _, (revision, *_) = await self._join(scripts.JOIN, own.hex(), group, value)
         return _member(group, int(revision))
 
@@ -142,7 +146,7 @@ class RedisEngine:
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None
     ) -> tuple[Member, Claimed | Waiting]:
-        own = Reference.from_bytes(session.ref, SCHEME).session
+        own = self._session_id(session.ref)
         head, (revision, *answer) = await self._join(
             scripts.STAND, own.hex(), group, value, *_cell_arguments(cell), to_lead=True
         )
