@@ -13,8 +13,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -31,7 +31,9 @@ SETTLE_S: Final = 0.3
 """Time for a second contender to join the queue."""
 GUARDED_S: Final = 1.0
 """Time for a guardian to start, and for the holder to renew."""
-TURNS_S: Final = 3.0
+ROUND_S: Final = 0.2
+ROUNDS: Final = 15
+WARM_S: Final = 1.0
 WARM_TRIALS: Final = 2
 """Not counted."""
 ALONE, GUARDED = "alone", "guarded"
@@ -121,24 +123,33 @@ def killed_ms(recipe: str, url: str, trials: int) -> list[float]:
     return samples
 
 
-def turns_ms(recipe: str, url: str) -> list[float]:
-    """The mean time of one."""
-    contender = Contender(recipe, url, "turns")
-    try:
-        contender.ask("turns 1")
-        return [1e3 / contender.ask(f"turns {TURNS_S}")]
-    finally:
-        contender.kill()
+def turns_ms(recipes: Sequence[str], url: str) -> dict[str, list[float]]:
+    """The mean time of a cycle in each round. The recipes alternate, so that other load on the machine slows all alike."""
+    samples: dict[str, list[float]] = {recipe: [] for recipe in recipes}
+    with ExitStack() as stack:
+        contenders = dict[str, Contender]()
+        for recipe in recipes:
+            contenders[recipe] = contender = Contender(recipe, url, "turns")
+            stack.callback(contender.kill)
+            contender.ask(f"turns {WARM_S}")
+        for _ in range(ROUNDS):
+            for recipe, contender in contenders.items():
+                samples[recipe].append(1e3 / contender.ask(f"turns {ROUND_S}"))
+    return samples
 
 
-def measure(engine: str, url: str, trials: int) -> list[dict[str, Any]]:
+def measure(engine: str, url: str, trials: int, *, cycles_only: bool = False) -> list[dict[str, Any]]:
     rivals = RIVALS[engine]
+    recipes = [ALONE, *(rivals[:1] if cycles_only else rivals)]
+    if engine == "zookeeper" and not cycles_only:
+        recipes.append("one quorum write")
     # Turns first: a server on a virtual machine has compiled by then what the one resignation in a second would wait for.
-    samples = {("turns", recipe): turns_ms(recipe, url) for recipe in (ALONE, *rivals)}
-    samples |= {("resign", recipe): resigned_ms(recipe, url, 4 * trials) for recipe in (ALONE, *rivals)}
-    samples |= {("killed", recipe): killed_ms(recipe, url, trials) for recipe in (GUARDED, ALONE, *rivals)}
-    if engine == "zookeeper":
-        samples["turns", "one quorum write"] = turns_ms("one quorum write", url)
+    samples = {("turns", recipe): took for recipe, took in turns_ms(recipes, url).items()}
+    if not cycles_only:
+        samples |= {("resign", recipe): resigned_ms(recipe, url, 4 * trials) for recipe in (ALONE, *rivals)}
+        samples |= {
+            ("killed", recipe): killed_ms(recipe, url, trials) for recipe in (GUARDED, ALONE, *rivals)
+        }
     rows = {key: case(f"{engine} {key[0]}: {key[1]}", took) for key, took in samples.items()}
     for (what, recipe), row in rows.items():
         if what == "turns":
@@ -158,6 +169,9 @@ def main() -> None:
     arguments.add_argument(
         "--trials", type=int, default=5, help="kills for each case; four times as many resignations (5)"
     )
+    arguments.add_argument(
+        "--cycles-only", action="store_true", help="measure only the uncontended acquire/release cycle"
+    )
     options = arguments.parse_args()
     rows = list[dict[str, Any]]()
     for engine in options.engine or EVERY:
@@ -165,7 +179,7 @@ def main() -> None:
             tempfile.TemporaryDirectory(prefix="incumbent-bench-") as directory,
             EVERY[engine](Path(directory)) as url,
         ):
-            rows += measure(engine, url, options.trials)
+            rows += measure(engine, url, options.trials, cycles_only=options.cycles_only)
     show("engines", rows, as_json=options.json)
     if not options.json:
         for row in rows:

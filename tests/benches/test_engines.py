@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
+from bench import engines
 from bench.engines import RIVALS
 
 from incumbent.engines.registry import BUILT_IN
 from tests.benches.scripts import printed
+from tests.servers.every import EVERY
 
 
 def test_no_engine_is_left_out() -> None:
@@ -26,3 +30,14 @@ def test_ours_and_the_recipe_stand_side_by_side() -> None:
     for name, case in cases.items():
         assert 0 < case["p50_ms"] <= case["max_ms"]
         assert ("ours_to_rival_p50" in case) == ("Lock" not in name)
+
+
+@pytest.mark.slow
+def test_the_cycle_can_be_measured_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"WARM_S": 0.05, "ROUND_S": 0.05, "ROUNDS": 3}.items():
+        monkeypatch.setattr(engines, name, value)
+    with EVERY["redis"](tmp_path) as url:
+        ours, baseline = engines.measure("redis", url, 1, cycles_only=True)
+    assert (ours["name"], baseline["name"]) == ("redis turns: alone", "redis turns: redis-py Lock")
+    assert ours["n"] == baseline["n"] == 3
+    assert ours["ours_to_rival_p50"] == round(ours["p50_ms"] / baseline["p50_ms"], 3)
