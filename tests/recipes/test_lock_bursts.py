@@ -7,7 +7,7 @@ import pytest
 
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership.connect import context_of
-from incumbent.leadership.support.turns import IN_FLIGHT_MAX, IN_FLIGHT_START, Turns
+from incumbent.leadership.support.turns import IN_FLIGHT_MAX, IN_FLIGHT_START, RELEASE_SHARE, Turns
 from incumbent.recipes import Lock, Semaphore
 from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend
@@ -153,5 +153,59 @@ def test_a_cancelled_wait_does_not_use_up_a_turn(granted):
             first.cancel()
             turns[0].end(answered=False)
             assert await asyncio.wait_for(second, 1)
+
+    simulate(story, seed=1)
+
+
+def break_names(engine, method):
+    """Make `method` fail for the locks named broken-N, until it is deleted. Returns the groups that it failed for."""
+    failed, real = set(), getattr(engine, method)
+
+    async def call(first, *arguments):
+        group = arguments[0] if method == "stand" else first.group
+        if "broken" in group and method in vars(engine):
+            failed.add(group)
+            raise EngineUnavailable("only this name")
+        return await real(first, *arguments)
+
+    setattr(engine, method, call)
+    return failed
+
+
+@pytest.mark.parametrize("method", ["stand", "leave"])
+def test_names_that_keep_failing_do_not_block_other_locks(method):
+    async def story(sim):
+        lab = Lab(sim)
+        engine = lab.engine()
+        failed = break_names(engine, method)
+        async with lab.connect(engine) as cluster:
+            names = range(IN_FLIGHT_START * (1 if method == "stand" else RELEASE_SHARE))
+            context_of(cluster).lock_turns.adjust = lambda *_: None  # the limit stays as it is
+            broken = start(Lock(cluster, f"broken-{n}").hold() for n in names)
+            await asyncio.sleep(0.1)
+            assert await enter(Lock(cluster, "good").try_hold(TTL_S))
+            assert lab.members("lock/good") == []
+            assert len(failed) == len(names)
+            delattr(engine, method)
+            assert all(await asyncio.gather(*broken))
+
+    simulate(story, seed=1)
+
+
+def test_only_so_many_failing_calls_give_up_their_turns(monkeypatch):
+    monkeypatch.setattr("incumbent.leadership.support.turns.FAILING_MAX", 3)
+
+    async def story(sim):
+        lab = Lab(sim)
+        engine = lab.engine()
+        async with lab.connect(engine) as cluster:
+            for _ in range(2):  # the second time shows that every place was given back
+                context_of(cluster).lock_turns.limit = 4
+                failed = break_names(engine, "stand")
+                broken = start(Lock(cluster, f"broken-{n}").hold() for n in range(10))
+                await asyncio.sleep(TTL_S)
+                assert len(failed) == 4 + 3
+                del engine.stand
+                assert all(await asyncio.gather(*broken))
 
     simulate(story, seed=1)

@@ -15,7 +15,7 @@ from incumbent.leadership.session.seen_tokens import SeenTokens
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import Environment, Tasks, until_answered
 from incumbent.leadership.support.queue_lock import QueueLock
-from incumbent.leadership.support.turns import Lane, Turns
+from incumbent.leadership.support.turns import Lane, LaneTurn, Turns
 from incumbent.leadership.view.election_state import ElectionState, read_election
 from incumbent.leadership.view.history_writer import HistoryWriter
 
@@ -51,14 +51,14 @@ class ClientContext:
         url = self.url or "URL"
         return f". To let the processes that saw this lead now, run `incumbent engine bump {url}`"
 
-    async def ask(self, act: Callable[[], Awaitable[T]]) -> T:
-        """Make an engine call until it is answered; see `until_answered`."""
-        return await until_answered(act, self.environment.rng, self.engine_status)
+    async def ask(self, act: Callable[[], Awaitable[T]], turn: LaneTurn | None = None) -> T:
+        """Make an engine call until it is answered; see `until_answered`. Pass the turn that the call occupies."""
+        return await until_answered(act, self.environment.rng, self.engine_status, turn)
 
     async def ask_in(self, lane: Lane, act: Callable[[], Awaitable[T]]) -> T:
         """Like `ask`, after waiting for a turn in `lane`."""
-        with await lane.turn():
-            return await until_answered(act, self.environment.rng, self.engine_status)
+        with await lane.turn() as turn:
+            return await until_answered(act, self.environment.rng, self.engine_status, turn)
 
     async def read_election(self, election: str, *, history: bool = False) -> ElectionState:
         """Read the election once, and remember its token."""

@@ -268,7 +268,8 @@ class QueuedCandidate:
         async def stand() -> tuple[Member, Claimed | Waiting]:
             with turn:
                 return await self._context.ask(
-                    partial(engine.stand, keepalive.session, self.election, request_id, value, CONTROL_CELL)
+                    partial(engine.stand, keepalive.session, self.election, request_id, value, CONTROL_CELL),
+                    turn,
                 )
 
         async def leave() -> None:
@@ -357,7 +358,8 @@ class QueuedCandidate:
         with await self._turns.claims.turn() as turn:
             self._queued_ns += turn.began_ns - queued_ns
             asked_ns, self._seen_at_claim = turn.began_ns, tokens.count
-            return TimedAnswer(await self._context.ask(lambda: engine.claim(member, CONTROL_CELL)), asked_ns)
+            answer = await self._context.ask(lambda: engine.claim(member, CONTROL_CELL), turn)
+            return TimedAnswer(answer, asked_ns)
 
     def _note_expiry(self, answer: Claimed | Waiting, asked_ns: int) -> None:
         expires_ns, self._first_expires_ns = self._first_expires_ns, math.inf
@@ -487,9 +489,9 @@ class QueuedCandidate:
         while (request := self._join_request) is not None and keepalive.over is None:
             try:
                 member, _ = await asyncio.shield(request)
-                with await self._turns.releases.turn():
+                with await self._turns.releases.turn() as turn:
                     if keepalive.over is None:
-                        await self._context.ask(partial(self._context.engine.leave, member))
+                        await self._context.ask(partial(self._context.engine.leave, member), turn)
                 self._join_request = None
             except (SessionGone, MemberGone, *NOT_DONE):
                 self._join_request = None

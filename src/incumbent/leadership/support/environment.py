@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol, TypeVar
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.leadership.events import Listener, TermEvent
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
+from incumbent.leadership.support.turns import LaneTurn
 from incumbent.ports import Clock
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
@@ -80,7 +81,10 @@ class Environment:
 
 
 async def until_answered(
-    act: Callable[[], Awaitable[T]], rng: Random, engine_status: EngineStatus | None = None
+    act: Callable[[], Awaitable[T]],
+    rng: Random,
+    engine_status: EngineStatus | None = None,
+    turn: LaneTurn | None = None,
 ) -> T:
     """Make an engine call until it succeeds or is refused for good. Requests have ids, so repeating one is harmless.
 
@@ -95,6 +99,8 @@ async def until_answered(
             except TRANSIENT as error:
                 log.info("the engine call is repeated: %r", error)
                 attempts.failed(error)
+                if turn is not None:
+                    turn.failed()
             else:
                 attempts.worked()
                 return answer

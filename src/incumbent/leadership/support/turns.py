@@ -24,6 +24,8 @@ RELEASE_SHARE: Final = 2
 SLOW_PARTS: Final = 10
 SLOW_S_MAX: Final = 0.5
 """A response is slow after TTL/10 or this time, whichever is less. A claim is useless after TTL/3."""
+FAILING_MAX: Final = 256
+"""Calls of one lane that are retried without a turn. Further ones keep theirs, so an outage starts no storm of retries."""
 
 
 class Turns:
@@ -36,8 +38,8 @@ class Turns:
         self.claims = Lane(self)  # of candidates that are already in a queue
         self.checks = Lane(self)  # of leaders
         self.releases = Lane(self, RELEASE_SHARE)
+        self.slow_ns = round(min(ttl / SLOW_PARTS, SLOW_S_MAX) * NS_PER_S)
         self._ttl = ttl
-        self._slow_ns = round(min(ttl / SLOW_PARTS, SLOW_S_MAX) * NS_PER_S)
         self._halved_ns: int | None = None
 
     def patience_s(self) -> float:
@@ -49,9 +51,9 @@ class Turns:
         """Adapt the limit to a response that other calls were waiting for."""
         if self._halved_ns is not None and began_ns < self._halved_ns:
             return  # sent under the previous limit
-        if now_ns - began_ns > self._slow_ns:
+        if now_ns - began_ns > self.slow_ns:
             self.limit, self._halved_ns = max(IN_FLIGHT_MIN, self.limit // 2), now_ns
-        elif now_ns - began_ns < self._slow_ns // 2:
+        elif now_ns - began_ns < self.slow_ns // 2:
             self.limit = min(IN_FLIGHT_MAX, self.limit + 1)
 
 
@@ -60,6 +62,7 @@ class Lane:
 
     def __init__(self, turns: Turns, share: int = 1) -> None:
         self.advanced_ns: int | None = None  # the last response while others waited
+        self.failing = 0  # calls that are retried without a turn
         self._turns = turns
         self._share = share
         self._in_flight = 0
@@ -80,6 +83,14 @@ class Lane:
                 raise
         return LaneTurn(self, self._turns.now_ns())
 
+    def set_aside(self, began_ns: int) -> bool:
+        """End the turn of a call that has been failing for a while. Returns False if it keeps the turn."""
+        if self.failing >= FAILING_MAX or self._turns.now_ns() - began_ns <= self._turns.slow_ns:
+            return False
+        self.failing += 1
+        self.give_back(None)
+        return True
+
     def give_back(self, began_ns: int | None) -> None:
         """End a turn. `began_ns` is None unless the engine has responded."""
         self._in_flight -= 1
@@ -96,10 +107,11 @@ class Lane:
 class LaneTurn:
     """Ends with its ``with`` block, or when `end` is called."""
 
-    __slots__ = ("_lane", "began_ns")
+    __slots__ = ("_is_aside", "_lane", "began_ns")
 
     def __init__(self, lane: Lane, began_ns: int) -> None:
         self._lane: Lane | None = lane
+        self._is_aside = False
         self.began_ns = began_ns
 
     def __enter__(self) -> LaneTurn:
@@ -109,7 +121,16 @@ class LaneTurn:
         if error is not GeneratorExit:  # an abandoned coroutine is closed after its event loop
             self.end(answered=error is None)
 
+    def failed(self) -> None:
+        """The call will be retried. The failure may concern only its own name, so others must not wait for it."""
+        if self._lane is not None and not self._is_aside:
+            self._is_aside = self._lane.set_aside(self.began_ns)
+
     def end(self, *, answered: bool) -> None:
         lane, self._lane = self._lane, None
-        if lane is not None:
+        if lane is None:
+            return
+        if self._is_aside:
+            lane.failing -= 1
+        else:
             lane.give_back(self.began_ns if answered else None)
