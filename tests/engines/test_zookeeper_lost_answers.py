@@ -8,15 +8,16 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import asynccontextmanager
 from functools import partial
 from random import Random
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import pytest
 
 from incumbent.engines.api import Cell, CellWrite, Claimed
 from incumbent.engines.zookeeper import connect, wire
+from incumbent.engines.zookeeper.cell_steps import ZooKeeperCellStep
 from incumbent.engines.zookeeper.engine import ZooKeeperEngine
 from incumbent.engines.zookeeper.store import exists
-from incumbent.errors import VersionConflict
+from incumbent.errors import OutcomeUnknown, VersionConflict
 from incumbent.leadership.support.environment import until_answered
 from tests.engines.frame_proxy import Proxy, proxy_before
 from tests.engines.zookeeper_service import ZooKeeperService, service
@@ -197,3 +198,27 @@ async def test_cells_are_written_once(zookeeper: ZooKeeperService) -> None:
         assert await other.read_cell("g", "c") == three
         with pytest.raises(VersionConflict):
             await engine.write_cells("g", [CellWrite("c", b"4", two.version)], None)
+
+
+@pytest.mark.parametrize("written_again", [False, True])
+async def test_a_write_that_was_pruned_before_it_was_confirmed_is_unknown(
+    zookeeper: ZooKeeperService, monkeypatch: pytest.MonkeyPatch, *, written_again: bool
+) -> None:
+    """The counter of a new node starts again, so it says nothing about a write to the former node."""
+    async with bench(zookeeper) as (proxy, engine, other):
+        settle = ZooKeeperCellStep._settle
+
+        async def prune_first(*arguments: Any) -> Any:
+            done = await other.read_cell("g", "c")
+            assert done.value == b"2"
+            assert await other.prune_group("g", {"c": done.version})
+            await other.store.make(other.store.paths.change_node("g"), other.store.paths.cell("g", "c"))
+            if written_again:
+                await other.write_cells("g", [CellWrite("c", b"new", 0)], None)
+            return await settle(*arguments)
+
+        (one,) = await engine.write_cells("g", [CellWrite("c", b"1", 0)], None)
+        monkeypatch.setattr(ZooKeeperCellStep, "_settle", prune_first)
+        proxy.lose.append(wire.MULTI)
+        with pytest.raises(OutcomeUnknown):
+            await engine.write_cells("g", [CellWrite("c", b"2", one.version)], None)

@@ -222,4 +222,4 @@ def stored_cell(found: Any) -> StoredCell:
     if isinstance(found, Exception):
         raise unexpected(found)
     data, stat = found
-    return StoredCell.of(data, stat.version, stat.mzxid)
+    return StoredCell.of(data, stat.version, stat.mzxid, stat.czxid)

@@ -1,6 +1,6 @@
 """The format of a cell's node, and what it shows about a lost answer. PURE.
 
-A cell's node is never deleted. It holds the kind, the random id of the step that wrote it last, and the value. A value above 32 KiB has
+A cell's node is deleted only by pruning. It holds the kind, the random id of the step that wrote it last, and the value. A value above 32 KiB has
 a node of its own below: a transaction has room for 1 MiB, and sixteen cells of 256 KiB would need 4. These nodes are written before
 the transaction that names them, so that a reader sees all cells of a step or none.
 
@@ -30,7 +30,7 @@ class TransactionTrace(Enum):
 
     DONE = auto()
     NOT_DONE = auto()
-    LOST = auto()  # overwritten more than once since: not decidable
+    LOST = auto()  # overwritten more than once since, or pruned: not decidable
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,15 +42,16 @@ class StoredCell:
     writer: bytes = b""
     value: bytes | None = None
     apart: bool = False  # the value lies in a node of its own
+    created: int = 0  # the zxid that created the node
 
     @classmethod
-    def of(cls, data: bytes, counter: int, zxid: int) -> StoredCell:
+    def of(cls, data: bytes, counter: int, zxid: int, created: int) -> StoredCell:
         if not data:
-            return cls(counter)  # created empty, before its first write
+            return cls(counter, created=created)  # created empty, before its first write
         kind, writer, value = data[:1], data[1 : 1 + WRITER_BYTES], data[1 + WRITER_BYTES :]
         if kind not in (_ABSENT, _INLINE, _APART) or len(writer) != WRITER_BYTES:
             raise InvariantViolated(f"a cell's {len(data)} bytes are not what encode writes")
-        return cls(counter, zxid, writer, value if kind == _INLINE else None, kind == _APART)
+        return cls(counter, zxid, writer, value if kind == _INLINE else None, kind == _APART, created)
 
     @property
     def apart_name(self) -> str:
@@ -78,7 +79,7 @@ def trace(writer: bytes, before: list[StoredCell], now: list[StoredCell]) -> Tra
     written = [
         (new.counter or 0) - (old.counter or 0)
         for old, new in zip(before, now, strict=True)
-        if new.counter is not None
+        if new.counter is not None and new.created == old.created  # a new node counts from 0 again
     ]
     if any(count <= 1 for count in written):
         return TransactionTrace.NOT_DONE  # written once since, by another step: our comparison failed

@@ -171,7 +171,7 @@ class ZooKeeperEngine:
     async def write_cells(
         self, group: str, writes: Sequence[CellWrite], claimed: Claimed | None
     ) -> tuple[Cell, ...]:
-        """Raises OutcomeUnknown when the answer was lost and the cells were overwritten more than once since."""
+        """Raises OutcomeUnknown when the answer was lost and the cells were overwritten more than once since, or pruned."""
         if claimed is not None and layout.read_member(self.store.settings.layout, claimed.member.id) is None:
             raise NotFirst(f"{claimed.member.id[:40]!r} is not a member of this engine")
         if not writes:
