@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
+from kazoo.security import make_acl
 
 from incumbent.engines import registry
 from incumbent.engines.api import CellWrite, Claimed, Engine, Waiting
@@ -125,3 +126,21 @@ async def test_local_sessions_are_refused_with_the_setting_that_mends_it(tmp_pat
         await engine.close()
         found = await registry.examine(running.url("local"))
         assert "local-sessions" in {finding.code for finding in found.findings}
+
+
+@pytest.mark.parametrize("may_delete", [False, True])
+async def test_the_doctor_checks_the_permission_to_delete(
+    strict: ZooKeeperService, *, may_delete: bool
+) -> None:
+    path = secrets.token_hex(6)
+    client = KazooClient(strict.server.hosts, auth_data=[("digest", LOGIN)])
+    client.start()
+    try:
+        client.create(f"/{path}", acl=[make_acl("auth", "", create=True, read=True, delete=may_delete)])
+        found = await registry.examine(strict.url(path).replace("//", f"//{LOGIN}@"))
+        assert client.get(f"/{path}")[1].cversion == 0
+    finally:
+        client.stop()
+        client.close()
+    reports = [finding.words for finding in found.findings if finding.code == "cannot-delete"]
+    assert [f"/{path}" in words for words in reports] == ([] if may_delete else [True])

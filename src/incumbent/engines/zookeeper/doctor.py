@@ -46,6 +46,7 @@ class ServerReport:
     connections_max: int | None = None  # from one host
     granted_ms: tuple[int, int] | None = None  # the shortest session, and the longest
     local_sessions: bool = False  # in which no candidate can stand
+    delete_denied: bool = False  # below the URL's path
 
     @property
     def name(self) -> str:
@@ -73,6 +74,7 @@ async def examine(url: str) -> Examination:
             *_about_versions(told),
             *_about_sessions(told, shortest_ms, longest_ms),
             *_about_access(settings),
+            *_about_cleanup(told, settings.root),
         ),
     )
 
@@ -171,6 +173,15 @@ def _about_access(settings: ZooKeeperSettings) -> Iterator[Finding]:
         yield from plain_text("zookeeper", (host for host, _ in settings.hosts), fix)
 
 
+def _about_cleanup(told: list[ServerReport], root: str) -> Iterator[Finding]:
+    if any(one.delete_denied for one in told):
+        words = (
+            f"this user may not delete nodes below {root}, so `incumbent prune` fails and only the server removes unused locks, "
+            f"by default 10,000 a minute: grant the permission delete on {root}"
+        )
+        yield Finding(Severity.WARNING, "cannot-delete", words)
+
+
 async def _ask(settings: ZooKeeperSettings, address: Address) -> ServerReport:
     said = await _word(settings, address, b"srvr")
     if said is None:
@@ -178,7 +189,7 @@ async def _ask(settings: ZooKeeperSettings, address: Address) -> ServerReport:
     version = re.search(r"^Zookeeper version: ([\d.]+\d)", said)
     mode = re.search(r"^Mode: (\w+)", said, re.MULTILINE)
     limit = re.search(r"^maxClientCnxns=(\d+)", await _word(settings, address, b"conf") or "", re.MULTILINE)
-    granted_ms, local_sessions = await _sessions_of(settings, address)
+    granted_ms, local_sessions, delete_denied = await _sessions_of(settings, address)
     return ServerReport(
         address,
         reached=True,
@@ -188,6 +199,7 @@ async def _ask(settings: ZooKeeperSettings, address: Address) -> ServerReport:
         connections_max=int(limit[1]) if limit else None,
         granted_ms=granted_ms,
         local_sessions=local_sessions,
+        delete_denied=delete_denied,
     )
 
 
@@ -208,13 +220,16 @@ async def _word(settings: ZooKeeperSettings, address: Address, word: bytes) -> s
         writer.close()
 
 
-async def _sessions_of(settings: ZooKeeperSettings, address: Address) -> tuple[tuple[int, int] | None, bool]:
-    """The shortest and the longest session that a server grants, and whether its sessions are local.
+async def _sessions_of(
+    settings: ZooKeeperSettings, address: Address
+) -> tuple[tuple[int, int] | None, bool, bool]:
+    """The shortest and the longest session that a server grants, whether its sessions are local, and whether it denies deletions.
 
     A server grants the nearest timeout that it allows. It refuses ephemeral nodes of local sessions before it looks for their parent,
-    so the attempt to create one below a missing node shows it without leaving anything. Both sessions are ended again.
+    so the attempt to create one below a missing node shows it without leaving anything. Likewise it checks the permission to
+    delete before it looks for the node. Both sessions are ended again.
     """
-    granted, local = list[int](), False
+    granted, local, denied = list[int](), False, False
     for asked_ms in (1, int(TTL_MAX_S * 1000)):
         try:
             async with asyncio.timeout(ASK_TIMEOUT_S):
@@ -223,13 +238,15 @@ async def _sessions_of(settings: ZooKeeperSettings, address: Address) -> tuple[t
                 try:
                     nowhere = f"/incumbent-doctor-{secrets.token_hex(8)}/node"
                     create = wire.create(nowhere, b"", sequential=False, owned=False)
-                    made, *_ = await connection.ask(create)
+                    delete = wire.delete(f"{settings.root}/incumbent-doctor-{secrets.token_hex(8)}")
+                    made, deleted = await connection.ask(create, delete)
                     local = getattr(made, "error", None) == wire.EPHEMERAL_ON_LOCAL_SESSION
+                    denied = getattr(deleted, "error", None) == wire.NO_AUTH
                 finally:
                     connection.end()
         except (EngineUnavailable, SessionGone, TimeoutError):
-            return None, False
-    return (granted[0], granted[1]), local
+            return None, False, False
+    return (granted[0], granted[1]), local, denied
 
 
 def _numbers(version: str) -> tuple[int, ...]:
