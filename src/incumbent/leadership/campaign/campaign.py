@@ -463,6 +463,8 @@ class Campaign:
         if self._forced_end is not None:
             self._forced_end.moved()
         here = events._get_running_loop() is self._loop  # noqa: SLF001  - get_running_loop() raises in other threads
+        if here and self._phase is Phase.ENDED and self._leaving is None:
+            return  # the block is being left: there is no body to cancel, and the end is reported there
         try:
             # Most terms end on the event loop itself; then it needs no wake-up.
             (self._loop.call_soon if here else self._loop.call_soon_threadsafe)(self._when_over)

@@ -9,8 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import OrderedDict
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from typing import Final, Self
 
@@ -88,14 +87,9 @@ class EngineStatus:
             self._reported = (_kind(detail), now_s)
             log.warning("%s: stopped waiting for the engine%s", about, detail)
 
-    @contextmanager
-    def waiting(self, about: str) -> Iterator[None]:
+    def waiting(self, about: str) -> AbstractContextManager[None]:
         """Call `gave_up` if the block is cancelled, which is how a caller's timeout arrives."""
-        try:
-            yield
-        except asyncio.CancelledError:
-            self.gave_up(about)
-            raise
+        return _ReportedWait(self, about)
 
     def began(self, report: RetryReport) -> None:
         self._retrying[report] = None
@@ -183,21 +177,11 @@ class RetryReport:
         if self._engine_status is not None:
             self._engine_status.ended(self)
 
-    @contextmanager
-    def request(self) -> Iterator[None]:
+    def request(self) -> AbstractContextManager[None]:
         """Like ``with self``, for one request: also notices silence, and the engine's internal retries."""
         if self._engine_status is not None:
             self.sent_s = self._engine_status.now_s()
-        token = retry_listener.set(self.note)
-        with self:
-            try:
-                yield
-            except Exception:
-                self.error = self.sent_s = None  # the caller gets this error directly
-                raise
-            finally:
-                with suppress(ValueError):  # an abandoned coroutine is closed in another context
-                    retry_listener.reset(token)
+        return _ReportedRequest(self)
 
     def note(self, error: BaseException) -> None:
         """Remember the error without logging it. A bare timeout does not replace a more specific error."""
@@ -227,6 +211,38 @@ class RetryReport:
             if self._engine_status is not None:
                 self._engine_status.passed(words)
         self._met.clear()
+
+
+# Classes instead of `contextmanager`, which costs several times as much, because each lock cycle enters four of them.
+@dataclass(slots=True)
+class _ReportedWait:
+    engine_status: EngineStatus
+    about: str
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        if isinstance(error, asyncio.CancelledError):
+            self.engine_status.gave_up(self.about)
+
+
+class _ReportedRequest:
+    __slots__ = ("_report", "_token")
+
+    def __init__(self, report: RetryReport) -> None:
+        self._report = report
+
+    def __enter__(self) -> None:
+        self._token = retry_listener.set(self._report.note)
+        self._report.__enter__()
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        if isinstance(error, Exception):
+            self._report.error = self._report.sent_s = None  # the caller gets this error directly
+        with suppress(ValueError):  # an abandoned coroutine is closed in another context
+            retry_listener.reset(self._token)
+        self._report.__exit__()
 
 
 def _kind(words: str) -> str:
