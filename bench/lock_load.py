@@ -2,7 +2,9 @@
 
 *names*: locks and releases N names, and reports what the engine and the client hold after N/10 and after N, while the
 session is still open. `groups` is what `list_groups` sees, and `records` is the server's own count of keys, nodes or rows.
-*paced* and *burst*: the same number of free locks, a few at a time and then all at once, beside an unrelated leadership.
+*paced* and *burst*: free locks, a few at a time and then all at once, beside an unrelated leadership.
+
+`--burst 0` measures only storage, which needs no idle machine. `--names 0` measures only the rates.
 
 `--delay-ms` puts a relay before the servers for the last two. It has no effect on `local`, or on a `cluster` client that
 is redirected to the leading voter; `paced` shows whether a cycle really takes longer.
@@ -123,18 +125,18 @@ async def stored(engine: str, url: str, names: int) -> list[dict[str, Any]]:
     return rows
 
 
-async def rates(engine: str, url: str, burst: int, delay_s: float) -> list[dict[str, Any]]:
+async def rates(engine: str, url: str, paced: int, burst: int, delay_s: float) -> list[dict[str, Any]]:
     rows = list[dict[str, Any]]()
     async with (
         delayed(url, delay_s) as far,
         incumbent.connect(far, guardian=False) as cluster,
         cluster.election("unrelated").campaign(),  # losing it ends the benchmark with LeadershipLost
     ):
-        for name, at_once in (("paced", PACE), ("burst", burst)):
+        for name, count, at_once in (("paced", paced, PACE), ("burst", burst, burst)):
             began_s = time.monotonic()
-            took_ms = await cycles(cluster, name, range(burst), at_once)
+            took_ms = await cycles(cluster, name, range(count), at_once)
             rows.append(
-                case(f"{engine} {name}", took_ms, per_s=round(burst / (time.monotonic() - began_s), 1))
+                case(f"{engine} {name}", took_ms, per_s=round(count / (time.monotonic() - began_s), 1))
             )
     rows[1]["burst_to_paced"] = round(rows[1]["per_s"] / rows[0]["per_s"], 2)
     return rows
@@ -181,6 +183,7 @@ def main() -> None:
     add("--engine", action="append", choices=list(EVERY), help="only this one; may be repeated")
     add("--names", type=int, default=100_000, help="names to lock and release; 0 skips this (100000)")
     add("--burst", type=int, default=10_000, help="simultaneous requests; 0 skips this (10000)")
+    add("--paced", type=int, default=0, help="paced requests to compare with (as many as in the burst)")
     add(
         "--delay-ms",
         type=float,
@@ -199,7 +202,8 @@ def main() -> None:
             if options.names:
                 rows += asyncio.run(stored(engine, url, options.names))
             if options.burst:
-                rows += asyncio.run(rates(engine, url, options.burst, options.delay_ms / 1e3))
+                paced = options.paced or options.burst
+                rows += asyncio.run(rates(engine, url, paced, options.burst, options.delay_ms / 1e3))
     show("lock_load", rows, as_json=options.json)
     if not options.json:
         for row in rows:

@@ -9,10 +9,20 @@ from tests.benches.scripts import printed
 @pytest.mark.long
 def test_it_reports_storage_and_rates():
     report = printed(
-        "lock_load.py", "--engine", "redis", "--names", "50", "--burst", "20", "--delay-ms", "20"
+        "lock_load.py",
+        "--engine",
+        "redis",
+        "--names",
+        "50",
+        "--burst",
+        "20",
+        "--paced",
+        "10",
+        "--delay-ms",
+        "20",
     )
     few, many, paced, burst = report["cases"]
-    assert [row["n"] for row in report["cases"]] == [5, 45, 20, 20]
+    assert [row["n"] for row in report["cases"]] == [5, 45, 10, 20]
     assert few["records"] > 0
     assert many["groups"] == 0
     assert paced["p50_ms"] >= 20
