@@ -32,6 +32,7 @@ OUTPUTS_KEPT_MAX: Final = 100_000
 OUTPUTS_BYTES_MAX: Final = 256 << 20
 SESSION_BYTES: Final = 16
 _HEAD: Final = struct.Struct(f"<BQ{SESSION_BYTES}sQ")  # kind, time, session, number
+_BYTES_LIKE: Final = bytes, bytearray, memoryview
 
 
 class StateMachine(Protocol):
@@ -187,7 +188,8 @@ class Sequencer:
         Raises Unsupported, InvalidInput, and what the state machine raises.
         """
         kind, at_ms, session, number = _HEAD.unpack_from(record)
-        self.now_ms = max(self.now_ms, at_ms)  # a new leader's clock may be behind
+        if at_ms > self.now_ms:  # noqa: PLR1730  - faster than max(); a new leader's clock may be behind
+            self.now_ms = at_ms
         if kind == RecordKind.ORDER:
             return session, self._order(session, number, record[_HEAD.size :], rejection)
         if kind == RecordKind.SESSION_OPENED:
@@ -242,11 +244,14 @@ class Sequencer:
                 self._answers_bytes -= _answer_size(session.answers.pop(0))
 
     def _publish(self, outputs: Sequence[bytes]) -> None:
-        self.outputs.extend(outputs)
+        window, size = self.outputs, self._outputs_bytes
+        for output in outputs:
+            window.append(output)
+            size += len(output)
+        while len(window) > OUTPUTS_KEPT_MAX or size > OUTPUTS_BYTES_MAX:
+            size -= len(window.popleft())
         self.outputs_end += len(outputs)
-        self._outputs_bytes += sum(map(len, outputs))
-        while len(self.outputs) > OUTPUTS_KEPT_MAX or self._outputs_bytes > OUTPUTS_BYTES_MAX:
-            self._outputs_bytes -= len(self.outputs.popleft())
+        self._outputs_bytes = size
 
     def dump(self) -> bytes:
         saved = self.now_ms, self.outputs_end, list(self._sessions.items()), self._machine.dump()
@@ -280,7 +285,10 @@ class Sequencer:
 
 
 def _answer_size(answer: OrderAnswer) -> int:
-    return ANSWER_BYTES + sum(map(len, answer.outputs))
+    size = ANSWER_BYTES
+    for output in answer.outputs:  # faster than sum() for the usual two or three
+        size += len(output)
+    return size
 
 
 def rules_known_to(machine: StateMachine) -> int:
@@ -299,9 +307,12 @@ def use_rules(machine: StateMachine, version: int) -> None:
 def outputs_of(machine: StateMachine, order: bytes, at_ms: int) -> tuple[bytes, ...]:
     """Apply one order. Raises InvalidInput for outputs that cannot be sent: the state machine is to be corrected."""
     outputs = tuple(machine.apply(order, at_ms))
-    if not all(isinstance(output, bytes | bytearray | memoryview) for output in outputs):
-        raise InvalidInput("apply", f"returned {outputs!r:.100}", "return a list of bytes")
-    if (size := sum(map(len, outputs))) > ORDER_OUTPUTS_BYTES_MAX:
+    size = 0
+    for output in outputs:
+        if not isinstance(output, _BYTES_LIKE):
+            raise InvalidInput("apply", f"returned {outputs!r:.100}", "return a list of bytes")
+        size += len(output)
+    if size > ORDER_OUTPUTS_BYTES_MAX:
         most = f"return at most {ORDER_OUTPUTS_BYTES_MAX}, and the rest for later orders"
         raise InvalidInput("apply", f"returned {size} bytes of outputs for one order", most)
     return outputs
