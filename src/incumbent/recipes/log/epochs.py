@@ -67,9 +67,10 @@ class EpochLog:
         self._promised = epoch
 
     def append(self, epoch: int, payloads: Sequence[bytes]) -> None:
-        invariant(epoch >= self.newest, "epochs rise along the log", epoch=epoch, newest=self.newest)
-        if payloads and (not self._epochs or self._epochs[-1][0] != epoch):
-            self._epochs.append((epoch, self.end))
+        if not self._epochs or self._epochs[-1][0] != epoch:
+            invariant(epoch >= self.newest, "epochs rise along the log", epoch=epoch, newest=self.newest)
+            if payloads:
+                self._epochs.append((epoch, self.end))
         self._payloads.extend(payloads)
         self.end += len(payloads)
 

@@ -149,7 +149,7 @@ class PartitionRequests:
 
 def _checked(body: bytes) -> bytes:
     """A client would close the connection at any other response, and repeat the request forever."""
-    if not isinstance(body, bytes | bytearray | memoryview):
+    if not isinstance(body, (bytes, bytearray, memoryview)):
         raise TypeError(f"answer() returned {type(body).__name__}, not bytes")
     if len(body) > BODY_BYTES_MAX:
         raise ValueError(f"answer() returned {len(body)} bytes; the limit is {BODY_BYTES_MAX}")

@@ -104,7 +104,8 @@ class FollowedPartitions:
 
     def _take(self, stream: NodeStream, frame: PartitionFrame) -> None:
         match frame:
-            case LogFrame(number, message):
+            case LogFrame():  # positional patterns are slow
+                number, message = frame.partition, frame.message
                 follower = self._followers.get(number)
                 leader, _ = self._leaders.get(number, ("", 0))
                 if follower is None or follower.epoch != message.epoch or self._streams.get(leader) != stream:

@@ -87,8 +87,12 @@ class NodeHealth:
     def _commit_problem(self, now: float) -> str:
         silent = set[str]()
         for number, led in self._led.led.items():
-            watch, committed = self._stalls[number], led.committed
-            end = led.end if len(led.leader.known.in_sync) > 1 else committed  # else nobody could take over
+            committed, end = led.committed, led.end
+            if committed == end:
+                continue
+            if len(led.leader.known.in_sync) <= 1:  # nobody could take over
+                end = committed
+            watch = self._stalls[number]
             if watch.is_stalled(now, epoch=led.epoch, committed=committed, end=end) and self._lacks_quorum(
                 led
             ):

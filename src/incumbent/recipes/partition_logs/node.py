@@ -357,7 +357,12 @@ class PartitionLogs:
         return NodeStream(self._take, on_closed=self._closed, on_drained=self._led.drained)
 
     def _take(self, stream: NodeStream, frame: PartitionFrame) -> None:
+        # The frequent frames come first, and without positional patterns, which are slow.
         match frame:
+            case LogFrame() if stream.follower and isinstance(frame.message, (LogAcknowledged, LogPosition)):
+                self._led.heard(stream, frame.partition, frame.message)
+            case PartitionRequest() if stream in self._requests.clients:
+                self._requests.request(stream, frame)
             case NodeFollows(version, name) | ClientAsks(version, name):
                 problem = self._security.not_a_node(stream) if isinstance(frame, NodeFollows) else ""
                 if version != VERSION or name != self._name:
@@ -372,14 +377,10 @@ class PartitionLogs:
                 else:
                     self._requests.clients.add(stream)
                     self._requests.tell(stream)
-            case LogFrame(number, LogPosition() | LogAcknowledged() as message) if stream.follower:
-                self._led.heard(stream, number, message)
             case LinkProbe() if stream.follower:
                 stream.probed_at = asyncio.get_running_loop().time()
             case OutlinesFound() if stream.follower:
                 self._partitions.take_outlines(stream.follower.id, frame)
-            case PartitionRequest() if stream in self._requests.clients:
-                self._requests.request(stream, frame)
             case _:
                 raise ProtocolViolation(f"{type(frame).__name__} is out of place")
 

@@ -58,14 +58,14 @@ class FollowerReports:
         disks = {name: stream.follower.disk for name, stream in streams if stream.follower is not None}
         for number, led in self._led.led.items():
             leader = led.leader
-            if leader.committed >= leader.stored and disks.items() <= leader.known.in_sync.items():
+            has_all = disks.items() <= leader.known.in_sync.items()
+            if has_all and leader.committed >= leader.stored:
                 # As a rule: nobody holds records back, and there is nobody to add.
                 self._held.pop(number, None)
                 continue
             if table.at(number).epoch != led.epoch:
                 continue  # this node takes its new role in a moment
-            replicas = table.replicas(number)
-            if leader.known.in_sync.keys() != set(replicas):
+            if not has_all and leader.known.in_sync.keys() != set(replicas := table.replicas(number)):
                 for name in leader.joinable():
                     follows = self._led.followers[name].follower if name in self._led.followers else None
                     if follows is not None and name in replicas:

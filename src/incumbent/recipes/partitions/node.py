@@ -298,7 +298,7 @@ class Partitions:
     def _is_named(self) -> bool:
         """Whether the table means this process, and not an earlier one of this node; and the lease holds."""
         known = self.table.nodes.get(self._node)
-        return known is not None and self.id != "" and known.id == self.id
+        return known is not None and known.id != "" and known.id == self.id
 
     def _hear(self, table: PartitionTable) -> None:
         """The coordinator knows what it wrote before it reads that."""
