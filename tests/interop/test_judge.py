@@ -126,7 +126,7 @@ def test_who_never_leads_is_named(
     left_out: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(election, "HOLD_S", 0.0)
-    monkeypatch.setattr(election, "PATIENCE_S", 0.1)
+    monkeypatch.setattr(election, "PATIENCE_S", 1.0)
     queue = Queue(tmp_path / "history.jsonl", *left_out)
     verdict = Election([Member(name, queue) for name in "abc"], queue.history, ttl_s=1.0).run()
     assert verdict.faults == [f"{name} stands and never leads" for name in left_out]

@@ -25,7 +25,7 @@ def until(condition: Callable[[], object]) -> None:
             if condition():
                 return
         time.sleep(0.05)
-    raise TimeoutError("the Sentinels did not reach the expected state")
+    raise TimeoutError("the servers did not reach the expected state")
 
 
 def start_sentinel(server: Redis, name: str) -> None:

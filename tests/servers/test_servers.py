@@ -14,6 +14,7 @@ from tests.servers.pgbouncer import pgbouncer
 from tests.servers.postgres import STANDBY, postgres
 from tests.servers.redis import REPLICA, redis
 from tests.servers.rediscluster import redis_cluster
+from tests.servers.sentinels import until
 from tests.servers.zookeeper import zookeeper
 
 pytestmark = pytest.mark.slow
@@ -80,7 +81,7 @@ def test_a_standby_of_postgresql_is_promoted(standby: str) -> None:
 def test_redis_starts_answers_fails_over_and_goes(tmp_path: Path) -> None:
     with redis(tmp_path, replica=True) as server:
         server.ask("SET", "kept", "7")
-        server.ask("WAIT", "1", "1000")
+        until(lambda: server.ask("GET", "kept", name=REPLICA) == b"7")
         server.stop()
         server.go_on()
         server.kill()

@@ -169,7 +169,7 @@ async def test_a_command_that_may_have_been_applied_is_unknown_and_not_sent_agai
     """The caller decides, never the client."""
     async with scripted(a=script, b=script) as (addresses, voters), asking(addresses) as client:
         with pytest.raises(OutcomeUnknown):
-            await client.submit(PUT, timeout=0.1)
+            await client.submit(PUT, timeout=0.5)  # long enough to connect
         assert len(voters["a"].calls) + len(voters["b"].calls) == 1
 
 

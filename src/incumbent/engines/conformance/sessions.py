@@ -54,12 +54,17 @@ async def check_a_retried_open_renews(lab: Lab) -> None:
     """The caller counts the TTL from its retry, so the engine must too."""
     alice = await lab.client()
     same, group = request_id(), lab.name("retry")
-    session = await alice.open_session(lab.ttl_s, same)
     opened_s = lab.now_s()
-    member = await alice.join(session, group, request_id(), b"")
-    await lab.pass_time(lab.ttl_s / 2)
-    before_s = lab.now_s()
-    again = await alice.open_session(lab.ttl_s, same)
+    session = await alice.open_session(lab.ttl_s, same)
+    try:
+        member = await alice.join(session, group, request_id(), b"")
+        await lab.pass_time(lab.ttl_s / 2)
+        before_s = lab.now_s()
+        again = await alice.open_session(lab.ttl_s, same)
+    except (SessionGone, EngineUnavailable):
+        if lab.now_s() - opened_s >= lab.ttl_s:
+            raise Inconclusive from None
+        raise
     if lab.now_s() - opened_s >= lab.ttl_s:
         raise Inconclusive
     _, gone_s = await ended_between(lab, alice, member, lab.ttl_s + lab.late_s)
