@@ -141,15 +141,6 @@ def main() -> None:
     with ExitStack() as stack:
         cases = measure(stack, options.elections, options.viewers, options.trials, options.load_seconds)
     report.show("dashboard", cases, as_json=options.json)
-    if not options.json:
-        print(
-            *(
-                f"{name}: {value}"
-                for name, value in cases[0].items()
-                if name.startswith(("server", "engine"))
-            ),
-            sep="\n",
-        )
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ commits, one Redis with every write on disk; for Kubernetes the fake of incumben
 from __future__ import annotations
 
 import random
+import signal
 import subprocess
 import sys
 import tempfile
@@ -52,8 +53,8 @@ RIVALS: Final = {
 class Contender:
     """A contender's process. Call `kill` at the end."""
 
-    def __init__(self, recipe: str, url: str, election: str) -> None:
-        words = [recipe, url, str(TTL_S), election]
+    def __init__(self, recipe: str, url: str, election: str, ttl_s: float = TTL_S) -> None:
+        words = [recipe, url, str(ttl_s), election]
         self._process = subprocess.Popen(
             [sys.executable, "-m", "bench.rivals.contenders", *words],
             cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
@@ -73,19 +74,27 @@ class Contender:
         self.tell(what)
         return self.said()
 
+    def pause(self) -> None:
+        self._process.send_signal(signal.SIGSTOP)
+
     def kill(self) -> None:
         self._process.kill()
         with self._process:
             pass
 
 
+def slug(recipe: str) -> str:
+    """Each case has its own election, because the last leader of another case may still hold its lease."""
+    return "".join(filter(str.isalpha, recipe.lower()))
+
+
 @contextmanager
-def two(recipe: str, url: str, election: str) -> Iterator[list[Contender]]:
+def two(recipe: str, url: str, election: str, ttl_s: float) -> Iterator[list[Contender]]:
     """The one in front leads."""
     contenders = list[Contender]()
     try:
-        contenders += [Contender(recipe, url, election)]
-        contenders += [Contender(recipe, url, election)]
+        contenders += [Contender(recipe, url, election, ttl_s)]
+        contenders += [Contender(recipe, url, election, ttl_s)]
         contenders[0].ask("acquire")
         yield contenders
     finally:
@@ -93,9 +102,9 @@ def two(recipe: str, url: str, election: str) -> Iterator[list[Contender]]:
             each.kill()
 
 
-def resigned_ms(recipe: str, url: str, trials: int) -> list[float]:
+def resigned_ms(recipe: str, url: str, trials: int, ttl_s: float = TTL_S) -> list[float]:
     samples = list[float]()
-    with two(recipe, url, "resign") as contenders:
+    with two(recipe, url, f"resign-{slug(recipe)}", ttl_s) as contenders:
         for _ in range(trials + WARM_TRIALS):
             holder, heir = contenders
             heir.tell("acquire")
@@ -107,19 +116,24 @@ def resigned_ms(recipe: str, url: str, trials: int) -> list[float]:
     return samples[WARM_TRIALS:]
 
 
-def killed_ms(recipe: str, url: str, trials: int) -> list[float]:
+def killed_ms(
+    recipe: str, url: str, trials: int, ttl_s: float = TTL_S, *, pause: bool = False
+) -> list[float]:
+    """With `pause`, the leader is stopped instead, and killed only after the failover."""
     samples = list[float]()
-    election = "guarded" if recipe == GUARDED else "killed"
-    with two(recipe, url, election) as contenders:
+    election = f"{'paused' if pause else 'killed'}-{slug(recipe)}"
+    with two(recipe, url, election, ttl_s) as contenders:
         for _ in range(trials):
             holder, heir = contenders
             heir.tell("acquire")
             time.sleep(GUARDED_S + random.uniform(0, PHASE_S_MAX))
             killed_s = time.clock_gettime(time.CLOCK_MONOTONIC)
-            holder.kill()
+            (holder.pause if pause else holder.kill)()
             samples.append(1e3 * (heir.said() - killed_s))
+            if pause:
+                holder.kill()
             contenders[:] = [heir]
-            contenders.append(Contender(recipe, url, election))
+            contenders.append(Contender(recipe, url, election, ttl_s))
     return samples
 
 
@@ -181,10 +195,6 @@ def main() -> None:
         ):
             rows += measure(engine, url, options.trials, cycles_only=options.cycles_only)
     show("engines", rows, as_json=options.json)
-    if not options.json:
-        for row in rows:
-            if "ours_to_rival_p50" in row:
-                print(f"{row['name']}: {row['ours_to_rival_p50']} times the recipe")
 
 
 if __name__ == "__main__":

@@ -205,10 +205,6 @@ def main() -> None:
                 paced = options.paced or options.burst
                 rows += asyncio.run(rates(engine, url, paced, options.burst, options.delay_ms / 1e3))
     show("lock_load", rows, as_json=options.json)
-    if not options.json:
-        for row in rows:
-            more = [f"{key} {value}" for key, value in row.items() if key not in case("", [0.0])]
-            print(f"{row['name']}: {', '.join(more)}")
 
 
 if __name__ == "__main__":

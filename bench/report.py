@@ -14,7 +14,9 @@ import os
 import platform
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
+
+TIMES: Final = ("p50_ms", "p99_ms", "max_ms")
 
 
 def machine() -> dict[str, Any]:
@@ -62,9 +64,9 @@ def show(bench: str, cases: Sequence[Mapping[str, Any]], *, as_json: bool) -> No
     print(f"{bench} on {', '.join(f'{name} {value}' for name, value in machine().items())}")
     print(f"{'':{width}}  {'n':>5} {'p50 ms':>10} {'p99 ms':>10} {'max ms':>10}")
     for c in cases:
-        print(
-            f"{c['name']:{width}}  {c['n']:>5} {c['p50_ms']:>10.3f} {c['p99_ms']:>10.3f} {c['max_ms']:>10.3f}"
-        )
+        times = " ".join(f"{c[column]:>10.3f}" for column in TIMES)
+        more = ", ".join(f"{key} {value}" for key, value in c.items() if key not in ("name", "n", *TIMES))
+        print(f"{c['name']:{width}}  {c['n']:>5} {times}  {more}".rstrip())
 
 
 def _cpu_model() -> str:

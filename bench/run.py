@@ -157,10 +157,6 @@ def main() -> None:
     given = options.parse_args()
     cases = measure(given.rounds, given.settle, given.only)
     show("run", cases, as_json=given.json)
-    if not given.json:
-        for found in cases:
-            if "of_rival" in found:
-                print(f"{found['name']}: {found['of_rival']} of the rival's median")
 
 
 if __name__ == "__main__":

@@ -316,6 +316,9 @@ async def main(recipe: str, url: str, ttl_s: float, election: str) -> None:
             contender: Contender = Plain(BLOCKING[recipe](url, ttl_s, election))
         elif recipe in WAITING:
             contender = WAITING[recipe](url, ttl_s, election)
+        elif recipe == "defaults":
+            cluster = await stack.enter_async_context(incumbent.connect(url))
+            contender = Ours(cluster.election(election))
         else:
             contender = await ours(url, ttl_s, election, stack, guardian=recipe == "guarded")
         await obey(contender)

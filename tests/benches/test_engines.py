@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from bench import engines
+from bench import defaults, engines
 from bench.engines import RIVALS
 
 from incumbent.engines.registry import BUILT_IN
@@ -41,3 +41,10 @@ def test_the_cycle_can_be_measured_alone(tmp_path: Path, monkeypatch: pytest.Mon
     assert (ours["name"], baseline["name"]) == ("redis turns: alone", "redis turns: redis-py Lock")
     assert ours["n"] == baseline["n"] == 3
     assert ours["ours_to_rival_p50"] == round(ours["p50_ms"] / baseline["p50_ms"], 3)
+
+
+@pytest.mark.slow
+def test_a_paused_leader_is_replaced_only_after_its_ttl(tmp_path: Path) -> None:
+    with EVERY["local"](tmp_path) as url:
+        (paused_ms,) = engines.killed_ms(defaults.DEFAULTS, url, 1, pause=True)
+    assert paused_ms > 1e3 * defaults.TTL_S / 2
