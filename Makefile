@@ -61,8 +61,8 @@ fix: setup  ## format the code, and fix what the linter can
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-bench: setup  ## run every benchmark
-	@for name in check failover failover_holder handover idle import_time protocols restart run scale scheduled_jobs simulator throughput engines; do $(BIN)/python bench/$$name.py --json || exit 1; done
+bench: servers  ## run every benchmark of docs/performance.md; resumes: ARGS="--only throughput"
+	$(BIN)/python -m bench $(ARGS)
 
 mutants: setup  ## plant every fault of the catalogue in a copy, and check that a test finds it; resumes
 	$(BIN)/python -m tests.mutants

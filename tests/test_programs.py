@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from bench.__main__ import commands
 
 from tests.examples import EXAMPLE_PAGES, PAGES, ROOT, Program, example_files, programs
 
@@ -52,10 +53,8 @@ def test_every_target_of_make_and_every_benchmark_exists() -> None:
     makefile = (ROOT / "Makefile").read_text()
     targets = re.findall(r"(?:`|\$ )make ([a-z]+)", text)
     assert [target for target in targets if f"\n{target}:" not in makefile] == []
-    benchmarks = re.findall(
-        r"`(?:bench/)?(\w+\.py)((?: --\w+(?: \w+)?)*)`", (ROOT / "docs/performance.md").read_text()
-    )
+    benchmarks = [command.split() for command in commands((ROOT / "docs/performance.md").read_text())]
     assert len(benchmarks) > 8
-    for name, options in benchmarks:
-        source = (ROOT / "bench" / name).read_text()
-        assert [option for option in re.findall(r"--\w+", options) if f'"{option}"' not in source] == []
+    for script, *words in benchmarks:
+        source = (ROOT / script).read_text()
+        assert [word for word in words if word.startswith("--") and f'"{word}"' not in source] == []

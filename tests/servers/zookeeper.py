@@ -18,7 +18,8 @@ from tests.servers.ensemble import Ensemble
 from tests.servers.packages import chosen, debian, has_debian_packages, maven, tool
 
 DEBIAN_VERSION: Final = "3.8.0"
-VERSION: Final = chosen("zookeeper", DEBIAN_VERSION if has_debian_packages() else "3.9.6")
+VERSION_NEWEST: Final = "3.9.6"
+VERSION: Final = chosen("zookeeper", DEBIAN_VERSION if has_debian_packages() else VERSION_NEWEST)
 PACKAGES: Final = (
     "libzookeeper-java", "libslf4j-java", "libdropwizard-metrics-java", "libsnappy-java", "libsnappy-jni",
     "libnetty-java",
@@ -85,6 +86,7 @@ class ZooKeeper(Ensemble):
         hosts: Mapping[str, str] | None = None,
         within: Mapping[str, Sequence[str]] | None = None,
         jvm: Sequence[str] = JVM,
+        version: str = VERSION,
     ) -> None:
         names = [f"m{number}" for number in range(members)]
         super().__init__(_on(hosts, free_addresses(*names)))
@@ -94,7 +96,7 @@ class ZooKeeper(Ensemble):
         self._directory = directory
         self.options = DEFAULTS | dict(option.split("=", 1) for option in options)
         self._within = within or {}
-        self._command = [*_java(), *jvm, "-cp", ":".join(map(str, _jars(VERSION))), MAIN]
+        self._command = [*_java(), *jvm, "-cp", ":".join(map(str, _jars(version))), MAIN]
 
     @property
     def hosts(self) -> str:

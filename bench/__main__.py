@@ -1,0 +1,63 @@
+"""``make bench``: run every benchmark command that docs/performance.md quotes, one after another.
+
+Each result is saved under ``.cache/bench/COMMIT``. A second run on the same commit only runs what is missing.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import shlex
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).parents[1]
+PAGE: Final = ROOT / "docs" / "performance.md"
+
+
+def commands(page: str) -> list[str]:
+    """Return the page's benchmark commands, each once, in order."""
+    found = re.findall(r"`(bench/\w+\.py[^`]*)`", page)
+    return list(dict.fromkeys(" ".join(command.split()) for command in found))
+
+
+def run(command: str, results: Path) -> bool:
+    """Print the command's result, and return whether it succeeded. A failure is not saved."""
+    print(f"\n$ python {command}", flush=True)
+    saved = results / (re.sub(r"\W+", "-", command.removeprefix("bench/")) + ".txt")
+    if saved.exists():
+        print(f"{saved.read_text()}(from {saved})", flush=True)
+        return True
+    began_s = time.monotonic()
+    words = [sys.executable, *shlex.split(command)]
+    done = subprocess.run(words, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False)
+    print(f"{done.stdout}({time.monotonic() - began_s:.0f} s)", flush=True)
+    if done.returncode == 0:
+        saved.write_text(done.stdout)
+    return done.returncode == 0
+
+
+def main() -> str | None:
+    parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
+    parser.add_argument("--only", default="", metavar="TEXT", help="run the commands that contain this text")
+    parser.add_argument("--again", action="store_true", help="discard the saved results of this commit")
+    options = parser.parse_args()
+    chosen = [command for command in commands(PAGE.read_text()) if options.only in command]
+    if not chosen:
+        parser.error(f"--only: no command in {PAGE.name} contains {options.only!r}")
+    describe = ["git", "describe", "--always", "--dirty"]
+    commit = subprocess.run(describe, cwd=ROOT, capture_output=True, text=True, check=False).stdout.strip()
+    results = ROOT / ".cache" / "bench" / (commit or "unknown")
+    results.mkdir(parents=True, exist_ok=True)
+    if options.again or not commit or commit.endswith("-dirty"):
+        for saved in results.iterdir():
+            saved.unlink()
+    failed = [command for command in chosen if not run(command, results)]
+    return "FAILED: " + "; ".join(failed) if failed else None
+
+
+if __name__ == "__main__":
+    sys.exit(main())
