@@ -361,7 +361,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a node serves its partitions in the epoch of its former process",
         "recipes/partitions/node.py",
-        'self.id != "" and known.id == self.id',
+        'known.id != "" and known.id == self.id',
         'self.id != ""',
         (suite("tests/recipes/test_partitions.py"),),
     ),
