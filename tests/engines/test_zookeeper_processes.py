@@ -61,6 +61,11 @@ def test_a_stopped_holder_is_succeeded_and_wakes_up_deposed(
         running.check()
 
 
+def is_complete(zookeepers: ZooKeeperService) -> bool:
+    modes = [zookeepers.server.mode(name) for name in zookeepers.server.clients]
+    return (modes.count("leader"), modes.count("follower")) == (1, 2)
+
+
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
 @pytest.mark.parametrize("whom", ["leader", "follower"])
 @pytest.mark.long
@@ -73,6 +78,8 @@ def test_an_ensemble_that_loses_a_member_keeps_one_leader(
     with candidates(tmp_path, TTL_S) as running:
         for name in ("a", "b", "c"):
             running.start(name, zookeepers.url(f"{whom}-{number.name}"))
+        # The victim of the previous case may not have rejoined, and two faults would leave no majority.
+        running.until(lambda: is_complete(zookeepers), "the ensemble is incomplete")
         running.until_acting()
         victim = server.wait()
         if whom == "follower":
