@@ -21,7 +21,7 @@ from bench import workloads
 from bench.nodes import cpu_s
 from bench.workloads import Step, each, keep
 from tests.servers.spaces import Spaces
-from tests.servers.zookeeper import VERSION_NEWEST, ZooKeeper
+from tests.servers.zookeeper import ZooKeeper
 
 JVM: Final = ("-Xmx512m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error")
 """The compilers and the collector as they come."""
@@ -306,7 +306,7 @@ def running(directory: Path, network: Spaces | None, options: Sequence[str]) -> 
     """All three serve; with `network`, each in its namespace there."""
     within = None if network is None else {name: network.inside(name) for name in network.addresses}
     hosts = None if network is None else network.addresses
-    server = ZooKeeper(directory, 3, *options, hosts=hosts, within=within, jvm=JVM, version=VERSION_NEWEST)
+    server = ZooKeeper(directory, 3, *options, hosts=hosts, within=within, jvm=JVM)
     try:
         for name in server.clients:
             server.start(name)

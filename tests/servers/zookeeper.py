@@ -1,5 +1,7 @@
-"""ZooKeeper: one member or three, on free ports of loopback. Debian's 3.8.0, or the version that INCUMBENT_TEST_ZOOKEEPER names,
-from Maven. It runs on this machine's Java, or on Debian's where there is none."""
+"""ZooKeeper: one member or three, on free ports of loopback. INCUMBENT_TEST_ZOOKEEPER selects the version.
+
+3.8.0 comes from Debian, and the others from Maven. It runs on this machine's Java, or else on conda-forge's.
+"""
 
 from __future__ import annotations
 
@@ -15,11 +17,13 @@ from typing import Final
 
 from tests.net.ports import free_addresses
 from tests.servers.ensemble import Ensemble
-from tests.servers.packages import chosen, debian, has_debian_packages, maven, tool
+from tests.servers.packages import chosen, debian, maven, tool
 
 DEBIAN_VERSION: Final = "3.8.0"
+"""Only for a single server. In an ensemble its CommitProcessor can miss a wake-up, and the request then waits for
+the next one."""
 VERSION_NEWEST: Final = "3.9.6"
-VERSION: Final = chosen("zookeeper", DEBIAN_VERSION if has_debian_packages() else VERSION_NEWEST)
+VERSION: Final = chosen("zookeeper", VERSION_NEWEST)
 PACKAGES: Final = (
     "libzookeeper-java", "libslf4j-java", "libdropwizard-metrics-java", "libsnappy-java", "libsnappy-jni",
     "libnetty-java",
@@ -86,7 +90,6 @@ class ZooKeeper(Ensemble):
         hosts: Mapping[str, str] | None = None,
         within: Mapping[str, Sequence[str]] | None = None,
         jvm: Sequence[str] = JVM,
-        version: str = VERSION,
     ) -> None:
         names = [f"m{number}" for number in range(members)]
         super().__init__(_on(hosts, free_addresses(*names)))
@@ -96,7 +99,7 @@ class ZooKeeper(Ensemble):
         self._directory = directory
         self.options = DEFAULTS | dict(option.split("=", 1) for option in options)
         self._within = within or {}
-        self._command = [*_java(), *jvm, "-cp", ":".join(map(str, _jars(version))), MAIN]
+        self._command = [*_java(), *jvm, "-cp", ":".join(map(str, _jars(VERSION))), MAIN]
 
     @property
     def hosts(self) -> str:
