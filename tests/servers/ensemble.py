@@ -25,6 +25,19 @@ class Ensemble:
     def leader(self) -> str | None:
         raise NotImplementedError
 
+    def serves(self, name: str) -> bool:
+        """Whether the member responds to clients. Override it if members can join after the leader's election."""
+        return True
+
+    def _wait_for_all(self) -> None:
+        """A leader needs only a majority, and a test's first fault could leave the slowest member unable to join."""
+        end = time.monotonic() + self.start_timeout_s
+        for name in self.clients:
+            while not self.serves(name):
+                if time.monotonic() > end:
+                    raise TimeoutError(f"{name} has not joined {type(self).__name__}")
+                time.sleep(LOOK_EVERY_S)
+
     def wait(self) -> str:
         """The leader, once there is one."""
         end = time.monotonic() + self.start_timeout_s
@@ -53,6 +66,7 @@ class Ensemble:
             for name in self.clients:
                 self.start(name)
             self.wait()
+            self._wait_for_all()
             yield self
         finally:
             self.close()

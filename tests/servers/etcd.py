@@ -100,6 +100,12 @@ class Etcd(Ensemble):
         context.load_cert_chain(self._tls.certificate, self._tls.key)
         return context
 
+    def serves(self, name: str) -> bool:
+        try:
+            return "leader" in self.ask(name, "/v3/maintenance/status")
+        except (OSError, ValueError):
+            return False
+
     def leader(self) -> str | None:
         for name in tuple(self.processes):  # a fault may begin or end meanwhile, in another thread
             try:

@@ -146,6 +146,9 @@ class ZooKeeper(Ensemble):
             return None
         return found[1] if found else None
 
+    def serves(self, name: str) -> bool:
+        return self.mode(name) is not None
+
     def leader(self) -> str | None:
         """Who leads, as long as more than half of the members serve."""
         modes = {name: mode for name in tuple(self.processes) if (mode := self.mode(name)) is not None}
