@@ -70,6 +70,7 @@ async def carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_what_is_large_costs_no_leader_and_arrives(tmp_path: Path) -> None:
     """An entry first; then a snapshot for one that was away, while the third is dead: a majority that lives works again."""
     cluster = Narrow(tmp_path, "a", "b", "c")
@@ -86,6 +87,7 @@ async def test_what_is_large_costs_no_leader_and_arrives(tmp_path: Path) -> None
                     await client.submit(PutKey(b"%d" % number, b""), timeout=10)
                 await until(lambda: cluster.voters[leader].driver.status().node.replica.first_index > 6)
                 await cluster.start(away)
+                await until(lambda: cluster.voters[leader].status().connected[away])
                 await cluster.kill(dies)
                 await client.submit(PutKey(b"last", b""), timeout=10)
             assert cluster.voters[leader].driver.leadership.term == term

@@ -37,6 +37,7 @@ def _second(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_cluster_of_another_protocol_works_and_keeps_its_disks_to_itself(tmp_path: Path) -> None:
     async with cluster(tmp_path, "a", "b", "c", protocol="second") as running:
         async with running.client() as client:

@@ -113,6 +113,7 @@ def url(*addresses: Address, query: str = "") -> str:
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_one_address_of_three_is_enough(tmp_path: Path) -> None:
     """It tells where the others are; the reference that a guardian gets names them all."""
     async with cluster(tmp_path, "a", "b", "c") as three:
@@ -354,6 +355,7 @@ async def test_ten_thousand_connections_disturb_nobody(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_leader_that_is_gone_without_a_word_is_not_waited_for(tmp_path: Path) -> None:
     """A second connection tells of the next leader; the command that was on its way has an unknown outcome, at once."""
     async with cluster(tmp_path, "a", "b", "c") as three:

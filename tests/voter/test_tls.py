@@ -58,6 +58,7 @@ async def refused(address: Address, files: TlsFiles | None) -> str:
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_three_voters_and_a_client_speak_tls_and_elect_again(
     tmp_path: Path, authority: Authority
 ) -> None:

@@ -58,6 +58,7 @@ async def test_three_voters_form_elect_and_commit(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(tmp_path: Path) -> None:
     acknowledged = set[bytes]()
 
@@ -88,6 +89,7 @@ async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(tmp_
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_cluster_comes_back_from_its_disks_with_a_majority(tmp_path: Path) -> None:
     async with cluster(tmp_path, "a", "b", "c") as three:
         async with three.client("a") as client:
@@ -99,6 +101,7 @@ async def test_a_cluster_comes_back_from_its_disks_with_a_majority(tmp_path: Pat
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_lone_voter_of_three_does_not_lead(tmp_path: Path) -> None:
     async with cluster(tmp_path, "a", "b", "c") as three:
         await three.leader()
@@ -111,6 +114,7 @@ async def test_a_lone_voter_of_three_does_not_lead(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_node_that_is_alone_forms_nothing(tmp_path: Path) -> None:
     """P55: two empty disks of three neither form nor vote, however long they wait."""
     three = Cluster(tmp_path, "a", "b", "c")
@@ -139,6 +143,7 @@ async def test_a_wiped_disk_cannot_vote(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_two_of_three_wiped_disks_mean_no_leader_and_nothing_lost(tmp_path: Path) -> None:
     """P55: the survivor alone cannot lead, the wiped cannot vote or form anew; one restored disk brings all back."""
     async with cluster(tmp_path, "a", "b", "c") as three:
@@ -177,6 +182,7 @@ async def test_strangers_disturb_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_voter_whose_disk_fails_is_gone_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -205,6 +211,7 @@ async def test_a_voter_whose_disk_fails_is_gone_at_once(
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_leader_whose_disk_stalls_is_replaced_and_whoever_waits_for_it_is_told(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -232,6 +239,7 @@ async def test_a_leader_whose_disk_stalls_is_replaced_and_whoever_waits_for_it_i
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_watch_without_a_quorum_ends_within_a_bound(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -250,6 +258,7 @@ async def test_a_watch_without_a_quorum_ends_within_a_bound(
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_the_local_voter_wakes_a_waiting_client(tmp_path: Path) -> None:
     """A client that waits for a leader asks again as soon as its voter knows one, not after a pause."""
     async with cluster(tmp_path, "a", "b", "c") as three:
