@@ -19,7 +19,7 @@ from incumbent.engines.zookeeper.cell_steps import ZooKeeperCellStep
 from incumbent.engines.zookeeper.engine import ZooKeeperEngine
 from incumbent.engines.zookeeper.session_connection import SessionConnection
 from incumbent.engines.zookeeper.store import CALLS_MAX, ZooKeeperStore
-from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, OutcomeUnknown
+from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, OutcomeUnknown, VersionConflict
 from tests.engines.test_zookeeper_engine import engine_at, kazoo_of
 from tests.engines.zookeeper_service import PATIENT, ZooKeeperService
 from tests.servers.zookeeper import JVM, ZooKeeper
@@ -239,6 +239,36 @@ async def test_a_large_write_survives_a_concurrent_prune(
     monkeypatch.setattr(ZooKeeperCellStep, "_put_apart", prune_first)
     (new,) = await engine.write_cells("g", [CellWrite("c", bytes(100_000), None)], None)
     assert await engine.read_cell("g", "c") == new
+
+
+@pytest.mark.parametrize("value", [b"late", bytes(100_000)], ids=["small", "large"])
+async def test_a_conditional_write_fails_if_the_cell_was_pruned_and_rewritten_since_its_read(
+    engine: ZooKeeperEngine, monkeypatch: pytest.MonkeyPatch, value: bytes
+) -> None:
+    """The new node's own counter equals the old one's."""
+    (old,) = await engine.write_cells("g", [CellWrite("c", b"old", 0)], None)
+    put_apart = ZooKeeperCellStep._put_apart
+
+    async def replace_first(*asked: Any) -> bool:
+        monkeypatch.setattr(ZooKeeperCellStep, "_put_apart", put_apart)
+        assert await engine.prune_group("g", {"c": old.version})
+        await engine.write_cells("g", [CellWrite("c", b"new", 0)], None)
+        return await put_apart(*asked)
+
+    monkeypatch.setattr(ZooKeeperCellStep, "_put_apart", replace_first)
+    with pytest.raises(VersionConflict):
+        await engine.write_cells("g", [CellWrite("c", value, old.version)], None)
+    assert (await engine.read_cell("g", "c")).value == b"new"
+
+
+async def test_conditional_writes_leave_no_nodes_behind(engine: ZooKeeperEngine, client: KazooClient) -> None:
+    (first,) = await engine.write_cells("g", [CellWrite("c", b"1", 0)], None)
+    await engine.write_cells("g", [CellWrite("c", b"2", first.version)], None)
+    with pytest.raises(VersionConflict):
+        await engine.write_cells("g", [CellWrite("c", b"3", first.version)], None)
+    cell = engine.store.paths.cell("g", "c")
+    client.sync(cell)
+    assert client.get_children(cell) == []
 
 
 async def test_the_right_to_create_is_enough_for_locks_and_listing(

@@ -83,4 +83,15 @@ ZOOKEEPER: Final[tuple[Mutant, ...]] = (
         (on_zookeeper("silence.py::test_a_connection_that_a_balancer_forgot_delays_no_resignation"),),
         promises=("P41",),
     ),
+    Mutant(
+        "a conditional write on ZooKeeper overwrites a cell that was pruned and rewritten since its read",
+        "engines/zookeeper/cell_steps.py",
+        "if write.expected_version and self.claimed is None]",
+        "if False]",
+        (
+            on_zookeeper(
+                "load.py::test_a_conditional_write_fails_if_the_cell_was_pruned_and_rewritten_since_its_read"
+            ),
+        ),
+    ),
 )

@@ -64,6 +64,29 @@ class ZooKeeperCellStep:
     async def do(self) -> tuple[Cell, ...]:
         """Write the cells, at most once. Raises NotFirst, VersionConflict, EngineUnavailable, OutcomeUnknown."""
         deadline_s = self.store.deadline_s()
+        try:
+            return await self._until_decided(deadline_s)
+        except (VersionConflict, EngineUnavailable, OutcomeUnknown):
+            await self._delete_quietly(self._pins, deadline_s)
+            raise
+
+    @property
+    def _pins(self) -> list[str]:
+        """Empty nodes below the cells whose versions are compared, which the transaction deletes.
+
+        ZooKeeper compares a node's counter, and that starts again when a cell is pruned and rewritten. Pruning also deletes
+        the pin, so the transaction then fails. A guarded write needs none, because a group with a member is not pruned.
+        """
+        compared = [write for write in self.writes if write.expected_version and self.claimed is None]
+        return [f"{self._path(write)}/{self.writer.hex()}.pin" for write in compared]
+
+    async def _pin(self, deadline_s: float) -> None:
+        for path in self._pins:
+            (result,) = await self._write_or_unavailable(_creation(path, b"", ephemeral=True), deadline_s)
+            if isinstance(result, Exception) and not isinstance(result, NodeExists | NoNode):
+                raise unexpected(result)
+
+    async def _until_decided(self, deadline_s: float) -> tuple[Cell, ...]:
         # The first read may come from a server that lags behind. The transaction compares again, so that is enough to succeed. Before
         # the step is refused, the cells are read again behind a commit.
         fresh = False
@@ -71,6 +94,7 @@ class ZooKeeperCellStep:
             incarnation = -1
             if self.claimed is not None:
                 incarnation = await check_first(self.store, self.claimed, deadline_s)
+            await self._pin(deadline_s)
             before = await self._look(fresh=fresh, deadline_s=deadline_s)
             if not all(stored.fits(write) for stored, write in zip(before, self.writes, strict=True)):
                 if fresh:
@@ -130,7 +154,7 @@ class ZooKeeperCellStep:
                 steps.append(("check", f"{self._path(write)}/{self.writer.hex()}", -1))
             if stored.apart:
                 steps.append(("delete", f"{self._path(write)}/{stored.apart_name}"))
-        return steps
+        return [*steps, *(("delete", path) for path in self._pins)]
 
     async def _settle(self, before: list[StoredCell], lost: OutcomeUnknown) -> tuple[Cell, ...] | None:
         """Find out what became of a transaction whose answer was lost. ZooKeeper keeps the order of requests, so once a later request was
@@ -183,7 +207,7 @@ class ZooKeeperCellStep:
         if isinstance(found, Exception):
             raise unexpected(found)
         for name in found[0]:
-            if name in (stored.apart_name, self.writer.hex()):
+            if name == stored.apart_name or name.startswith(self.writer.hex()):
                 continue
             (node,) = await self.store.read(get(f"{path}/{name}"), deadline_s=deadline_s)
             if not isinstance(node, Exception) and node[1].czxid < stored.version:
@@ -191,11 +215,15 @@ class ZooKeeperCellStep:
 
     async def _take_back(self, deadline_s: float) -> None:
         """Delete the large values of a transaction that was refused. The next writer deletes what is left."""
-        for write in self.writes:
-            if cells.lies_apart(write.value):
-                with contextlib.suppress(IncumbentError):
-                    path = f"{self._path(write)}/{self.writer.hex()}"
-                    await self.store.write(commit(("delete", path)), deadline_s=deadline_s)
+        large = [write for write in self.writes if cells.lies_apart(write.value)]
+        await self._delete_quietly(
+            [f"{self._path(write)}/{self.writer.hex()}" for write in large], deadline_s
+        )
+
+    async def _delete_quietly(self, paths: list[str], deadline_s: float) -> None:
+        for path in paths:
+            with contextlib.suppress(IncumbentError):
+                await self.store.write(commit(("delete", path)), deadline_s=deadline_s)
 
     async def _write_or_unavailable(self, op: Op, deadline_s: float) -> list[Any]:
         """Send a request that is harmless when done twice."""
@@ -212,8 +240,8 @@ class ZooKeeperCellStep:
         return VersionConflict(f"not all of the cells {named} have the version that was expected")
 
 
-def _creation(path: str, value: bytes) -> Op:
-    return lambda client: client.create_async(path, value)
+def _creation(path: str, value: bytes, *, ephemeral: bool = False) -> Op:
+    return lambda client: client.create_async(path, value, ephemeral=ephemeral)
 
 
 def stored_cell(found: Any) -> StoredCell:

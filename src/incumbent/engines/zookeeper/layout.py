@@ -9,6 +9,8 @@
                                                         cell, because a watch of <root>/<group> does not show these
     <root>/.incumbent/groups/<group>/<cell>             a cell
     <root>/.incumbent/groups/<group>/<cell>/<writer>    the value of a large cell
+    <root>/.incumbent/groups/<group>/<cell>/<writer>.pin
+                                                        ephemeral, during a conditional write: see `cell_steps`
 
 `who` has 32 hexadecimal digits, where other libraries write a random uuid: the session's id and a random part. A retry finds
 its node by the session. A node is ours only if ZooKeeper names that session as its owner (P3, P47).
