@@ -7,7 +7,13 @@ import pytest
 
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership.connect import context_of
-from incumbent.leadership.support.turns import IN_FLIGHT_MAX, IN_FLIGHT_START, RELEASE_SHARE, Turns
+from incumbent.leadership.support.turns import (
+    ADMISSION_SHARE,
+    IN_FLIGHT_MAX,
+    IN_FLIGHT_START,
+    RELEASE_SHARE,
+    Turns,
+)
 from incumbent.recipes import Lock, Semaphore
 from incumbent.sim.loop import simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend
@@ -16,7 +22,8 @@ from tests.leadership.lab import TTL_S, Lab, cut, mend
 class Distant:
     """Renewals have their own connection, as in the real engines."""
 
-    def __init__(self, lab, connections):
+    def __init__(self, lab, connections, delay_s=0.05):
+        self.delay_s = delay_s
         self.engine = lab.engine()
         self.engine.on_request = self._delay
         self.calls = Counter()
@@ -31,7 +38,7 @@ class Distant:
         self.in_flight_max = max(self.in_flight_max, self.in_flight)
         try:
             async with self._connections:
-                await asyncio.sleep(0.05)
+                await asyncio.sleep(self.delay_s)
         finally:
             self.in_flight -= method == "stand"
 
@@ -70,6 +77,60 @@ def test_the_limit_grows_on_an_engine_that_keeps_up():
         async with lab.connect(far.engine) as cluster:
             await asyncio.gather(*start(Lock(cluster, str(n)).hold() for n in range(1000)))
             assert far.in_flight_max == IN_FLIGHT_MAX
+
+    simulate(story, seed=1)
+
+
+def test_the_limit_does_not_grow_when_calls_only_queue():
+    async def story(sim):
+        lab = Lab(sim)
+        near = Distant(lab, 1, delay_s=0.001)
+        async with lab.connect(near.engine) as cluster:
+            await asyncio.gather(*start(Lock(cluster, str(n)).hold() for n in range(200)))
+            assert IN_FLIGHT_START <= near.in_flight_max <= IN_FLIGHT_START + 2
+
+    simulate(story, seed=1)
+
+
+@pytest.mark.slow
+def test_the_limit_grows_after_the_engine_has_moved_further_away():
+    async def story(sim):
+        lab = Lab(sim)
+        far = Distant(lab, 10_000, delay_s=0.001)
+        async with lab.connect(far.engine) as cluster:
+            for far.delay_s in (0.001, *[0.05] * 10):
+                await enter(Lock(cluster, "one").hold())
+            await asyncio.gather(*start(Lock(cluster, str(n)).hold() for n in range(400)))
+            assert far.in_flight_max == IN_FLIGHT_MAX
+
+    simulate(story, seed=1)
+
+
+def test_requests_at_the_back_of_a_burst_have_no_candidate_yet():
+    async def story(sim):
+        lab = Lab(sim)
+        async with lab.connect(Distant(lab, 2).engine) as cluster:
+            campaigns = [Lock(cluster, str(n)).hold() for n in range(100)]
+            burst = start(campaigns)
+            await asyncio.sleep(0.01)  # the session is still being opened
+            built = sum(campaign._queued_candidate is not None for campaign in campaigns)
+            assert built == ADMISSION_SHARE * IN_FLIGHT_START
+            assert all(await asyncio.gather(*burst))
+
+    simulate(story, seed=1)
+
+
+def test_requests_that_wait_for_a_holder_do_not_block_other_names():
+    async def story(sim):
+        lab = Lab(sim)
+        names = [str(n) for n in range(ADMISSION_SHARE * IN_FLIGHT_MAX + 1)]
+        async with lab.connect() as holder, lab.connect() as cluster:
+            holders = [asyncio.create_task(enter(Lock(holder, name).hold(), 2)) for name in names]
+            await asyncio.sleep(0.5)
+            waiting = start(Lock(cluster, name).hold() for name in names)
+            assert await enter(Lock(cluster, "free").try_hold(1))
+            assert not any(task.done() for task in waiting)
+            await asyncio.gather(*holders, *waiting)
 
     simulate(story, seed=1)
 

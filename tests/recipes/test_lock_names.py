@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import tracemalloc
+import weakref
 
 import pytest
 
@@ -75,6 +76,27 @@ def test_released_locks_leave_nothing_in_the_cluster_object(monkeypatch):
             assert not context.queue_locks
 
     simulate(story, seed=1)
+
+
+def test_a_released_lock_is_freed_without_the_garbage_collector():
+    """With reference cycles, collections take a quarter of the client's time under load."""
+
+    async def story(sim):
+        async with Lab(sim).connect() as cluster:
+            campaign = Lock(cluster, "x").hold()
+            async with campaign:
+                queued = campaign._queued_candidate
+                parts = [campaign, queued, queued._join_request, campaign._monitor, campaign._term_state]
+                references = [weakref.ref(part) for part in parts]
+            del campaign, queued, parts
+            await asyncio.sleep(0.001)
+            assert [reference() for reference in references] == [None] * 5
+
+    gc.disable()
+    try:
+        simulate(story, seed=1)
+    finally:
+        gc.enable()
 
 
 def claim(tokens, name, token):

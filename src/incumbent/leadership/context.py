@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakValueDictionary
 
 from incumbent.engines.api import Engine
@@ -13,11 +13,12 @@ from incumbent.errors import EngineUnavailable
 from incumbent.leadership.session.pool import SessionPool
 from incumbent.leadership.session.seen_tokens import SeenTokens
 from incumbent.leadership.support.engine_status import EngineStatus
-from incumbent.leadership.support.environment import Environment, Tasks, until_answered
+from incumbent.leadership.support.environment import CALL_S_MAX, Environment, Tasks, until_answered
 from incumbent.leadership.support.queue_lock import QueueLock
 from incumbent.leadership.support.turns import Lane, LaneTurn, Turns
 from incumbent.leadership.view.election_state import ElectionState, read_election
 from incumbent.leadership.view.history_writer import HistoryWriter
+from incumbent.system.timers import Timers
 
 if TYPE_CHECKING:
     from incumbent.guardian.watchdog_client import WatchdogClient
@@ -44,6 +45,12 @@ class ClientContext:
         # Separate, so that a burst of locks does not delay an election.
         self.election_turns = Turns(self.environment.clock, self.ttl)
         self.lock_turns = Turns(self.environment.clock, self.ttl)
+        self._call_timeouts = Timers(CALL_S_MAX)
+        self._timers = dict[float, Timers]()
+
+    def timers(self, delay_s: float) -> Timers:
+        """The shared timers for a delay, which must be a constant of this cluster object."""
+        return self._timers.get(delay_s) or self._timers.setdefault(delay_s, Timers(delay_s))
 
     @property
     def fix_of_reset(self) -> str:
@@ -51,14 +58,14 @@ class ClientContext:
         url = self.url or "URL"
         return f". To let the processes that saw this lead now, run `incumbent engine bump {url}`"
 
-    async def ask(self, act: Callable[[], Awaitable[T]], turn: LaneTurn | None = None) -> T:
+    def ask(self, act: Callable[[], Awaitable[T]], turn: LaneTurn | None = None) -> Coroutine[Any, Any, T]:
         """Make an engine call until it is answered; see `until_answered`. Pass the turn that the call occupies."""
-        return await until_answered(act, self.environment.rng, self.engine_status, turn)
+        return until_answered(act, self.environment.rng, self.engine_status, turn, self._call_timeouts)
 
     async def ask_in(self, lane: Lane, act: Callable[[], Awaitable[T]]) -> T:
         """Like `ask`, after waiting for a turn in `lane`."""
         with await lane.turn() as turn:
-            return await until_answered(act, self.environment.rng, self.engine_status, turn)
+            return await self.ask(act, turn)
 
     async def read_election(self, election: str, *, history: bool = False) -> ElectionState:
         """Read the election once, and remember its token."""

@@ -39,7 +39,7 @@ class TermState:
         self.beat_ns = clock.now_ns()  # when the body last reported progress
         self.told = False  # whether the body has asked and been told that the term is over
         self._term_lease = term_lease
-        self._on_over = on_over
+        self._on_over: Callable[[], object] = on_over
         # Reentrant: a signal handler or finalizer may ask about the term while this thread holds the lock.
         self._lock = threading.RLock()
         call_in_child(self)
@@ -122,7 +122,8 @@ class TermState:
             ended = led and not self._term_lease.leads
             self.until_ns = self._term_lease.deadline_ns if self._term_lease.leads else 0
         if ended:
-            self._on_over()
+            on_over, self._on_over = self._on_over, bool  # it refers to the campaign, which refers to this
+            on_over()
         return answer
 
 

@@ -75,8 +75,8 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a member that an unknown error hides is not looked for",
         "leadership/campaign/candidate.py",
-        "                    self._join_request = self._send_join()\n",
-        "                    self._join_request = None\n",
+        "                request.repeat_if_failed()\n",
+        "                self._join_request = None if request._task.exception() else request\n",
         (suite("tests/leadership/test_campaign.py"),),
         promises=("P2",),
     ),

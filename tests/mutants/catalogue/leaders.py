@@ -179,8 +179,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "one candidate's campaigns do not wait for each other",
         CAMPAIGN,
-        "            await self._queue_lock.acquire()\n",
-        "            self._queue_lock.acquire().close()\n",
+        "        await self._queue_lock.acquire()\n",
+        "        self._queue_lock.acquire().close()\n",
         (suite(OF_CAMPAIGN),),
         promises=("P6", "P25"),
     ),
@@ -211,7 +211,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a candidate that was cancelled leaves its member behind",
         CAMPAIGN,
-        "            await self._queued_candidate.leave()\n            if self._term_state is not None:\n",
+        "            if self._queued_candidate is not None:\n                await self._queued_candidate.leave()\n",
         "            if self._term_state is not None:\n                await self._queued_candidate.leave()\n",
         (suite(OF_CAMPAIGN),),
         promises=("P2", "P4"),
@@ -448,7 +448,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "who is not well stands all the same",
         CAMPAIGN,
-        "        await self._until_healthy()\n",
+        "        if self._probe is not None:\n            await self._until_healthy(self._probe)\n",
         "",
         (suite(OVERSEEING),),
         promises=("P43",),

@@ -25,6 +25,7 @@ from typing import Final
 
 from incumbent.errors import EngineUnavailable, LeadershipLost, invariant
 from incumbent.leadership.campaign.candidate import BehindAnother, QueuedCandidate
+from incumbent.leadership.campaign.candidate_policy import check_member_size
 from incumbent.leadership.campaign.forced_end import ForcedEnd
 from incumbent.leadership.campaign.leader_policy import LeaderPolicy
 from incumbent.leadership.campaign.monitor import TermMonitor
@@ -39,6 +40,7 @@ from incumbent.leadership.supervision.health_probe import HealthProbe
 from incumbent.leadership.supervision.options import OnStuck, SupervisionOptions, WorkEnder
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.support.instruments import CampaignReport, report_campaign
+from incumbent.leadership.support.turns import LaneTurn
 from incumbent.leadership.term import Notice, Term, TermState
 from incumbent.system.backoff import Backoff
 
@@ -95,21 +97,15 @@ class Campaign:
         self._task: asyncio.Task[object] | None = None
         self._cancelling_before = 0
         self._cancel_sent = False
-        self._queued_candidate = QueuedCandidate(
-            context,
-            self,
-            election=election,
-            candidate=candidate,
-            value=value,
-            preference=preference,
-            release_delay=release_delay,
-            grace_ns=round(supervision.grace * NS_PER_S) if supervision.uses_force else None,
-            is_lock=is_lock,
-            turns=self.turns,
-            on_waiting=self._queue_lock.notify,
-        )
+        self._value = value
+        self._preference = preference
+        self._release_delay = release_delay
+        self._is_lock = is_lock
+        self._only_as_first = False
+        check_member_size(candidate, value, preference)
+        self._queued_candidate: QueuedCandidate | None = None
         self._term_state: TermState | None = None
-        self._notice = Notice()
+        self._notice: Notice  # set with the term
         self._leader_policy: LeaderPolicy | None = None
         self._token = 0
         self._end_told = False
@@ -118,22 +114,25 @@ class Campaign:
         self._monitor: TermMonitor | None = None
         self._leaving: asyncio.Task[None] | None = None
         self._left: asyncio.Future[None] | None = None  # cheaper than `asyncio.wait` on `_leaving`
-        self._ended = asyncio.Event()
-        self._gone = asyncio.Event()
+        self._is_gone = False
+        self._progress: asyncio.Event | None = None  # created by the first waiter; most campaigns have none
 
     def only_as_first(self) -> None:
         """Do not wait behind another candidate: then entering the block raises BehindAnother. Call it before entering."""
-        self._queued_candidate.only_as_first = True
+        self._only_as_first = True
 
     def blocks_others(self) -> bool:
         """Whether its body runs, or it is known to wait in the engine's queue."""
-        return self.body_runs or (self._phase is Phase.ENTERING and self._queued_candidate.is_waiting)
+        return self.body_runs or (self._phase is Phase.ENTERING and self._is_waiting)
+
+    @property
+    def _is_waiting(self) -> bool:
+        return self._queued_candidate is not None and self._queued_candidate.is_waiting
 
     async def _take_queue_lock(self) -> None:
-        with self._context.engine_status.waiting(self.election):
-            if self._queued_candidate.only_as_first and await self._queue_lock.is_busy():
-                raise BehindAnother
-            await self._queue_lock.acquire()
+        if self._only_as_first and await self._queue_lock.is_busy():
+            raise BehindAnother
+        await self._queue_lock.acquire()
         self._queue_lock.blocks_others = self.blocks_others
 
     # --- the block ------------------------------------------------------------------------------------------------
@@ -160,6 +159,8 @@ class Campaign:
                 self._start_leaving()
                 raise
         except BaseException as error:
+            if isinstance(error, asyncio.CancelledError):  # how a caller's timeout arrives
+                self._context.engine_status.gave_up(self.election)
             self._end_phase()
             if self._leaving is None:
                 self._when_gone()
@@ -187,19 +188,20 @@ class Campaign:
         ended_here = term_state.end(Reason.BODY_DIED if isinstance(exc, BodyDied) else ended)
         self._tell_end()
         body_raised_nothing = self._withdrew_cancel(exc) or exc is None
+        cause = "" if ended_here else self._cause
         self._start_leaving()
         # After a release the caller waits, so that the successor begins at once. After a loss the engine may be unreachable.
         if term_state.ended_for in RELEASED:
             await self.wait_left()
         if body_raised_nothing and not ended_here:
-            raise LeadershipLost(term_state.ended_for, self._cause) from exc
+            raise LeadershipLost(term_state.ended_for, cause) from exc
 
     @property
     def state(self) -> State:
         """OUT or WAITING until elected, then the state of the term."""
         if self._term_state is not None:
             return self._term_state.state
-        term_lease = self._queued_candidate.term_lease
+        term_lease = None if self._queued_candidate is None else self._queued_candidate.term_lease
         return State.OUT if term_lease is None else term_lease.state
 
     @property
@@ -231,7 +233,7 @@ class Campaign:
 
     @property
     def keepalive(self) -> SessionKeepalive | None:
-        return self._queued_candidate.keepalive
+        return None if self._queued_candidate is None else self._queued_candidate.keepalive
 
     @property
     def ended_for(self) -> Reason | None:
@@ -258,7 +260,7 @@ class Campaign:
     async def wait_body_ended(self) -> None:
         """Wait until the body, or the wait for election, has ended. Returns at once in the body's own task."""
         if self._task is not asyncio.current_task():
-            await self._ended.wait()
+            await self._until_ended()
             if self._body is not None:
                 await self._body.wait_thread()
 
@@ -266,18 +268,33 @@ class Campaign:
         """Wait until the body has ended and the member has left. Returns at once in the body's own task, which cannot wait for
         itself."""
         if self._task is not asyncio.current_task():
-            await self._gone.wait()
+            while not self._is_gone:
+                await self._next_progress()
+
+    async def _until_ended(self) -> None:
+        while self._phase is not Phase.ENDED:
+            await self._next_progress()
+
+    async def _next_progress(self) -> None:
+        self._progress = self._progress or asyncio.Event()
+        await self._progress.wait()
+
+    def _progressed(self) -> None:
+        if self._progress is not None:
+            self._progress.set()
+            self._progress = None
 
     async def wait_left(self) -> None:
         """Once the campaign has ended, wait until the member has left, for at most TTL/3."""
         if self._leaving is None or self._leaving.done():
             return
         self._left = left = self._loop.create_future()
-        timer = self._loop.call_later(self._context.ttl / LEAVE_WAIT_PARTS, self._stop_waiting)
+        timers = self._context.timers(self._context.ttl / LEAVE_WAIT_PARTS)
+        timers.set(self._stop_waiting)
         try:
             await left
         finally:
-            timer.cancel()
+            timers.cancel(self._stop_waiting)
 
     def _stop_waiting(self) -> None:
         if self._left is not None and not self._left.done():
@@ -305,7 +322,7 @@ class Campaign:
 
     def _end_phase(self) -> None:
         self._phase = Phase.ENDED
-        self._ended.set()
+        self._progressed()
 
     # --- cancelling, as asyncio.timeout does it -------------------------------------------------------------------
 
@@ -331,14 +348,19 @@ class Campaign:
     # --- leading --------------------------------------------------------------------------------------------------
 
     async def _win(self, watchdog: WorkEnder | None) -> Term:
-        await self._until_healthy()
-        won = await self._queued_candidate.win()
+        if self._probe is not None:
+            await self._until_healthy(self._probe)
+        # A burst waits here, before it builds its candidates: the garbage collector's work grows with them.
+        with await self.turns.admissions.turn() as admission:
+            self._queued_candidate = queued = self._new_candidate(admission)
+            won = await queued.win()
         # The claim and the lease were checked just now. No await from here on: during one, the lease could expire, and a second
         # process could lead.
         now_ns = won.checked_ns  # by a second reading of the clock, the claim could already be too old
         won.term_lease.elected(won.asked_ns, now_ns)
         self._token = won.claimed.token
         assert self._task is not None
+        self._notice = Notice()
         self._term_state = term_state = TermState(
             won.term_lease, self._context.environment.clock, self._on_over
         )
@@ -360,7 +382,7 @@ class Campaign:
             self._context,
             self.election,
             won.claimed,
-            self._queued_candidate.policy.preference,
+            self._preference,
             self,
             lane=self.turns.checks,
         )
@@ -384,21 +406,39 @@ class Campaign:
             notice=self._notice,
         )
 
+    def _new_candidate(self, admission: LaneTurn) -> QueuedCandidate:
+        supervision = self._supervision
+        return QueuedCandidate(
+            self._context,
+            self,
+            election=self.election,
+            candidate=self.candidate,
+            value=self._value,
+            preference=self._preference,
+            release_delay=self._release_delay,
+            grace_ns=round(supervision.grace * NS_PER_S) if supervision.uses_force else None,
+            is_lock=self._is_lock,
+            only_as_first=self._only_as_first,
+            turns=self.turns,
+            admission=admission,
+            on_waiting=self._queue_lock.notify,
+        )
+
     def record(self) -> None:
         """Add this term to the history. Locks do so only on request, or once an operator has touched them.
 
         While an election is paused, only the history tells observers whether its first member leads.
         """
-        if not self._recorded:
+        if not self._recorded and self._queued_candidate is not None:
             self._recorded = True
             self._context.history_writer.began(
                 self.election, self._token, self.candidate, after_expiry=self._queued_candidate.follows_expiry
             )
 
-    async def _until_healthy(self) -> None:
+    async def _until_healthy(self, probe: HealthProbe) -> None:
         """An unhealthy process does not join the queue: it would win, lose and win again in a loop."""
         backoff = Backoff(self._context.environment.rng)
-        while self._probe is not None and (complaint := await self._probe.complaint()) is not None:
+        while (complaint := await probe.complaint()) is not None:
             log.warning("%s: not joining the queue: `healthy` %s", self.election, complaint)
             await backoff.pause()
 
@@ -412,13 +452,14 @@ class Campaign:
 
     async def proclaim(self, value: bytes) -> bool:
         """See `Election.proclaim`."""
-        return self.leads and await self._queued_candidate.proclaim(value) and self.leads
+        queued = self._queued_candidate
+        return queued is not None and self.leads and await queued.proclaim(value) and self.leads
 
     async def drain(self, drain_s: float) -> None:
         self._notice.given.set()
         if self._notice.heard:
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._ended.wait(), drain_s)
+                await asyncio.wait_for(self._until_ended(), drain_s)
 
     def carry_on(self) -> None:
         self._notice.given.clear()
@@ -427,7 +468,7 @@ class Campaign:
 
     def on_renewed(self) -> None:
         if self._term_state is None:
-            if self._queued_candidate.is_waiting:
+            if self._is_waiting:
                 self._queue_lock.notify()
             return
         moved = self._term_state.renewed()
@@ -447,7 +488,8 @@ class Campaign:
 
     def on_session_over(self, reason: Reason) -> None:
         self.end(reason)
-        self._queued_candidate.wake()
+        if self._queued_candidate is not None:
+            self._queued_candidate.wake()
 
     def on_deadline(self) -> None:
         """On the alarm's thread, because the event loop may be blocked. Ends the term if its deadline has passed.
@@ -497,7 +539,8 @@ class Campaign:
                 )
                 await self._body.wait_thread()
                 self._on_body_ended()
-            await self._queued_candidate.leave()
+            if self._queued_candidate is not None:
+                await self._queued_candidate.leave()
             if self._term_state is not None:
                 self._term_state.left()
         finally:
@@ -508,10 +551,13 @@ class Campaign:
 
     def _when_gone(self) -> None:
         self._open_campaigns.discard(self)
-        self._gone.set()
+        self._is_gone = True
+        self._progressed()
         self._stop_waiting()
         if self._report is not None:
             self._report.close()
+        # These refer back to this object. Without cycles, a finished campaign costs no garbage collection.
+        self._queued_candidate = self._leader_policy = self._monitor = None
 
     # --- telling --------------------------------------------------------------------------------------------------
 

@@ -18,8 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from collections.abc import Callable
 from functools import partial
 from itertools import takewhile
 from random import Random
@@ -38,6 +37,7 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX, CandidatePolicy, Yielded
+from incumbent.leadership.campaign.join_request import JoinRequest
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.rules.control import CONTROL_CELL
@@ -70,8 +70,7 @@ GROUP: Final = "\0"
 """In place of a member's id: the watch is about the whole queue."""
 
 
-@dataclass(frozen=True, slots=True)
-class WonElection:
+class WonElection(NamedTuple):
     """The engine says that this candidate is first, and the lease is fresh."""
 
     term_lease: TermLease
@@ -119,24 +118,25 @@ class QueuedCandidate:
         release_delay: float,
         grace_ns: int | None,
         is_lock: bool,
+        only_as_first: bool,
         turns: Turns,
+        admission: LaneTurn,
         on_waiting: Callable[[], None],
     ) -> None:
         self.election = election
-        self.only_as_first = False  # set before `win`: do not wait behind another candidate
+        self.only_as_first = only_as_first  # do not wait behind another candidate
         self.follows_expiry = False  # this attempt saw the session of the first member run out
         self._first_expires_ns = math.inf
         self.keepalive: SessionKeepalive | None = None
         self.term_lease: TermLease | None = None  # of this attempt
         self._context = context
         self._observer = observer
-        self.policy = CandidatePolicy(
-            context, election, candidate, value, preference, self.wake, lane=turns.claims
-        )
+        self.policy = CandidatePolicy(context, election, candidate, value, preference, lane=turns.claims)
         self._release_delay = release_delay
         self._grace_ns = grace_ns
         self._is_lock = is_lock
         self._turns = turns
+        self._admission = admission
         self._queued_ns = 0  # how long claims have waited for their turns
         self._on_waiting = on_waiting
         self._waits = False  # this attempt has found another candidate or an operator in its way
@@ -145,9 +145,7 @@ class QueuedCandidate:
         self._resets = RetryReport(context.engine_status)  # to join at an engine that was restored
         self._seen_at_join = 0  # how many tokens had been seen when this attempt began
         self._seen_at_claim = 0  # and when the last claim was asked for
-        self._join_request: asyncio.Task[tuple[Member, Claimed | Waiting]] | None = None
-        self._send_join: Callable[[], asyncio.Task[tuple[Member, Claimed | Waiting]]]
-        self._leave_unknown: Callable[[], Awaitable[None]]  # removes what a refused join may have made
+        self._join_request: JoinRequest | None = None
         self._expires_in: float | None = None  # set while every member in front may be dead
         self._watch: GroupWatch | None = None
         self._watched = ""  # the id of the member that is watched, or GROUP
@@ -166,7 +164,7 @@ class QueuedCandidate:
 
         The caller must begin the term without another await.
         """
-        with self._context.engine_status.waiting(self.election), self._refusals, self._resets:
+        with self._refusals, self._resets:
             return await self._attempt_until_won()
 
     async def _attempt_until_won(self) -> WonElection:
@@ -208,6 +206,7 @@ class QueuedCandidate:
                 # It was accepted here before, so an operator may repair this while the process waits.
                 self._refusals.failed(error, lasting_s=0.0, about=f"{self.election}: cannot join the queue: ")
                 pauses = self._refused
+            self._admission.end(answered=False)
             await self.leave()
             await pauses.pause()
 
@@ -233,9 +232,10 @@ class QueuedCandidate:
                 "this engine learns of renewals so late that the TTL has no room for a grace; use a longer TTL"
             )
         turn = await self._turns.joins.turn()
+        self._admission.end(answered=False)
         asked_ns = turn.began_ns  # the wait for the turn does not age the claim
         self._seen_at_join = self._seen_at_claim = self._context.tokens.count
-        member, answer = await self._join(keepalive, turn)
+        member, answer = await self._join(keepalive, turn).first_response()
         from_join: TimedAnswer | None = TimedAnswer(answer, asked_ns)
         self.term_lease.joined()
         self.policy.joined(member)
@@ -255,34 +255,24 @@ class QueuedCandidate:
                 raise CannotBegin("first, but renewals or claims take longer than TTL/3")
             from_join = None  # the claim may be outdated now; claim again on the fresh lease
 
-    async def _join(self, keepalive: SessionKeepalive, turn: LaneTurn) -> tuple[Member, Claimed | Waiting]:
+    def _join(self, keepalive: SessionKeepalive, turn: LaneTurn) -> JoinRequest:
         """Join and claim. The turn ends with the request, even if the caller is cancelled before."""
         request_id = self._context.environment.rng.randbytes(16).hex()
         try:
             keepalive.check()
-            engine, value = self._context.engine, self.policy.joining()
+            value = self.policy.joining()
         except BaseException:
             turn.end(answered=False)
             raise
-
-        async def stand() -> tuple[Member, Claimed | Waiting]:
-            with turn:
-                return await self._context.ask(
-                    partial(engine.stand, keepalive.session, self.election, request_id, value, CONTROL_CELL),
-                    turn,
-                )
-
-        async def leave() -> None:
-            await engine.leave(await engine.join(keepalive.session, self.election, request_id, value))
-
-        self._leave_unknown = leave
-
-        def begin() -> asyncio.Task[tuple[Member, Claimed | Waiting]]:
-            return self._context.tasks.spawn(stand(), f"incumbent-stand-{self.election}")
-
-        # Shielded: a join that was sent must run to its end, so that `leave` knows which member to remove.
-        self._send_join, self._join_request = begin, begin()
-        return await asyncio.shield(self._join_request)
+        self._join_request = JoinRequest(
+            self._context,
+            turn,
+            session=keepalive.session,
+            election=self.election,
+            request_id=request_id,
+            value=value,
+        )
+        return self._join_request
 
     async def _wait_until_first(
         self, keepalive: SessionKeepalive, member: Member, from_join: TimedAnswer | None
@@ -380,7 +370,7 @@ class QueuedCandidate:
         if isinstance(answer, Claimed) and self.policy.can_lead_without_reading(answer):
             return answer
 
-        step, state = await self.policy.decide(member, answer)
+        step, state = await self.policy.decide(member, answer, self.wake)
         if not isinstance(step, Lead):
             self._allow_for_expiry(member, answer, state)
         if isinstance(step, Yield):
@@ -455,7 +445,7 @@ class QueuedCandidate:
         encoded = self.policy.value(value)
         if self._join_request is None:
             return False
-        member, _ = await asyncio.shield(self._join_request)
+        member = await self._join_request.member()
         try:
             async with asyncio.timeout(self._context.ttl):
                 await self._context.ask(lambda: self._context.engine.update(member, encoded))
@@ -488,7 +478,7 @@ class QueuedCandidate:
         backoff = Backoff(self._context.environment.rng)
         while (request := self._join_request) is not None and keepalive.over is None:
             try:
-                member, _ = await asyncio.shield(request)
+                member = await request.member()
                 with await self._turns.releases.turn() as turn:
                     if keepalive.over is None:
                         await self._context.ask(partial(self._context.engine.leave, member), turn)
@@ -503,15 +493,13 @@ class QueuedCandidate:
                     await self._context.sessions.give_up(keepalive)
                     break
                 try:
-                    await self._context.ask(self._leave_unknown)
+                    await self._context.ask(request.undo)
                 except IncumbentError:
                     log.warning("%s: a member may still be in the queue: %s", self.election, error)
             except Exception as error:
                 attempts.failed(error, lasting_s=0.0, about=f"{self.election}: cannot leave the queue: ")
                 await backoff.pause()
-                # The join failed and may have made a member: joining again with the same id finds it.
-                if request.exception() is not None:
-                    self._join_request = self._send_join()
+                request.repeat_if_failed()
             else:
                 attempts.worked()
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from incumbent.engines.api import Claimed, Member, Waiting
 from incumbent.errors import MemberGone
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.rules.control import Control, read
+from incumbent.leadership.rules.control import NOTHING_SAID, Control, read
 from incumbent.leadership.rules.member_value import CandidateInfo, member_value
 from incumbent.leadership.rules.preference import (
     DecisionReason,
@@ -42,8 +42,17 @@ class Yielded(Exception):
         self.made = made
 
 
+def check_member_size(candidate: str, value: bytes, preference: Preference) -> None:
+    """Raises InvalidInput if the value and the tags do not fit in a member."""
+    member_value(candidate, value, _info_of(preference))
+
+
+def _info_of(preference: Preference) -> CandidateInfo:
+    return CandidateInfo(priority=preference.priority, tags=dict(preference.tags))
+
+
 class CandidatePolicy:
-    """The decisions of one candidate, over all its attempts. Calls `wake` when the candidate has to look again."""
+    """The decisions of one candidate, over all its attempts."""
 
     def __init__(
         self,
@@ -52,7 +61,6 @@ class CandidatePolicy:
         candidate: str,
         value: bytes,
         preference: Preference,
-        wake: Callable[[], None],
         *,
         lane: Lane,
     ) -> None:
@@ -60,20 +68,18 @@ class CandidatePolicy:
         self.trusted = True
         """Whether the engine's last answer could be trusted. While it cannot, the others are told that this candidate is not
         eligible."""
-        self._wake = wake
         self._lane = lane
         self._context = context
         self._election = election
         self._candidate = candidate
         self._value = value
-        self._info = CandidateInfo(priority=preference.priority, tags=dict(preference.tags))
+        self._info = _info_of(preference)
         self._said = self._info  # what the engine has
         self._yielded = 0  # how often this candidate made room for a higher priority
         self._queue: tuple[QueueEntry, ...] = ()  # the queue when this candidate last waited
         self._complained = False  # whether the last call of `eligible` failed
         self._warming: asyncio.Task[None] | None = None
         self._warming_for = ""
-        member_value(candidate, value, self._info)  # raises now if the value is too large
 
     def joining(self) -> bytes:
         """Return the member's value for joining."""
@@ -104,21 +110,23 @@ class CandidatePolicy:
         self._info = replace(self._info, eligible=self._is_eligible())
         if self.has_news:
             return False
+        if len(queue) == 1 and control is NOTHING_SAID:
+            return self._info.eligible  # nobody to make room for, and no operator's setting
         me = me._replace(info=self._info)
         left = (me, *(q for q in queue if q.order > me.order))
         return isinstance(decide_as_first(left, me, control, yielded=self._yielded), Lead)
 
     async def decide(
-        self, member: Member, answer: Claimed | Waiting
+        self, member: Member, answer: Claimed | Waiting, wake: Callable[[], None]
     ) -> tuple[Lead | KeepPlace | Yield, ElectionState]:
         """Return what to do after that answer to a claim, and the election as it is. The control cell is read after the claim.
-        Raises MemberGone."""
+        `wake` is called when a warm-up has ended. Raises MemberGone."""
         state = await self._context.ask_in(self._lane, lambda: self._context.read_election(self._election))
         found = state.find(member)
         if found is None:
             raise MemberGone("no longer in the queue")
         self._info = replace(self._info, eligible=self._is_eligible())
-        self._warm_up_for(found, state.control)
+        self._warm_up_for(found, state.control, wake)
         me = found._replace(info=self._info)
         queue = tuple(me if q is found else q for q in state.queue)
         if isinstance(answer, Waiting):
@@ -174,7 +182,7 @@ class CandidatePolicy:
 
     # --- warming up -----------------------------------------------------------------------------------------------
 
-    def _warm_up_for(self, me: QueueEntry, control: Control) -> None:
+    def _warm_up_for(self, me: QueueEntry, control: Control, wake: Callable[[], None]) -> None:
         """Begin to warm up if this very member was named as the successor, once for each hand-over."""
         successor = control.successor
         if successor is None or (successor.id, successor.order) != (me.id, me.order):
@@ -187,10 +195,10 @@ class CandidatePolicy:
             self._info = replace(self._info, ready=successor.handover)
         else:
             self._warming = self._context.tasks.spawn(
-                self._warm_up(successor.handover), f"incumbent-warm-up-{self._election}"
+                self._warm_up(successor.handover, wake), f"incumbent-warm-up-{self._election}"
             )
 
-    async def _warm_up(self, handover: str) -> None:
+    async def _warm_up(self, handover: str, wake: Callable[[], None]) -> None:
         assert self.preference.warm_up is not None
         try:
             await self.preference.warm_up()
@@ -199,4 +207,4 @@ class CandidatePolicy:
             self._info = replace(self._info, failed=handover)
         else:
             self._info = replace(self._info, ready=handover)
-        self._wake()
+        wake()

@@ -54,6 +54,8 @@ class TermMonitor:
         self.cause = ""  # what the engine said when it ended the term, for people
         self._context = context
         self._election = election
+        self._claimed = claimed
+        self._leader_policy = leader_policy
         self._deadlines = context.environment.deadlines
         self._term_state = term_state
         self._supervision = supervision
@@ -61,9 +63,8 @@ class TermMonitor:
         self._lane = lane
         self._tasks: list[asyncio.Task[None]] = []
         # Many terms are over by then, and never need the task.
-        self._start = asyncio.get_running_loop().call_later(
-            LOOK_AGAIN_S_MIN, self._begin, claimed, leader_policy
-        )
+        self._starts = context.timers(LOOK_AGAIN_S_MIN)
+        self._starts.set(self._begin)
         if probe is not None:
             self._tasks.append(
                 context.tasks.spawn(self._ask_program(probe), f"incumbent-monitor-{election}-health")
@@ -71,20 +72,20 @@ class TermMonitor:
         if supervision.progress_timeout is not None:
             self._expect_progress()
 
-    def _begin(self, claimed: Claimed, leader_policy: LeaderPolicy) -> None:
+    def _begin(self) -> None:
         if not self._term_state.over:
             name = f"incumbent-monitor-{self._election}"
-            self._tasks.append(self._context.tasks.spawn(self._ask_engine(claimed, leader_policy), name))
+            self._tasks.append(self._context.tasks.spawn(self._ask_engine(), name))
 
     def stop(self) -> None:
-        self._start.cancel()
+        self._starts.cancel(self._begin)
         for task in self._tasks:
             task.cancel()
         if self._supervision.progress_timeout is not None:
             self._deadlines.clear(self)
 
-    async def _ask_engine(self, claimed: Claimed, leader_policy: LeaderPolicy) -> None:
-        reason = await self._until_ousted(claimed, leader_policy)
+    async def _ask_engine(self) -> None:
+        reason = await self._until_ousted(self._claimed, self._leader_policy)
         if reason is not None:
             self._end(reason)
 

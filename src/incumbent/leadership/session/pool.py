@@ -63,7 +63,7 @@ class SessionPool:
             opening = self._tasks.spawn(self._open(release_delay, opening), "incumbent-open-session")
             self._openings[release_delay] = opening
         # Shielded: several campaigns may wait for this session, and one that is cancelled must not stop the others.
-        return await asyncio.shield(opening)
+        return opening.result() if opening.done() else await asyncio.shield(opening)
 
     async def _open(
         self, release_delay: float, former: asyncio.Task[SessionKeepalive] | None

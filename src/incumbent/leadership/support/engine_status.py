@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import OrderedDict
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Final, Self
 
@@ -96,7 +96,8 @@ class EngineStatus:
 
     def ended(self, report: RetryReport) -> None:
         self._retrying.pop(report, None)
-        self._abandoned = report.error or self._abandoned or self._silence_of(report)
+        if report.error is not None or report.sent_s is not None:
+            self._abandoned = report.error or self._abandoned or self._silence_of(report)
 
     def answered(self) -> None:
         self._abandoned = None
@@ -213,7 +214,7 @@ class RetryReport:
         self._met.clear()
 
 
-# Classes instead of `contextmanager`, which costs several times as much, because each lock cycle enters four of them.
+# Classes instead of `contextmanager`, which costs several times as much, because every engine call enters one.
 @dataclass(slots=True)
 class _ReportedWait:
     engine_status: EngineStatus
@@ -240,8 +241,10 @@ class _ReportedRequest:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if isinstance(error, Exception):
             self._report.error = self._report.sent_s = None  # the caller gets this error directly
-        with suppress(ValueError):  # an abandoned coroutine is closed in another context
+        try:  # noqa: SIM105  - `suppress` costs three calls
             retry_listener.reset(self._token)
+        except ValueError:  # an abandoned coroutine is closed in another context
+            pass
         self._report.__exit__()
 
 

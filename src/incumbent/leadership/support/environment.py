@@ -15,6 +15,7 @@ from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
 from incumbent.leadership.support.turns import LaneTurn
 from incumbent.ports import Clock
 from incumbent.system.backoff import Backoff
+from incumbent.system.timers import Timeout, Timers
 from incumbent.text import get_logger
 
 T = TypeVar("T")
@@ -85,16 +86,19 @@ async def until_answered(
     rng: Random,
     engine_status: EngineStatus | None = None,
     turn: LaneTurn | None = None,
+    timeouts: Timers | None = None,
 ) -> T:
     """Make an engine call until it succeeds or is refused for good. Requests have ids, so repeating one is harmless.
 
     Errors that last are logged, once for all calls that share `engine_status`. Raises every error that is not TRANSIENT.
+    Frequent callers share `timeouts`, whose delay is CALL_S_MAX.
     """
-    backoff, attempts = Backoff(rng), RetryReport(engine_status)
+    backoff, attempts = None, RetryReport(engine_status)
+    timeouts = timeouts or Timers(CALL_S_MAX)
     with attempts.request():
         while True:
             try:
-                async with asyncio.timeout(CALL_S_MAX):
+                with Timeout(timeouts):
                     answer = await act()
             except TRANSIENT as error:
                 log.info("the engine call is repeated: %r", error)
@@ -104,6 +108,7 @@ async def until_answered(
             else:
                 attempts.worked()
                 return answer
+            backoff = backoff or Backoff(rng)
             await backoff.pause()
 
 
@@ -114,16 +119,19 @@ class Tasks:
     """
 
     def __init__(self) -> None:
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks: dict[asyncio.Task[Any], Callable[[], None] | None] = {}
 
-    def spawn(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
+    def spawn(
+        self, work: Coroutine[Any, Any, T], name: str, *, on_done: Callable[[], None] | None = None
+    ) -> asyncio.Task[T]:
         task = asyncio.get_running_loop().create_task(work, name=name)
-        self._tasks.add(task)
+        self._tasks[task] = on_done
         task.add_done_callback(self._on_done)
         return task
 
     def _on_done(self, task: asyncio.Task[Any]) -> None:
-        self._tasks.discard(task)
+        if (on_done := self._tasks.pop(task)) is not None:
+            on_done()
         # A caller that awaits the task gets its error. Without a caller, asyncio would report it as never retrieved.
         if not task.cancelled() and task.exception() is not None:
             log.debug("%s ended with %r", task.get_name(), task.exception())

@@ -27,6 +27,8 @@ INSTRUMENTS: Final = list[Instrument]()
 
 def report_campaign(election: str, candidate: str) -> CampaignReport | None:
     """Start the reports of a campaign. None if the application uses no instrument."""
+    if not INSTRUMENTS and not tracing.is_imported():
+        return None
     instruments: list[Instrument] = [*INSTRUMENTS]
     with tracing.logged_failure(election):
         if tracing.is_enabled():

@@ -19,6 +19,10 @@ if TYPE_CHECKING:
 DISABLED_VARIABLE: Final = "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"
 
 
+def is_imported() -> bool:
+    return "opentelemetry.trace" in sys.modules
+
+
 def is_enabled() -> bool:
     """Whether the application has set a tracer provider. Other libraries import the API without using it."""
     trace = sys.modules.get("opentelemetry.trace")

@@ -3,12 +3,14 @@
 Inside the engine's client, the wait would age every claim until none is fresh enough to lead on, and would delay
 everything else. Each kind of call has its own lane, so a release never waits behind a join. Renewals need no turn.
 
-The right limit depends on the engine and its distance. It grows while responses are quick, and halves when they are slow.
+The right limit depends on the engine and its distance. It grows while more calls do not delay the responses, as
+with a distant server, and halves when responses are slow. On a nearby server, more calls would only wait for the CPU.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import OrderedDict
 from typing import Final
 
@@ -21,9 +23,13 @@ IN_FLIGHT_MAX: Final = 64
 """Calls in flight in one lane. More would lengthen each pass of the event loop, which delays renewals."""
 RELEASE_SHARE: Final = 2
 """Releases get this many times the limit, so that they keep up with joins."""
+ADMISSION_SHARE: Final = 2
+"""So many times the limit may wait for a turn to join, which keeps that lane full."""
 SLOW_PARTS: Final = 10
 SLOW_S_MAX: Final = 0.5
 """A response is slow after TTL/10 or this time, whichever is less. A claim is useless after TTL/3."""
+QUEUED_FACTOR: Final = 2
+"""A response that takes this many times as long as the lane's fastest has mostly waited for other calls."""
 FAILING_MAX: Final = 256
 """Calls of one lane that are retried without a turn. Further ones keep theirs, so an outage starts no storm of retries."""
 
@@ -34,6 +40,7 @@ class Turns:
     def __init__(self, clock: Clock, ttl: float) -> None:
         self.now_ns = clock.now_ns
         self.limit = IN_FLIGHT_START
+        self.admissions = Lane(self, ADMISSION_SHARE)  # of campaigns, until they first get to join
         self.joins = Lane(self)
         self.claims = Lane(self)  # of candidates that are already in a queue
         self.checks = Lane(self)  # of leaders
@@ -47,12 +54,14 @@ class Turns:
         times = [lane.advanced_ns for lane in (self.joins, self.claims) if lane.advanced_ns is not None]
         return self._ttl - (self.now_ns() - max(times)) / NS_PER_S if times else 0.0
 
-    def adjust(self, began_ns: int, now_ns: int) -> None:
+    def adjust(self, began_ns: int, now_ns: int, fastest_ns: float) -> None:
         """Adapt the limit to a response that other calls were waiting for."""
         if self._halved_ns is not None and began_ns < self._halved_ns:
             return  # sent under the previous limit
         if now_ns - began_ns > self.slow_ns:
             self.limit, self._halved_ns = max(IN_FLIGHT_MIN, self.limit // 2), now_ns
+        elif self.limit >= IN_FLIGHT_START and now_ns - began_ns > QUEUED_FACTOR * fastest_ns:
+            self.limit = max(IN_FLIGHT_START, self.limit - 1)
         elif now_ns - began_ns < self.slow_ns // 2:
             self.limit = min(IN_FLIGHT_MAX, self.limit + 1)
 
@@ -66,6 +75,7 @@ class Lane:
         self._turns = turns
         self._share = share
         self._in_flight = 0
+        self._fastest_ns = math.inf
         self._waiting = OrderedDict[asyncio.Future[None], None]()
 
     async def turn(self) -> LaneTurn:
@@ -94,9 +104,14 @@ class Lane:
     def give_back(self, began_ns: int | None) -> None:
         """End a turn. `began_ns` is None unless the engine has responded."""
         self._in_flight -= 1
-        if self._waiting and began_ns is not None:
-            self.advanced_ns = self._turns.now_ns()
-            self._turns.adjust(began_ns, self.advanced_ns)
+        if began_ns is not None:
+            now_ns = self._turns.now_ns()
+            # It may rise while the lane is idle, because the server can move further away.
+            ceiling_ns = self._fastest_ns if self._in_flight or self._waiting else 2 * self._fastest_ns + 1
+            self._fastest_ns = min(ceiling_ns, now_ns - began_ns)
+            if self._waiting:
+                self.advanced_ns = now_ns
+                self._turns.adjust(began_ns, now_ns, self._fastest_ns)
         while self._waiting and self._in_flight < self._share * self._turns.limit:
             granted, _ = self._waiting.popitem(last=False)
             if not granted.done():

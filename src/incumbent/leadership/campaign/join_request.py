@@ -1,0 +1,71 @@
+"""One candidate's request to join a queue.
+
+It runs in its own task, because a join that was sent must run to its end even if the campaign is cancelled. Only the
+response tells which member to remove.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+from incumbent.engines.api import Claimed, Member, Session, Waiting
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.rules.control import CONTROL_CELL
+from incumbent.leadership.support.turns import LaneTurn
+
+
+class JoinRequest:
+    """Joins and claims. It is sent when it is created, and `turn` ends with it."""
+
+    def __init__(
+        self,
+        context: ClientContext,
+        turn: LaneTurn,
+        *,
+        session: Session,
+        election: str,
+        request_id: str,
+        value: bytes,
+    ) -> None:
+        self._context = context
+        self._turn = turn
+        self._election = election
+        self._arguments = (session, election, request_id, value)
+        self._ended = asyncio.get_running_loop().create_future()
+        self._task = self._send()
+
+    async def first_response(self) -> tuple[Member, Claimed | Waiting]:
+        """Wait for the response. Call it only once. Cancelling it does not cancel the request."""
+        await self._ended
+        return self._task.result()
+
+    async def member(self) -> Member:
+        """Wait for the member, or raise the request's error. Cancelling it does not cancel the request."""
+        member, _ = self._task.result() if self._task.done() else await asyncio.shield(self._task)
+        return member
+
+    def repeat_if_failed(self) -> None:
+        """A failed join may have created a member. The same request finds it."""
+        if self._task.exception() is not None:
+            self._task = self._send()
+
+    async def undo(self) -> None:
+        """Remove the member that a rejected join may have created, without claiming."""
+        engine = self._context.engine
+        await engine.leave(await engine.join(*self._arguments))
+
+    def _send(self) -> asyncio.Task[tuple[Member, Claimed | Waiting]]:
+        name = f"incumbent-stand-{self._election}"
+        return self._context.tasks.spawn(self._stand(), name, on_done=self._wake)
+
+    async def _stand(self) -> tuple[Member, Claimed | Waiting]:
+        with self._turn:
+            stand = partial(self._context.engine.stand, *self._arguments, CONTROL_CELL)
+            response = await self._context.ask(stand, self._turn)
+        self._wake()  # one pass of the event loop sooner than the done callback
+        return response
+
+    def _wake(self) -> None:
+        if not self._ended.done():
+            self._ended.set_result(None)
