@@ -5,13 +5,12 @@ Only a process that has seen the newer data can detect it. For a process that st
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from incumbent.errors import IncarnationChanged
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class Position:
+class Position(NamedTuple):
     """How far a server's data has come. It only rises, unless the server lost data."""
 
     incarnation: int

@@ -178,11 +178,13 @@ class HttpClient:
     ) -> HttpResponse:
         """Send one request, once. Raises EngineUnavailable, OutcomeUnknown."""
         deadline_s = asyncio.get_running_loop().time() + timeout
-        try:
-            async with asyncio.timeout_at(deadline_s):
-                connection = await self._pool.take()
-        except TimeoutError as error:
-            raise EngineUnavailable(f"{self.authority} did not accept a connection in time") from error
+        connection = self._pool.take_idle()
+        if connection is None:
+            try:
+                async with asyncio.timeout_at(deadline_s):
+                    connection = await self._connect()
+            except TimeoutError as error:
+                raise EngineUnavailable(f"{self.authority} did not accept a connection in time") from error
         try:
             async with asyncio.timeout_at(deadline_s):
                 await connection.send(method, self.authority, target, headers, body)

@@ -50,13 +50,18 @@ class ConnectionPool(Generic[C]):
 
     async def take(self) -> C:
         """Return an idle connection that is still usable, or a new one. Raises what `connect` raises."""
+        connection = self.take_idle()
+        return await self._connect() if connection is None else connection
+
+    def take_idle(self) -> C | None:
+        """Return an idle connection that is still usable, if there is one."""
         self._close_expired()  # the event loop's timers are late after a suspend
         while self._idle:
             _, connection = self._idle.pop()
             if self._is_usable(connection):
                 return connection
             self._close(connection)
-        return await self._connect()
+        return None
 
     def give_back(self, connection: C) -> None:
         if self.closed or len(self._idle) >= self._idle_max:

@@ -151,7 +151,7 @@ def member_id(lease: LeaseId) -> str:
 
 def lease_of(member: str) -> LeaseId | None:
     """The lease of a member's id; None when another library chose the id."""
-    if len(member) != _DIGITS or not all(c in "0123456789abcdef" for c in member):
+    if len(member) != _DIGITS or not _MEMBER_ID.fullmatch(member):
         return None
     lease = int(member, 16)
     return LeaseId(lease) if lease >> _HASH_BITS == _MARK else None

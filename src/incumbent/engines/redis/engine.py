@@ -175,10 +175,11 @@ class RedisEngine:
             _refuse(said, member)
 
     async def leave(self, member: Member) -> None:
-        await self.remove(member.group, member.id, member.revision)
+        if _is_named(member):
+            await self._run(scripts.REMOVE, member.group, member.revision)
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
-        if revision <= 0 or id != _member(group, revision).id:
+        if not _is_named(Member(group, id, revision)):
             return False
         _, (removed, *_) = await self._run(scripts.REMOVE, group, revision)
         return bool(removed)
@@ -357,8 +358,13 @@ def _cell(version: bytes, value: bytes | None) -> Cell:
     return Cell(value, int(version))
 
 
+def _is_named(member: Member) -> bool:
+    """Whether the member's id fits its revision."""
+    return member.revision > 0 and member.id == f"{member.revision:x}"
+
+
 def _check_id(member: Member, error: type[MemberGone | NotFirst] = MemberGone) -> None:
-    if member.revision <= 0 or member != _member(member.group, member.revision):
+    if not _is_named(member):
         raise error(f"member {member.id} does not belong to this engine")
 
 

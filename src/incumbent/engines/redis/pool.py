@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from incumbent.engines.redis.connection import RedisConnection, translated
 from incumbent.engines.redis.scripts import MARKS_MAX, Script
@@ -28,8 +27,7 @@ Argument: TypeAlias = Word | Callable[[], Word]
 """A function is called at the moment when the script is sent."""
 
 
-@dataclass(frozen=True, slots=True)
-class RedisHeader:
+class RedisHeader(NamedTuple):
     """Identifies the data, and how far it has come. Part of every answer."""
 
     uuid: str
@@ -136,7 +134,11 @@ class RedisPool:
     ) -> tuple[RedisHeader, list[Any]]:
         for _ in range(REDIRECTIONS_MAX):
             link = self._link
-            if link is None or not link.is_open or self.closed:
+            if link is None and not self._connecting.locked():
+                link = self._link = self._idle.take_idle()
+            elif link is not None and (not link.is_open or self.closed):
+                link = None
+            if link is None:
                 link = await self._open_link(failures)
             try:
                 answer = await self._evaluated(link, script, arguments)

@@ -79,8 +79,7 @@ local function now()
     return time[1] .. string.rep('0', 6 - #time[2]) .. time[2]
 end
 local function wake(group) call('PUBLISH', P .. 'wake', group) end
-local function counted(group)
-    moved()
+local function counted(group)  -- after moved()
     local changes = count(P .. 'g:' .. group, 'changes')
     if changes ~= '1' then return changes end
     -- The group may have existed before. The revision is above all of its earlier counts
@@ -89,6 +88,7 @@ local function counted(group)
 end
 local function changed(group)
     wake(group)
+    moved()
     return counted(group)
 end
 local function changes(group) return call('HGET', P .. 'g:' .. group, 'changes') or '-' .. forgotten end
@@ -130,6 +130,7 @@ local function drop(group, entry, living)
     end
     if living or ended then call('HDEL', P .. 'v:' .. group, session) end
     call('ZREM', P .. 'm:' .. group, entry)
+    if not living then moved() end
     counted(group)
     if call('PTTL', P .. 'm:' .. group) == -2 then forget(group) end
 end
@@ -152,7 +153,9 @@ local function current(entry)
 end
 local function left(entry) return call('PTTL', P .. 's:' .. string.sub(entry, 21)) end
 local function beside(group, name)
-    if name then return call('HGET', P .. 'n:' .. group, name) or '0', call('HGET', P .. 'c:' .. group, name) end
+    if not name then return end
+    local version = call('HGET', P .. 'n:' .. group, name)
+    return version or '0', version and call('HGET', P .. 'c:' .. group, name)
 end
 """
 )
@@ -179,12 +182,16 @@ local function join(session, group, value)
     local row, revision = P .. 'g:' .. group, now()
     local time = math.floor(revision / 1000)
     sweep(time)
-    local changes, last = changed(group), call('HGET', row, 'last') or '0'
+    local known = call('HMGET', row, 'last', 'changes')
+    wake(group)
+    moved()
+    -- As in counted(), but stored together with `last`
+    local last, changes = known[1] or '0', known[2] and string.format('%.0f', known[2] + 1) or meta[4]
     if pad(floor) > pad(last) then last = floor end
     if pad(revision) > pad(last) then
-        call('HSET', row, 'last', revision)
+        call('HSET', row, 'last', revision, 'changes', changes)
     else
-        call('HSET', row, 'last', last)
+        call('HSET', row, 'last', last, 'changes', changes)
         call('HINCRBY', row, 'last', 1)
         revision = call('HGET', row, 'last')
     end
@@ -237,7 +244,7 @@ class Script:
         object.__setattr__(self, "digest", sha1(self.text.encode()).hexdigest())  # noqa: S324  - Redis names scripts so
 
     def names(self, prefix: str, arguments: Sequence[object]) -> list[str]:
-        return [f"{prefix}meta", *(f"{prefix}{kind}{arguments[which]}" for kind, which in self.keys)]
+        return [f"{prefix}meta", *[f"{prefix}{kind}{arguments[which]}" for kind, which in self.keys]]
 
 
 def _script(body: str, kinds: str = "", group: int = 0, *, alone: bool = False) -> Script:
@@ -475,6 +482,7 @@ for at = 3, #ARGV, 2 do
     call('HDEL', P .. 'c:' .. group, ARGV[at])
     call('HDEL', P .. 'n:' .. group, ARGV[at])
 end
+moved()
 counted(group)
 forget(group)
 return answer(1)
