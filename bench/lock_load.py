@@ -4,7 +4,8 @@
 session is still open. `groups` is what `list_groups` sees, and `records` is the server's own count of keys, nodes or rows.
 *paced* and *burst*: free locks, a few at a time and then all at once, beside an unrelated leadership.
 
-`--burst 0` measures only storage, which needs no idle machine. `--names 0` measures only the rates.
+`--burst 0` measures only storage, which needs no idle machine. `--names 0` measures only the rates. `--semaphores`
+measures the storage of semaphores with one slot instead of locks.
 
 `--delay-ms` puts a relay before the servers for the last two. It has no effect on `local`, or on a `cluster` client that
 is redirected to the leading voter; `paced` shows whether a cycle really takes longer.
@@ -37,7 +38,7 @@ from tests.servers.every import EVERY
 
 import incumbent
 from incumbent.engines.api import ListingEngine
-from incumbent.recipes import Lock
+from incumbent.recipes import Lock, Semaphore
 
 PACE: Final = 20
 """Paced requests in progress at a time."""
@@ -46,14 +47,17 @@ SETTLE_S: Final = 1.0
 LOOPBACK_PORT: Final = re.compile(r"(?<=127\.0\.0\.1:)\d+")
 
 
-async def cycles(cluster: incumbent.Cluster, prefix: str, numbers: range, at_once: int) -> list[float]:
+async def cycles(
+    cluster: incumbent.Cluster, prefix: str, numbers: range, at_once: int, *, semaphores: bool = False
+) -> list[float]:
     """Lock and release each name. Returns the milliseconds that each took."""
     took_ms = list[float]()
 
     async def work(remaining: Iterator[int]) -> None:
         for number in remaining:
             began_s = time.monotonic()
-            async with Lock(cluster, f"{prefix}-{number}").hold():
+            name = f"{prefix}-{number}"
+            async with Semaphore(cluster, name, 1).hold() if semaphores else Lock(cluster, name).hold():
                 pass
             took_ms.append(1e3 * (time.monotonic() - began_s))
 
@@ -106,7 +110,7 @@ def count_rows(database: Any, tables: str) -> int:
     return sum(database.execute(f"SELECT count(*) FROM {name}").fetchone()[0] for (name,) in names)
 
 
-async def stored(engine: str, url: str, names: int) -> list[dict[str, Any]]:
+async def stored(engine: str, url: str, names: int, *, semaphores: bool) -> list[dict[str, Any]]:
     rows = list[dict[str, Any]]()
     async with incumbent.connect(url, guardian=False) as cluster:
         assert isinstance(cluster.engine, ListingEngine)
@@ -114,12 +118,13 @@ async def stored(engine: str, url: str, names: int) -> list[dict[str, Any]]:
             count_records, engine, url
         )  # so that importing its driver does not look like growth
         for numbers in (range(names // 10), range(names // 10, names)):
-            row = case(f"{engine} after {numbers.stop} names", await cycles(cluster, "name", numbers, PACE))
+            took_ms = await cycles(cluster, "name", numbers, PACE, semaphores=semaphores)
+            row = case(f"{engine} after {numbers.stop} names", took_ms)
             await asyncio.sleep(SETTLE_S)
             gc.collect()
             row["client_blocks"] = sys.getallocatedblocks()
             row["client_mib"] = round(memory_mib(os.getpid()), 1)
-            row["groups"] = sum([len(page) async for page in cluster.engine.list_groups("lock/")])
+            row["groups"] = sum([len(page) async for page in cluster.engine.list_groups()])
             row["records"] = await asyncio.to_thread(count_records, engine, url)
             rows.append(row)
     return rows
@@ -182,6 +187,7 @@ def main() -> None:
     add = arguments.add_argument
     add("--engine", action="append", choices=list(EVERY), help="only this one; may be repeated")
     add("--names", type=int, default=100_000, help="names to lock and release; 0 skips this (100000)")
+    add("--semaphores", action="store_true", help="use semaphores instead of locks for the names")
     add("--burst", type=int, default=10_000, help="simultaneous requests; 0 skips this (10000)")
     add("--paced", type=int, default=0, help="paced requests to compare with (as many as in the burst)")
     add(
@@ -200,7 +206,7 @@ def main() -> None:
             EVERY[engine](Path(directory)) as url,
         ):
             if options.names:
-                rows += asyncio.run(stored(engine, url, options.names))
+                rows += asyncio.run(stored(engine, url, options.names, semaphores=options.semaphores))
             if options.burst:
                 paced = options.paced or options.burst
                 rows += asyncio.run(rates(engine, url, paced, options.burst, options.delay_ms / 1e3))

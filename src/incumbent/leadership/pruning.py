@@ -54,7 +54,7 @@ async def prune(
     """Yield each election's name, and why it was kept or None if it was removed. Safe to repeat after an error."""
 
     async def examine(group: StoredGroup) -> tuple[str, KeptFor | None]:
-        return group.name, await _prune_one(engine, group, options, wall_ms())
+        return group.name, await prune_one(engine, group, options, wall_ms())
 
     async with stored_groups(engine, options.prefix) as pages:
         async for page in pages:
@@ -62,9 +62,8 @@ async def prune(
                 yield result
 
 
-async def _prune_one(
-    engine: Engine, group: StoredGroup, options: PruneOptions, now_ms: int
-) -> KeptFor | None:
+async def prune_one(engine: Engine, group: StoredGroup, options: PruneOptions, now_ms: int) -> KeptFor | None:
+    """Remove one election with the cells that `group` lists. Returns why it was kept, or None."""
     has_data = bool(set(group.cells) - {CONTROL_CELL, HISTORY_CELL})
     if await _has_members(engine, group.name, wait=not options.dry_run):
         return KeptFor.IN_USE

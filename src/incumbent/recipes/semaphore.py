@@ -17,15 +17,17 @@ from typing import Final
 
 from incumbent.durations import Duration
 from incumbent.engines.api import Cell, CellWrite, Roster
-from incumbent.errors import InvalidInput, LeadershipLost, VersionConflict
+from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, VersionConflict
 from incumbent.leadership.campaign.enter_within import enter_within, no_answer, try_enter
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.election import as_lock
 from incumbent.leadership.rules.leader import Sighting
+from incumbent.leadership.rules.lease import NS_PER_S
 from incumbent.leadership.term import Term
 from incumbent.leadership.view.dead_members import all_expire_in, poll_interval
 from incumbent.leadership.watch import GroupWatch
+from incumbent.recipes.idle_semaphores import idle_semaphores
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
@@ -34,6 +36,8 @@ logger = get_logger(__name__)
 SLOTS_MAX: Final = 128
 """The first member of the queue watches one group for each slot."""
 CELL: Final = "slots"
+AGREED_S: Final = 10.0
+"""How long an object relies on the stored number of slots. The record can be removed and written again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +66,8 @@ class Semaphore:
         cluster: The cluster object from `incumbent.connect`.
         name: The semaphore's name.
         slots: The number of slots, from 1 to 128. The first process to use the semaphore fixes this value. To
-            change it, use another name.
+            change it, use another name. The stored value is removed once it is unused and a process has used
+            1,024 other semaphores since.
         holder: The name that other processes see. The default is unique for each start of a process.
         fenced: Pass True if every resource checks fencing tokens. This removes the one-second release delay
             after a holder dies.
@@ -98,7 +103,8 @@ class Semaphore:
             )
             for number in range(slots)
         )
-        self._agreed = False
+        self._idle = idle_semaphores(cluster)
+        self._agreed_until_ns: int | None = None
 
     @asynccontextmanager
     async def hold(self) -> AsyncGenerator[Slot, None]:
@@ -110,6 +116,7 @@ class Semaphore:
             EngineUnavailable: The cluster object was closed during the wait.
         """
         async with AsyncExitStack() as held:
+            held.enter_context(self._idle.using(self._queue.name))
             with self._context.engine_status.waiting(self._queue.name):
                 await self._agree()
                 slot = await self._enter(held)
@@ -135,14 +142,16 @@ class Semaphore:
     async def _hold_at_once(self) -> AsyncGenerator[Slot | None, None]:
         """Take a slot that no waiting process needs. This bypasses the queue, where others may only be passing through."""
         context = self._context
-        async with enter_within(self._spare_slots(), context.ttl, context.lock_turns.patience_s) as numbers:
-            if numbers is None:
-                raise no_answer(context, f"semaphore/{self.name}")
-        for number in numbers:
-            async with self._slots[number].try_campaign(0) as term:
-                if term is not None:
-                    yield Slot(number, term, self._fence(number))
-                    return
+        patience_s = context.lock_turns.patience_s
+        with self._idle.using(self._queue.name):
+            async with enter_within(self._spare_slots(), context.ttl, patience_s) as numbers:
+                if numbers is None:
+                    raise no_answer(context, f"semaphore/{self.name}")
+            for number in numbers:
+                async with self._slots[number].try_campaign(0) as term:
+                    if term is not None:
+                        yield Slot(number, term, self._fence(number))
+                        return
         yield None
 
     @asynccontextmanager
@@ -170,7 +179,8 @@ class Semaphore:
 
     async def _agree(self) -> None:
         """Check that all processes use the same number of slots."""
-        if self._agreed:
+        now_ns = self._context.environment.clock.now_ns
+        if self._agreed_until_ns is not None and now_ns() < self._agreed_until_ns:
             return
         engine, group, mine = self._context.engine, self._queue.name, b"%d" % len(self._slots)
 
@@ -179,10 +189,13 @@ class Semaphore:
             if cell.value is not None:
                 return cell
             try:
-                await engine.write_cells(group, [CellWrite(CELL, mine, cell.version)], None)
+                (cell,) = await engine.write_cells(group, [CellWrite(CELL, mine, cell.version)], None)
             except VersionConflict:
                 logger.info("semaphore %s: the number of slots was recorded before", self.name)
-            return await engine.read_cell(group, CELL)
+                cell = await engine.read_cell(group, CELL)
+            if cell.value is None:
+                raise EngineUnavailable("the number of slots was removed while it was recorded")  # retried
+            return cell
 
         cell = await self._context.ask_in(self._context.lock_turns.claims, ask)
         if cell.value != mine:
@@ -192,7 +205,7 @@ class Semaphore:
                 f"is {len(self._slots)}, and {self.name!r} has {there}",
                 "use that number, or another name",
             )
-        self._agreed = True
+        self._agreed_until_ns = now_ns() + round(AGREED_S * NS_PER_S)
 
     async def _enter(self, held: AsyncExitStack) -> Slot:
         """Wait in the queue, take a slot, and leave the queue in any case."""

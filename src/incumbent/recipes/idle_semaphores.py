@@ -1,0 +1,93 @@
+"""Removes the stored number of slots of the semaphores that a cluster object used longest ago.
+
+A semaphore's record outlives its holders, so that a process with a different number of slots is rejected. Generated
+names would therefore fill the engine. A program with a fixed set of names never reaches the limit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, OrderedDict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import islice
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from incumbent.engines.api import StoredGroup
+from incumbent.errors import IncumbentError
+from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.pruning import SLOTS_CELL, PruneOptions, prune_one
+from incumbent.leadership.support.environment import TRANSIENT
+from incumbent.text import get_logger
+
+logger = get_logger(__name__)
+
+KEPT_MAX: Final = 1024
+"""Unused semaphores whose records stay in the engine."""
+BACKLOG_MAX: Final = 65_536
+"""Names that are remembered. Beyond that, the oldest record is left for `incumbent prune`."""
+BATCH_MAX: Final = 32
+"""Records that are removed at the same time."""
+_OPTIONS: Final = PruneOptions(older_than_s=0, include_data=True)
+
+
+class IdleSemaphores:
+    """Identifies each semaphore by the group of its queue."""
+
+    def __init__(self, context: ClientContext) -> None:
+        self._context = context
+        self._users = Counter[str]()
+        self._idle = OrderedDict[str, None]()  # least recently used first
+        self._removing: asyncio.Task[None] | None = None
+        self._has_warned = False
+
+    @contextmanager
+    def using(self, queue: str) -> Iterator[None]:
+        """Surrounds each wait for a slot, and the time for which it is held."""
+        self._idle.pop(queue, None)
+        self._users[queue] += 1
+        self._start_removing()  # also here, because the last block may have raised
+        try:
+            yield
+        finally:
+            self._users[queue] -= 1
+            if not self._users[queue]:
+                del self._users[queue]
+                self._idle[queue] = None
+                if len(self._idle) > BACKLOG_MAX:
+                    self._idle.popitem(last=False)
+        self._start_removing()
+
+    def _start_removing(self) -> None:
+        is_running = self._removing is not None and not self._removing.done()
+        if len(self._idle) > KEPT_MAX and not is_running and not self._context.closed:
+            self._removing = self._context.tasks.spawn(self._remove_oldest(), "incumbent-prune-semaphores")
+
+    async def _remove_oldest(self) -> None:
+        while (excess := len(self._idle) - KEPT_MAX) > 0:
+            batch = list(islice(self._idle, min(excess, BATCH_MAX)))
+            if not all(await asyncio.gather(*map(self._remove, batch))):
+                return  # the next use of a semaphore tries again
+
+    async def _remove(self, queue: str) -> bool:
+        """Returns False during an outage. A semaphore that another process uses is left to that process."""
+        try:
+            await prune_one(self._context.engine, StoredGroup(queue, (SLOTS_CELL,)), _OPTIONS, now_ms=0)
+        except TRANSIENT as error:
+            logger.info("%s: the unused record was not removed yet: %r", queue, error)
+            return False
+        except IncumbentError as error:
+            if not self._has_warned:
+                self._has_warned = True
+                logger.warning("the records of unused semaphores stay in the engine: %s", error)
+        self._idle.pop(queue, None)
+        return True
+
+
+_of_clusters: Final = WeakKeyDictionary[Cluster, IdleSemaphores]()
+
+
+def idle_semaphores(cluster: Cluster) -> IdleSemaphores:
+    return _of_clusters.get(cluster) or _of_clusters.setdefault(cluster, IdleSemaphores(context_of(cluster)))
