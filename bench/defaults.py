@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 import sys
-import tempfile
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,7 +16,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.engines import GUARDED, RIVALS, killed_ms, resigned_ms
 from bench.report import case, parser, show
-from tests.servers.every import EVERY
+from tests.servers.every import EVERY, on_each
 
 import incumbent
 
@@ -43,13 +43,7 @@ def main() -> None:
     )
     arguments.add_argument("--trials", type=int, default=5, help="samples of each case (5)")
     options = arguments.parse_args()
-    rows = list[dict[str, Any]]()
-    for engine in options.engine or EVERY:
-        with (
-            tempfile.TemporaryDirectory(prefix="incumbent-bench-") as directory,
-            EVERY[engine](Path(directory)) as url,
-        ):
-            rows += measure(engine, url, options.trials)
+    rows = on_each(options.engine, partial(measure, trials=options.trials))
     show("defaults", rows, as_json=options.json)
 
 

@@ -12,17 +12,17 @@ import random
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.report import case, parser, show
-from tests.servers.every import EVERY
+from tests.servers.every import EVERY, on_each
 
 ROOT: Final = Path(__file__).parents[1]
 TTL_S: Final = 3.0
@@ -37,7 +37,7 @@ ROUNDS: Final = 15
 WARM_S: Final = 1.0
 WARM_TRIALS: Final = 2
 """Not counted."""
-ALONE, GUARDED = "alone", "guarded"
+ALONE, GUARDED, CALLS = "alone", "guarded", "engine calls"
 RIVALS: Final = {
     "local": (),
     "cluster": (),
@@ -154,7 +154,7 @@ def turns_ms(recipes: Sequence[str], url: str) -> dict[str, list[float]]:
 
 def measure(engine: str, url: str, trials: int, *, cycles_only: bool = False) -> list[dict[str, Any]]:
     rivals = RIVALS[engine]
-    recipes = [ALONE, *(rivals[:1] if cycles_only else rivals)]
+    recipes = [ALONE, *((CALLS, *rivals[:1]) if cycles_only else rivals)]
     if engine == "zookeeper" and not cycles_only:
         recipes.append("one quorum write")
     # Turns first: a server on a virtual machine has compiled by then what the one resignation in a second would wait for.
@@ -170,7 +170,7 @@ def measure(engine: str, url: str, trials: int, *, cycles_only: bool = False) ->
             row["per_s"] = round(1e3 / row["p50_ms"], 1)
         if what == "killed":
             row["ttl_ms"] = 1e3 * TTL_S
-        if rivals and recipe in (ALONE, GUARDED):
+        if rivals and recipe in (ALONE, GUARDED, CALLS):
             row["ours_to_rival_p50"] = round(row["p50_ms"] / rows[what, rivals[0]]["p50_ms"], 3)
     return list(rows.values())
 
@@ -184,16 +184,12 @@ def main() -> None:
         "--trials", type=int, default=5, help="kills for each case; four times as many resignations (5)"
     )
     arguments.add_argument(
-        "--cycles-only", action="store_true", help="measure only the uncontended acquire/release cycle"
+        "--cycles-only",
+        action="store_true",
+        help="measure only the uncontended acquire/release cycle, and its engine calls alone",
     )
     options = arguments.parse_args()
-    rows = list[dict[str, Any]]()
-    for engine in options.engine or EVERY:
-        with (
-            tempfile.TemporaryDirectory(prefix="incumbent-bench-") as directory,
-            EVERY[engine](Path(directory)) as url,
-        ):
-            rows += measure(engine, url, options.trials, cycles_only=options.cycles_only)
+    rows = on_each(options.engine, partial(measure, trials=options.trials, cycles_only=options.cycles_only))
     show("engines", rows, as_json=options.json)
 
 

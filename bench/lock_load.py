@@ -20,7 +20,6 @@ import os
 import re
 import sqlite3
 import sys
-import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
@@ -34,7 +33,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.nodes import memory_mib
 from bench.report import case, parser, show
-from tests.servers.every import EVERY
+from tests.servers.every import EVERY, on_each
 
 import incumbent
 from incumbent.engines.api import ListingEngine
@@ -199,18 +198,17 @@ def main() -> None:
     options = arguments.parse_args()
     if 0 < options.names < 10 or not (options.names or options.burst):
         arguments.error("give at least 10 names, or a burst")
-    rows = list[dict[str, Any]]()
-    for engine in options.engine or EVERY:
-        with (
-            tempfile.TemporaryDirectory(prefix="incumbent-bench-") as directory,
-            EVERY[engine](Path(directory)) as url,
-        ):
-            if options.names:
-                rows += asyncio.run(stored(engine, url, options.names, semaphores=options.semaphores))
-            if options.burst:
-                paced = options.paced or options.burst
-                rows += asyncio.run(rates(engine, url, paced, options.burst, options.delay_ms / 1e3))
-    show("lock_load", rows, as_json=options.json)
+
+    def measure(engine: str, url: str) -> list[dict[str, Any]]:
+        rows = list[dict[str, Any]]()
+        if options.names:
+            rows += asyncio.run(stored(engine, url, options.names, semaphores=options.semaphores))
+        if options.burst:
+            paced = options.paced or options.burst
+            rows += asyncio.run(rates(engine, url, paced, options.burst, options.delay_ms / 1e3))
+        return rows
+
+    show("lock_load", on_each(options.engine, measure), as_json=options.json)
 
 
 if __name__ == "__main__":

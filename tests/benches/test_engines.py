@@ -37,9 +37,10 @@ def test_the_cycle_can_be_measured_alone(tmp_path: Path, monkeypatch: pytest.Mon
     for name, value in {"WARM_S": 0.05, "ROUND_S": 0.05, "ROUNDS": 3}.items():
         monkeypatch.setattr(engines, name, value)
     with EVERY["redis"](tmp_path) as url:
-        ours, baseline = engines.measure("redis", url, 1, cycles_only=True)
+        ours, calls, baseline = engines.measure("redis", url, 1, cycles_only=True)
     assert (ours["name"], baseline["name"]) == ("redis turns: alone", "redis turns: redis-py Lock")
-    assert ours["n"] == baseline["n"] == 3
+    assert calls["name"] == "redis turns: engine calls"
+    assert ours["n"] == calls["n"] == baseline["n"] == 3
     assert ours["ours_to_rival_p50"] == round(ours["p50_ms"] / baseline["p50_ms"], 3)
 
 

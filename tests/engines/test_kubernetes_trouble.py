@@ -124,6 +124,7 @@ async def test_a_retry_after_beyond_the_deadline_is_not_waited_for(lab: Kubernet
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_storm_of_conflicts_loses_nothing(lab: KubernetesLab) -> None:
     """P49, P18: conflicts mean to read again, for the leader's renewals too."""
     engine, other = await lab.engine(), await lab.engine()

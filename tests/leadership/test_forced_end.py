@@ -457,6 +457,7 @@ STUCK = """
         ("kill", "C code", -signal.SIGKILL),
     ],
 )
+@pytest.mark.timing
 def test_what_force_reaches(tmp_path: Path, on_stuck: str, what: str, code: int | None) -> None:
     """P20, P27: a body that blocks the event loop, one in a thread, and C code that holds the interpreter's lock. The
     last is ended only by another process; the other ways act when the lock is released, long after the lease."""

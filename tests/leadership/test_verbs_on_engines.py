@@ -157,6 +157,7 @@ async def test_drained_evicted_and_anointed(team: Team) -> None:
     assert seen == sorted(seen)
 
 
+@pytest.mark.timing
 async def test_the_next_leader_keeps_its_distance_after_an_unclean_end_only(
     team: Team,
 ) -> None:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+import tempfile
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from bench.nodes import CLUSTER, Nodes
 
@@ -74,3 +75,15 @@ EVERY: Final[Mapping[str, Callable[[Path], AbstractContextManager[str]]]] = {
     "kubernetes": _kubernetes,
 }
 """By scheme. etcd, ZooKeeper and the own cluster run three servers as they come; the directory is theirs."""
+
+
+def on_each(engines: Sequence[str] | None, measure: Callable[[str, str], list[Any]]) -> list[Any]:
+    """Start the servers of each engine in turn, call `measure` with its scheme and URL, and join the results."""
+    rows = list[Any]()
+    for engine in engines or EVERY:
+        with (
+            tempfile.TemporaryDirectory(prefix="incumbent-bench-") as directory,
+            EVERY[engine](Path(directory)) as url,
+        ):
+            rows += measure(engine, url)
+    return rows

@@ -40,6 +40,7 @@ SETTINGS: Final = {
     "timezone": "GMT",
     "log_timezone": "GMT",
     "shared_buffers": "16MB",
+    "dynamic_shared_memory_type": "mmap",  # a killed server would leave its segments in /dev/shm
     "max_connections": "100",
     "wal_keep_size": "64MB",
     "max_wal_size": "128MB",
