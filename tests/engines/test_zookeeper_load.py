@@ -261,11 +261,20 @@ async def test_a_conditional_write_fails_if_the_cell_was_pruned_and_rewritten_si
     assert (await engine.read_cell("g", "c")).value == b"new"
 
 
-async def test_conditional_writes_leave_no_nodes_behind(engine: ZooKeeperEngine, client: KazooClient) -> None:
+async def test_conditional_writes_leave_no_nodes_behind(
+    engine: ZooKeeperEngine, client: KazooClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def cancel(*_: Any) -> bool:
+        raise asyncio.CancelledError
+
     (first,) = await engine.write_cells("g", [CellWrite("c", b"1", 0)], None)
-    await engine.write_cells("g", [CellWrite("c", b"2", first.version)], None)
+    (second,) = await engine.write_cells("g", [CellWrite("c", b"2", first.version)], None)
     with pytest.raises(VersionConflict):
         await engine.write_cells("g", [CellWrite("c", b"3", first.version)], None)
+    monkeypatch.setattr(ZooKeeperCellStep, "_put_apart", cancel)
+    with pytest.raises(asyncio.CancelledError):
+        await engine.write_cells("g", [CellWrite("c", b"4", second.version)], None)
+    assert await engine.read_cell("g", "c") == second  # the server handles this after the clean-up
     cell = engine.store.paths.cell("g", "c")
     client.sync(cell)
     assert client.get_children(cell) == []

@@ -90,6 +90,7 @@ async def test_who_leads_can_go_when_a_quota_is_used_up(strict: ZooKeeperService
         sessions = [await engine.open_session(TTL_S, secrets.token_hex(16)) for _ in range(3)]
         first, second = [await engine.join(session, "e", "r", b"value") for session in sessions[:2]]
         assert isinstance(await engine.claim(second), Waiting)
+        (old,) = await engine.write_cells("e", [CellWrite("old", b"1", 0)], None)
         client = KazooClient(strict.server.hosts, auth_data=[("digest", LOGIN)])
         client.start()
         quota = "/zookeeper/quota/quota"
@@ -106,6 +107,7 @@ async def test_who_leads_can_go_when_a_quota_is_used_up(strict: ZooKeeperService
             await engine.write_cells("e", [CellWrite("c", b"new", None)], None)
         with pytest.raises(Overloaded, match="quota"):
             await engine.open_session(TTL_S, secrets.token_hex(16))
+        await engine.write_cells("e", [CellWrite("old", b"2", old.version)], None)  # it needs no more space
         assert await members_of(engine, "e") == 2
         for session in sessions:
             await engine.renew(session)

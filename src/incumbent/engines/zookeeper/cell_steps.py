@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from incumbent.engines.api import Cell, CellWrite, Claimed
@@ -23,7 +24,15 @@ from incumbent.engines.zookeeper.store import (
     get,
     unexpected,
 )
-from incumbent.errors import EngineUnavailable, IncumbentError, NotFirst, OutcomeUnknown, VersionConflict
+from incumbent.errors import (
+    EngineUnavailable,
+    IncumbentError,
+    NotAllowed,
+    NotFirst,
+    OutcomeUnknown,
+    Overloaded,
+    VersionConflict,
+)
 
 GUARDS: Final = 2
 """Checks in front of a guarded transaction: of the member and of the incarnation."""
@@ -60,31 +69,33 @@ class ZooKeeperCellStep:
     writes: Sequence[CellWrite]
     claimed: Claimed | None
     writer: bytes  # random, this step's own
+    _pins: list[str] = field(default_factory=list, init=False)
 
     async def do(self) -> tuple[Cell, ...]:
         """Write the cells, at most once. Raises NotFirst, VersionConflict, EngineUnavailable, OutcomeUnknown."""
         deadline_s = self.store.deadline_s()
         try:
             return await self._until_decided(deadline_s)
-        except (VersionConflict, EngineUnavailable, OutcomeUnknown):
-            await self._delete_quietly(self._pins, deadline_s)
+        except (Exception, asyncio.CancelledError):
+            for path in self._pins:
+                self.store.kazoo.send(commit(("delete", path)))
             raise
 
-    @property
-    def _pins(self) -> list[str]:
-        """Empty nodes below the cells whose versions are compared, which the transaction deletes.
+    async def _pin(self, deadline_s: float) -> None:
+        """Create an empty node below each cell whose version is compared. The transaction deletes them.
 
         ZooKeeper compares a node's counter, and that starts again when a cell is pruned and rewritten. Pruning also deletes
         the pin, so the transaction then fails. A guarded write needs none, because a group with a member is not pruned.
         """
         compared = [write for write in self.writes if write.expected_version and self.claimed is None]
-        return [f"{self._path(write)}/{self.writer.hex()}.pin" for write in compared]
-
-    async def _pin(self, deadline_s: float) -> None:
-        for path in self._pins:
-            (result,) = await self._write_or_unavailable(_creation(path, b"", ephemeral=True), deadline_s)
-            if isinstance(result, Exception) and not isinstance(result, NodeExists | NoNode):
-                raise unexpected(result)
+        self._pins[:] = [f"{self._path(write)}/{self.writer.hex()}.pin" for write in compared]
+        for path in tuple(self._pins):
+            try:
+                (result,) = await self._write_or_unavailable(_creation(path, b"", ephemeral=True), deadline_s)
+                if isinstance(result, Exception) and not isinstance(result, NodeExists | NoNode):
+                    raise unexpected(result)
+            except (Overloaded, NotAllowed):  # operators must still be able to act when a quota is used up
+                self._pins.remove(path)
 
     async def _until_decided(self, deadline_s: float) -> tuple[Cell, ...]:
         # The first read may come from a server that lags behind. The transaction compares again, so that is enough to succeed. Before
@@ -215,15 +226,11 @@ class ZooKeeperCellStep:
 
     async def _take_back(self, deadline_s: float) -> None:
         """Delete the large values of a transaction that was refused. The next writer deletes what is left."""
-        large = [write for write in self.writes if cells.lies_apart(write.value)]
-        await self._delete_quietly(
-            [f"{self._path(write)}/{self.writer.hex()}" for write in large], deadline_s
-        )
-
-    async def _delete_quietly(self, paths: list[str], deadline_s: float) -> None:
-        for path in paths:
-            with contextlib.suppress(IncumbentError):
-                await self.store.write(commit(("delete", path)), deadline_s=deadline_s)
+        for write in self.writes:
+            if cells.lies_apart(write.value):
+                with contextlib.suppress(IncumbentError):
+                    path = f"{self._path(write)}/{self.writer.hex()}"
+                    await self.store.write(commit(("delete", path)), deadline_s=deadline_s)
 
     async def _write_or_unavailable(self, op: Op, deadline_s: float) -> list[Any]:
         """Send a request that is harmless when done twice."""

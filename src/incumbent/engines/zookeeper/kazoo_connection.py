@@ -169,6 +169,11 @@ class KazooConnection:
             raise OutcomeUnknown(f"ZooKeeper was lost before the answer: {lost!r}") from lost
         raise EngineUnavailable(f"ZooKeeper was lost before the answer: {lost!r}") from lost
 
+    def send(self, start: Start) -> None:
+        """Send a request without waiting for its answer. Does nothing unless connected."""
+        if self._up.is_set() and not self._closed and self._in_flight < REQUESTS_MAX:
+            self._begin(start)
+
     def _begin(self, start: Start) -> asyncio.Future[Any]:
         """The future's result is the answer or kazoo's exception. Awaiting it never raises."""
         future: asyncio.Future[Any] = self._loop.create_future()
