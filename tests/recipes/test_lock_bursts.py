@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from incumbent.errors import EngineUnavailable
+from incumbent.errors import EngineUnavailable, NotAllowed
 from incumbent.leadership.connect import context_of
 from incumbent.leadership.support.turns import (
     ADMISSION_SHARE,
@@ -112,10 +112,46 @@ def test_requests_at_the_back_of_a_burst_have_no_candidate_yet():
         async with lab.connect(Distant(lab, 2).engine) as cluster:
             campaigns = [Lock(cluster, str(n)).hold() for n in range(100)]
             burst = start(campaigns)
-            await asyncio.sleep(0.01)  # the session is still being opened
-            built = sum(campaign._queued_candidate is not None for campaign in campaigns)
-            assert built == ADMISSION_SHARE * IN_FLIGHT_START
+            for wait_s, expected in ((0.01, 0), (0.06, (1 + ADMISSION_SHARE) * IN_FLIGHT_START)):
+                await asyncio.sleep(wait_s)  # opening the session takes 50 ms
+                assert sum(campaign._queued_candidate is not None for campaign in campaigns) == expected
             assert all(await asyncio.gather(*burst))
+
+    simulate(story, seed=1)
+
+
+def test_a_session_that_cannot_be_opened_does_not_block_locks_on_another():
+    async def story(sim):
+        lab = Lab(sim)
+        engine = lab.engine()
+        async with lab.connect(engine) as cluster:
+            await enter(Lock(cluster, "first").hold())
+            cut(engine, "open_session")
+            burst = start(Lock(cluster, str(n), fenced=True).hold() for n in range(50))
+            await asyncio.sleep(1)
+            assert await enter(Lock(cluster, "free").try_hold(0))
+            mend(engine)
+            assert all(await asyncio.gather(*burst))
+
+    simulate(story, seed=1)
+
+
+def test_a_burst_with_a_wrong_password_logs_in_once():
+    async def story(sim):
+        lab, requests = Lab(sim), []
+
+        async def reject(method):
+            requests.append(method)
+            await asyncio.sleep(1)
+            raise NotAllowed("wrong password")
+
+        engine = lab.engine()
+        engine.on_request = reject
+        async with lab.connect(engine) as cluster:
+            burst = start(Lock(cluster, str(n)).try_hold(0) for n in range(100))
+            errors = await asyncio.gather(*burst, return_exceptions=True)
+        assert {type(error) for error in errors} == {NotAllowed}
+        assert requests == ["open_session"]
 
     simulate(story, seed=1)
 

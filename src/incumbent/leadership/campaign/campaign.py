@@ -351,9 +351,13 @@ class Campaign:
         if self._probe is not None:
             await self._until_healthy(self._probe)
         # A burst waits here, before it builds its candidates: the garbage collector's work grows with them.
+        # The session comes first, so that one that cannot be opened delays no campaign on another.
+        opening = self._context.sessions.opening(self._release_delay)
+        if not opening.done():
+            await asyncio.wait([opening])
         with await self.turns.admissions.turn() as admission:
             self._queued_candidate = queued = self._new_candidate(admission)
-            won = await queued.win()
+            won = await queued.win(opening)
         # The claim and the lease were checked just now. No await from here on: during one, the lease could expire, and a second
         # process could lead.
         now_ns = won.checked_ns  # by a second reading of the clock, the claim could already be too old

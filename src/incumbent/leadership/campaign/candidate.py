@@ -159,21 +159,22 @@ class QueuedCandidate:
             return False
         return self._context.environment.clock.now_ns() < self.keepalive.lease.deadline_ns
 
-    async def win(self) -> WonElection:
+    async def win(self, opened: asyncio.Task[SessionKeepalive]) -> WonElection:
         """Wait in the queue until elected. If the session or the member is lost, begin a new attempt (P1).
 
-        The caller must begin the term without another await.
+        `opened` is done, and has the first attempt's session or error. The caller must begin the term without another await.
         """
         with self._refusals, self._resets:
-            return await self._attempt_until_won()
+            return await self._attempt_until_won(opened)
 
-    async def _attempt_until_won(self) -> WonElection:
+    async def _attempt_until_won(self, opened: asyncio.Task[SessionKeepalive] | None) -> WonElection:
         backoff = Backoff(self._context.environment.rng)
         room_made_ns: int | None = None
         while True:
-            pauses = backoff
+            pauses, first, opened = backoff, opened, None
             try:
-                self.keepalive = await self._context.sessions.live(self._release_delay)
+                sessions = self._context.sessions
+                self.keepalive = await sessions.live(self._release_delay) if first is None else first.result()
                 return await self._attempt(self.keepalive)
             except SessionGone as gone:
                 self._end_session(Reason.SESSION_GONE, gone)

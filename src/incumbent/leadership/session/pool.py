@@ -58,12 +58,16 @@ class SessionPool:
 
         Raises Unsupported if the engine cannot keep such a session, and InvalidInput if it refuses the TTL.
         """
+        # Shielded: several campaigns may wait for this session, and one that is cancelled must not stop the others.
+        return await asyncio.shield(self.opening(release_delay))
+
+    def opening(self, release_delay: float) -> asyncio.Task[SessionKeepalive]:
+        """The task whose result `live` returns. It is shared, so do not cancel it."""
         opening = self._openings.get(release_delay)
         if opening is None or (opening.done() and not _is_live(opening)):
             opening = self._tasks.spawn(self._open(release_delay, opening), "incumbent-open-session")
             self._openings[release_delay] = opening
-        # Shielded: several campaigns may wait for this session, and one that is cancelled must not stop the others.
-        return opening.result() if opening.done() else await asyncio.shield(opening)
+        return opening
 
     async def _open(
         self, release_delay: float, former: asyncio.Task[SessionKeepalive] | None
