@@ -92,13 +92,40 @@ async def test_the_record_stays_while_any_process_holds_a_slot(memory):
         assert "theirs" not in await recorded(other)
 
 
-async def test_an_old_object_notices_that_its_name_now_has_another_number(memory, monkeypatch):
-    monkeypatch.setattr(semaphore_module, "AGREED_S", 0)
+async def test_an_object_restores_the_record_that_its_own_process_removed(memory):
     async with incumbent.connect(engine=memory.client(), ttl=60) as cluster:
         old = Semaphore(cluster, "x", 2)
         async with old.hold():
             pass
         await use(cluster, 1, 2, 3)
+        assert "x" not in await recorded(cluster)
+        async with old.hold():
+            assert "x" in await recorded(cluster)
+
+
+async def test_a_removal_that_meets_a_change_is_repeated(memory, monkeypatch):
+    async with incumbent.connect(engine=memory.client(), ttl=60) as cluster:
+        real = cluster.engine.prune_group
+
+        async def changed_once(*_):
+            monkeypatch.setattr(cluster.engine, "prune_group", real)
+            return False
+
+        monkeypatch.setattr(cluster.engine, "prune_group", changed_once)
+        await use(cluster, *range(4))
+        assert await recorded(cluster) == {"1", "2", "3"}
+
+
+async def test_an_old_object_notices_that_its_name_now_has_another_number(memory, monkeypatch):
+    monkeypatch.setattr(semaphore_module, "AGREED_S", 0)
+    async with (
+        incumbent.connect(engine=memory.client(), ttl=60) as cluster,
+        incumbent.connect(engine=memory.client(), ttl=60) as other,
+    ):
+        old = Semaphore(other, "x", 2)
+        async with old.hold():
+            pass
+        await use(cluster, "x", 1, 2, 3)
         assert "x" not in await recorded(cluster)
         await use(cluster, "x", slots=5)
         with pytest.raises(InvalidInput, match="has 5"):

@@ -1,7 +1,7 @@
 """Removes the stored number of slots of the semaphores that a cluster object used longest ago.
 
 A semaphore's record outlives its holders, so that a process with a different number of slots is rejected. Generated
-names would therefore fill the engine. A program with a fixed set of names never reaches the limit.
+names would therefore fill the engine. A program with few names never reaches the limit.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.pruning import SLOTS_CELL, PruneOptions, prune_one
 from incumbent.leadership.support.environment import TRANSIENT
+from incumbent.system.fork import OwningProcess
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -30,6 +31,8 @@ BACKLOG_MAX: Final = 65_536
 """Names that are remembered. Beyond that, the oldest record is left for `incumbent prune`."""
 BATCH_MAX: Final = 32
 """Records that are removed at the same time."""
+ATTEMPTS_MAX: Final = 2
+"""A semaphore also looks used if the engine's own clean-up changes it during the attempt."""
 _OPTIONS: Final = PruneOptions(older_than_s=0, include_data=True)
 
 
@@ -42,6 +45,11 @@ class IdleSemaphores:
         self._idle = OrderedDict[str, None]()  # least recently used first
         self._removing: asyncio.Task[None] | None = None
         self._has_warned = False
+        self._owner = OwningProcess()
+
+    def has_kept(self, queue: str) -> bool:
+        """Whether the semaphore was used before, and this object has not removed its record since."""
+        return queue in self._users or queue in self._idle
 
     @contextmanager
     def using(self, queue: str) -> Iterator[None]:
@@ -62,7 +70,8 @@ class IdleSemaphores:
 
     def _start_removing(self) -> None:
         is_running = self._removing is not None and not self._removing.done()
-        if len(self._idle) > KEPT_MAX and not is_running and not self._context.closed:
+        is_usable = self._owner.is_current and not self._context.closed
+        if len(self._idle) > KEPT_MAX and is_usable and not is_running:
             self._removing = self._context.tasks.spawn(self._remove_oldest(), "incumbent-prune-semaphores")
 
     async def _remove_oldest(self) -> None:
@@ -73,8 +82,11 @@ class IdleSemaphores:
 
     async def _remove(self, queue: str) -> bool:
         """Returns False during an outage. A semaphore that another process uses is left to that process."""
+        group = StoredGroup(queue, (SLOTS_CELL,))
         try:
-            await prune_one(self._context.engine, StoredGroup(queue, (SLOTS_CELL,)), _OPTIONS, now_ms=0)
+            for _ in range(ATTEMPTS_MAX):
+                if await prune_one(self._context.engine, group, _OPTIONS, now_ms=0) is None:
+                    break
         except TRANSIENT as error:
             logger.info("%s: the unused record was not removed yet: %r", queue, error)
             return False

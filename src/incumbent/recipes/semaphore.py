@@ -11,7 +11,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    AsyncExitStack,
+    asynccontextmanager,
+)
 from dataclasses import dataclass
 from typing import Final
 
@@ -116,7 +121,7 @@ class Semaphore:
             EngineUnavailable: The cluster object was closed during the wait.
         """
         async with AsyncExitStack() as held:
-            held.enter_context(self._idle.using(self._queue.name))
+            held.enter_context(self._using())
             with self._context.engine_status.waiting(self._queue.name):
                 await self._agree()
                 slot = await self._enter(held)
@@ -143,7 +148,7 @@ class Semaphore:
         """Take a slot that no waiting process needs. This bypasses the queue, where others may only be passing through."""
         context = self._context
         patience_s = context.lock_turns.patience_s
-        with self._idle.using(self._queue.name):
+        with self._using():
             async with enter_within(self._spare_slots(), context.ttl, patience_s) as numbers:
                 if numbers is None:
                     raise no_answer(context, f"semaphore/{self.name}")
@@ -173,6 +178,11 @@ class Semaphore:
             if roster.members and all_expire_in(roster.members) is not None
         ]
         yield [*free, *dying][waiting:]
+
+    def _using(self) -> AbstractContextManager[None]:
+        if not self._idle.has_kept(self._queue.name):
+            self._agreed_until_ns = None
+        return self._idle.using(self._queue.name)
 
     def _fence(self, number: int) -> str:
         return f"{self.name}#{number}"
