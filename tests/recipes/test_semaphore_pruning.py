@@ -92,6 +92,28 @@ async def test_the_record_stays_while_any_process_holds_a_slot(memory):
         assert "theirs" not in await recorded(other)
 
 
+async def test_prune_reports_what_it_may_not_remove_and_removes_the_rest(memory, monkeypatch):
+    async def only_b(group, cells):
+        if "/b/" not in group:
+            raise NotAllowed("grant DELETE")
+        return await real(group, cells)
+
+    async def run():
+        async for name, _ in prune(
+            cluster.engine, PruneOptions(include_data=True, older_than_s=0), lambda: 0
+        ):
+            removed.append(name)
+
+    async with incumbent.connect(engine=memory.client(), ttl=60) as cluster:
+        await use(cluster, *"abc")
+        real, removed = cluster.engine.prune_group, []
+        monkeypatch.setattr(cluster.engine, "prune_group", only_b)
+        with pytest.raises(NotAllowed, match=r"2 unused elections were not removed.*grant DELETE"):
+            await run()
+        assert removed == ["semaphore/b/queue"]
+        assert await recorded(cluster) == {"a", "c"}
+
+
 async def test_an_object_restores_the_record_that_its_own_process_removed(memory):
     async with incumbent.connect(engine=memory.client(), ttl=60) as cluster:
         old = Semaphore(cluster, "x", 2)

@@ -14,7 +14,7 @@ from enum import StrEnum
 from typing import Final
 
 from incumbent.engines.api import Cell, Engine, StoredGroup
-from incumbent.errors import EngineError
+from incumbent.errors import EngineError, NotAllowed
 from incumbent.leadership.listing import answered, as_listing, for_each_group, stored_groups
 from incumbent.leadership.rules import control as controls
 from incumbent.leadership.rules import history as histories
@@ -28,6 +28,10 @@ SLOTS_CELL: Final = "slots"
 """In a semaphore's queue: its number of slots. See `recipes/semaphore.py`."""
 SLOTS_DIGITS_MAX: Final = 3
 _ABSENT = Cell(None, 0)
+
+
+class _RemovalDenied(NotAllowed):
+    """Unlike an election that cannot be read, this one is reported."""
 
 
 class KeptFor(StrEnum):
@@ -51,15 +55,26 @@ class PruneOptions:
 async def prune(
     engine: Engine, options: PruneOptions, wall_ms: Callable[[], int]
 ) -> AsyncGenerator[tuple[str, KeptFor | None], None]:
-    """Yield each election's name, and why it was kept or None if it was removed. Safe to repeat after an error."""
+    """Yield each election's name, and why it was kept or None if it was removed. Safe to repeat after an error.
+
+    Raises NotAllowed at the end if the credentials may read an unused election but not remove it.
+    """
+    denied_count, denial = 0, ""
 
     async def examine(group: StoredGroup) -> tuple[str, KeptFor | None]:
-        return group.name, await prune_one(engine, group, options, wall_ms())
+        nonlocal denied_count, denial
+        try:
+            return group.name, await prune_one(engine, group, options, wall_ms())
+        except _RemovalDenied as error:
+            denied_count, denial = denied_count + 1, denial or f"{group.name}: {error}"
+            raise
 
     async with stored_groups(engine, options.prefix) as pages:
         async for page in pages:
             for result in await for_each_group(page, examine):
                 yield result
+    if denied_count:
+        raise NotAllowed(f"{denied_count} unused elections were not removed; {denial}")
 
 
 async def prune_one(engine: Engine, group: StoredGroup, options: PruneOptions, now_ms: int) -> KeptFor | None:
@@ -85,8 +100,11 @@ async def prune_one(engine: Engine, group: StoredGroup, options: PruneOptions, n
         if used_ms is None or used_ms > now_ms - options.older_than_s * 1000:
             return KeptFor.RECENT
     versions = {name: cell.version for name, cell in cells.items()}
-    if options.dry_run or await answered(as_listing(engine).prune_group(group.name, versions)):
-        return None
+    try:
+        if options.dry_run or await answered(as_listing(engine).prune_group(group.name, versions)):
+            return None
+    except NotAllowed as error:
+        raise _RemovalDenied(str(error)) from error
     return KeptFor.IN_USE
 
 

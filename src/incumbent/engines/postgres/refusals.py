@@ -43,7 +43,7 @@ def translated(error: psycopg.Error) -> IncumbentError:
         case "3D000":
             return _no_database(words)
         case "42501":
-            return NotAllowed(f"{words}; grant the role what the engine's page lists under “Rights”")
+            return NotAllowed(f"{words}; grant the role what the engine's page lists under “Permissions”")
         case "23502":  # between two statements of a function, the group was created and deleted again
             return EngineUnavailable(f"the group was deleted during the call: {words}")
         case "23514":
