@@ -199,6 +199,42 @@ def test_a_timeout_of_zero_outlasts_a_burst(make):
     simulate(story, seed=1)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("timeout", [0, 600])
+def test_the_first_semaphores_of_a_burst_do_not_wait_for_the_last(timeout):
+    async def story(sim):
+        lab = Lab(sim)
+        async with lab.connect(Distant(lab, 4).engine) as cluster:
+            began = lab.now_s
+            burst = start(Semaphore(cluster, str(n), 1).try_hold(timeout) for n in range(300))
+            assert await burst[0]
+            first_s = lab.now_s - began
+            assert all(await asyncio.gather(*burst))
+            assert first_s < (lab.now_s - began) / 5
+
+    simulate(story, seed=1)
+
+
+def test_a_password_that_is_rejected_during_a_burst_is_logged_once(caplog):
+    async def story(sim):
+        async def reject(method):
+            if method != "renew":
+                raise NotAllowed("wrong password")
+
+        lab = Lab(sim)
+        engine = lab.engine()
+        async with lab.connect(engine) as cluster, Lock(cluster, "held").hold():
+            engine.on_request = reject
+            burst = start(Lock(cluster, str(n)).hold() for n in range(20))
+            errors = await asyncio.gather(*burst, return_exceptions=True)
+            assert {type(error) for error in errors} == {NotAllowed}
+            await asyncio.sleep(0.01)
+            mend(engine)
+
+    simulate(story, seed=1)
+    assert sum("may still be in the queue" in message for message in caplog.messages) == 1
+
+
 def test_a_request_that_gives_up_before_its_turn_sends_nothing():
     async def story(sim):
         lab = Lab(sim)

@@ -62,9 +62,9 @@ class ClientContext:
         """Make an engine call until it is answered; see `until_answered`. Pass the turn that the call occupies."""
         return until_answered(act, self.environment.rng, self.engine_status, turn, self._call_timeouts)
 
-    async def ask_in(self, lane: Lane, act: Callable[[], Awaitable[T]]) -> T:
+    async def ask_in(self, lane: Lane, act: Callable[[], Awaitable[T]], *, continues: bool = False) -> T:
         """Like `ask`, after waiting for a turn in `lane`."""
-        with await lane.turn() as turn:
+        with await lane.turn(continues=continues) as turn:
             return await self.ask(act, turn)
 
     async def read_election(self, election: str, *, history: bool = False) -> ElectionState:

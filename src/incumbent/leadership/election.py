@@ -65,6 +65,7 @@ class Election:
         self._listener = listener
         self._supervision = supervision
         self._is_lock = False
+        self._continues = False
         self._history = True
         healthy = supervision.healthy
         self._probe = (
@@ -107,6 +108,7 @@ class Election:
             supervision=self._supervision,
             probe=self._probe,
             is_lock=self._is_lock,
+            continues=self._continues,
             history=self._history,
         )
 
@@ -287,7 +289,11 @@ class Election:
         return f"<Election {self.name!r}, candidate {self.candidate!r}>"
 
 
-def as_lock(election: Election, *, history: bool) -> Election:
-    """For recipes: mark an election as one of the many short-lived ones that an application generates."""
+def as_lock(election: Election, *, history: bool, continues: bool = False) -> Election:
+    """For recipes: mark an election as one of the many short-lived ones that an application generates.
+
+    `continues`: its campaigns are a later step of a request; see `Lane.turn`.
+    """
+    election._continues = continues  # noqa: SLF001
     election._is_lock, election._history = True, history  # noqa: SLF001  - not part of the public API
     return election

@@ -105,6 +105,7 @@ class Semaphore:
             as_lock(
                 cluster.election(f"semaphore/{name}/{number}", candidate=holder, fenced=fenced),
                 history=history,
+                continues=True,
             )
             for number in range(slots)
         )
@@ -168,8 +169,8 @@ class Semaphore:
         for election in (self._queue, *self._slots):
             await context.queue_lock(election.name).is_busy()  # let our own former members leave first
         lane = context.lock_turns.claims
-        queue = await context.ask_in(lane, lambda: context.engine.roster(self._queue.name))
-        rosters = await context.ask_in(lane, self._look)
+        queue = await context.ask_in(lane, lambda: context.engine.roster(self._queue.name), continues=True)
+        rosters = await context.ask_in(lane, self._look, continues=True)
         waiting = sum(member.expires_in is None for member in queue.members)
         free = [number for number, roster in enumerate(rosters) if not roster.members]
         dying = [
@@ -250,7 +251,7 @@ class Semaphore:
         context = self._context
         backoff = Backoff(context.environment.rng)
         while True:
-            rosters = await context.ask_in(context.lock_turns.claims, self._look)
+            rosters = await context.ask_in(context.lock_turns.claims, self._look, continues=True)
             for number in sorted(range(len(rosters)), key=lambda number: number < start):
                 if not rosters[number].members:
                     return number

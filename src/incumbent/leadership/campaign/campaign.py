@@ -77,6 +77,7 @@ class Campaign:
         supervision: SupervisionOptions,
         probe: HealthProbe | None,
         is_lock: bool,
+        continues: bool,
         history: bool,
     ) -> None:
         self.election = election
@@ -101,6 +102,7 @@ class Campaign:
         self._preference = preference
         self._release_delay = release_delay
         self._is_lock = is_lock
+        self._continues = continues
         self._only_as_first = False
         check_member_size(candidate, value, preference)
         self._queued_candidate: QueuedCandidate | None = None
@@ -355,7 +357,7 @@ class Campaign:
         opening = self._context.sessions.opening(self._release_delay)
         if not opening.done():
             await asyncio.wait([opening])
-        with await self.turns.admissions.turn() as admission:
+        with await self.turns.admissions.turn(continues=self._continues) as admission:
             self._queued_candidate = queued = self._new_candidate(admission)
             won = await queued.win(opening)
         # The claim and the lease were checked just now. No await from here on: during one, the lease could expire, and a second

@@ -496,7 +496,7 @@ class QueuedCandidate:
                 try:
                     await self._context.ask(request.undo)
                 except IncumbentError:
-                    log.warning("%s: a member may still be in the queue: %s", self.election, error)
+                    self._context.engine_status.left_in_doubt(self.election, error)
             except Exception as error:
                 attempts.failed(error, lasting_s=0.0, about=f"{self.election}: cannot leave the queue: ")
                 await backoff.pause()

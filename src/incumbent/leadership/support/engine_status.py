@@ -7,6 +7,7 @@ while, again every TOLD_AGAIN_S, and once when it is over; not once for each cal
 from __future__ import annotations
 
 import asyncio
+import math
 import re
 from collections import OrderedDict
 from contextlib import AbstractContextManager
@@ -59,6 +60,7 @@ class EngineStatus:
         self._abandoned: BaseException | None = None  # of an action that never succeeded
         self._reported = ("", 0.0)  # the last report of a wait, and its time
         self._searched_s = -SILENT_S
+        self._doubted_s = -math.inf
 
     @property
     def last_error(self) -> BaseException | None:
@@ -86,6 +88,12 @@ class EngineStatus:
         if detail and (_kind(detail) != kind or now_s - reported_s >= LASTING_S):
             self._reported = (_kind(detail), now_s)
             log.warning("%s: stopped waiting for the engine%s", about, detail)
+
+    def left_in_doubt(self, election: str, error: BaseException) -> None:
+        """Log that a member could not be removed. In a burst that happens to many, so repeats are logged every LASTING_S."""
+        if self.now_s() - self._doubted_s >= LASTING_S:
+            self._doubted_s = self.now_s()
+            log.warning("%s: a member may still be in the queue: %s", election, error)
 
     def waiting(self, about: str) -> AbstractContextManager[None]:
         """Call `gave_up` if the block is cancelled, which is how a caller's timeout arrives."""

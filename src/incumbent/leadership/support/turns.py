@@ -76,18 +76,22 @@ class Lane:
         self._share = share
         self._in_flight = 0
         self._fastest_ns = math.inf
-        self._waiting = OrderedDict[asyncio.Future[None], None]()
+        self._starting = OrderedDict[asyncio.Future[None], None]()
+        self._continuing = OrderedDict[asyncio.Future[None], None]()
 
-    async def turn(self) -> LaneTurn:
-        if not self._waiting and self._in_flight < self._share * self._turns.limit:
+    async def turn(self, *, continues: bool = False) -> LaneTurn:
+        """`continues`: a later step of a request, which goes first. Otherwise no request of a burst would finish until all
+        others had reached the same step."""
+        if not (self._continuing or self._starting) and self._in_flight < self._share * self._turns.limit:
             self._in_flight += 1
         else:
             granted = asyncio.get_running_loop().create_future()
-            self._waiting[granted] = None
+            waiting = self._continuing if continues else self._starting
+            waiting[granted] = None
             try:
                 await granted
             except asyncio.CancelledError:
-                self._waiting.pop(granted, None)
+                waiting.pop(granted, None)
                 if granted.done() and not granted.cancelled():
                     self.give_back(None)
                 raise
@@ -104,16 +108,18 @@ class Lane:
     def give_back(self, began_ns: int | None) -> None:
         """End a turn. `began_ns` is None unless the engine has responded."""
         self._in_flight -= 1
+        waiting = self._continuing or self._starting
         if began_ns is not None:
             now_ns = self._turns.now_ns()
             # It may rise while the lane is idle, because the server can move further away.
-            ceiling_ns = self._fastest_ns if self._in_flight or self._waiting else 2 * self._fastest_ns + 1
+            ceiling_ns = self._fastest_ns if self._in_flight or waiting else 2 * self._fastest_ns + 1
             self._fastest_ns = min(ceiling_ns, now_ns - began_ns)
-            if self._waiting:
+            if waiting:
                 self.advanced_ns = now_ns
                 self._turns.adjust(began_ns, now_ns, self._fastest_ns)
-        while self._waiting and self._in_flight < self._share * self._turns.limit:
-            granted, _ = self._waiting.popitem(last=False)
+        while waiting and self._in_flight < self._share * self._turns.limit:
+            granted, _ = waiting.popitem(last=False)
+            waiting = self._continuing or self._starting
             if not granted.done():
                 self._in_flight += 1
                 granted.set_result(None)
