@@ -29,6 +29,7 @@ _DIALECTS: Final = (
     (SENTINEL_SCHEME, "redis"),
 )
 """Schemes of SQLAlchemy, Celery, Django's URL packages and Valkey. Unlike ALIASES, a third-party engine can claim them."""
+_LIBPQ_KEYWORDS: Final = re.compile(r"(host|hostaddr|port|dbname|user|password|service|sslmode)\s*=")
 _ESCAPE_PASSWORD: Final = "in a password, write / as %2F, ? as %3F and # as %23"  # noqa: S105
 
 
@@ -221,6 +222,10 @@ def scheme_of(url: str) -> str:
 
 def _written_scheme(url: str) -> str:
     scheme, separator, _ = url.partition("://")
+    if url[:1].isspace() or url.startswith(("\ufeff", "'", '"')):
+        raise _bad_url("begins with a space, a quote or a byte order mark", "remove it")
+    if _LIBPQ_KEYWORDS.match(url):
+        raise _bad_url("is in libpq's keyword form", "write postgresql://user:password@host:port/dbname")
     if not separator or not scheme or not all(c.isascii() and (c.isalnum() or c in "+-.") for c in scheme):
         raise _bad_url(
             "has no scheme", "begin with one such as postgresql://, without a prefix such as jdbc:"

@@ -80,7 +80,8 @@ class Wire(asyncio.Protocol):
             self._timer = loop.call_at(self._progress_s + self._timeout_s, self._check_progress)
         asked = loop.create_future()
         self._asked.append(asked)
-        self._transport.write(packed)
+        if not self._transport.is_closing():  # asyncio would log each write until it calls `connection_lost`
+            self._transport.write(packed)
         answer = await asked
         if isinstance(answer, Exception):
             raise answer
