@@ -119,6 +119,7 @@ async def stored(engine: str, url: str, names: int, *, semaphores: bool) -> list
         for numbers in (range(names // 10), range(names // 10, names)):
             took_ms = await cycles(cluster, "name", numbers, PACE, semaphores=semaphores)
             row = case(f"{engine} after {numbers.stop} names", took_ms)
+            del took_ms  # or the samples would count as the client's memory
             await asyncio.sleep(SETTLE_S)
             gc.collect()
             row["client_blocks"] = sys.getallocatedblocks()
