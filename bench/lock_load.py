@@ -21,6 +21,7 @@ import re
 import sqlite3
 import sys
 import time
+from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from functools import partial
@@ -131,18 +132,26 @@ async def stored(engine: str, url: str, names: int, *, semaphores: bool) -> list
 
 
 async def rates(engine: str, url: str, paced: int, burst: int, delay_s: float) -> list[dict[str, Any]]:
-    rows = list[dict[str, Any]]()
+    took_ms, took_s = defaultdict[str, list[float]](list), defaultdict[str, float](float)
+    # Half of the paced requests follow the burst, so that a drift in the machine's speed affects both alike.
+    parts = (
+        ("paced", range(paced // 2), PACE),
+        ("burst", range(burst), burst),
+        ("paced", range(paced // 2, paced), PACE),
+    )
     async with (
         delayed(url, delay_s) as far,
         incumbent.connect(far, guardian=False) as cluster,
         cluster.election("unrelated").campaign(),  # losing it ends the benchmark with LeadershipLost
     ):
-        for name, count, at_once in (("paced", paced, PACE), ("burst", burst, burst)):
+        for name, numbers, at_once in parts:
             began_s = time.monotonic()
-            took_ms = await cycles(cluster, name, range(count), at_once)
-            rows.append(
-                case(f"{engine} {name}", took_ms, per_s=round(count / (time.monotonic() - began_s), 1))
-            )
+            took_ms[name] += await cycles(cluster, name, numbers, at_once)
+            took_s[name] += time.monotonic() - began_s
+    rows = [
+        case(f"{engine} {name}", samples, per_s=round(len(samples) / took_s[name], 1))
+        for name, samples in took_ms.items()
+    ]
     rows[1]["burst_to_paced"] = round(rows[1]["per_s"] / rows[0]["per_s"], 2)
     return rows
 
