@@ -122,7 +122,8 @@ class TermState:
             ended = led and not self._term_lease.leads
             self.until_ns = self._term_lease.deadline_ns if self._term_lease.leads else 0
         if ended:
-            on_over, self._on_over = self._on_over, bool  # it refers to the campaign, which refers to this
+            # Replaced by a no-op, which breaks the reference cycle with the campaign.
+            on_over, self._on_over = self._on_over, bool
             on_over()
         return answer
 

@@ -116,7 +116,6 @@ class Campaign:
         self._monitor: TermMonitor | None = None
         self._leaving: asyncio.Task[None] | None = None
         self._left: asyncio.Future[None] | None = None  # cheaper than `asyncio.wait` on `_leaving`
-        self._is_gone = False
         self._progress: asyncio.Event | None = None  # created by the first waiter; most campaigns have none
 
     def only_as_first(self) -> None:
@@ -270,7 +269,7 @@ class Campaign:
         """Wait until the body has ended and the member has left. Returns at once in the body's own task, which cannot wait for
         itself."""
         if self._task is not asyncio.current_task():
-            while not self._is_gone:
+            while self in self._open_campaigns:
                 await self._next_progress()
 
     async def _until_ended(self) -> None:
@@ -557,7 +556,6 @@ class Campaign:
 
     def _when_gone(self) -> None:
         self._open_campaigns.discard(self)
-        self._is_gone = True
         self._progressed()
         self._stop_waiting()
         if self._report is not None:

@@ -10,7 +10,7 @@ import asyncio
 import math
 import re
 from collections import OrderedDict
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from typing import Final, Self
 
@@ -249,10 +249,8 @@ class _ReportedRequest:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if isinstance(error, Exception):
             self._report.error = self._report.sent_s = None  # the caller gets this error directly
-        try:  # noqa: SIM105  - `suppress` costs three calls
+        with suppress(ValueError):  # an abandoned coroutine is closed in another context
             retry_listener.reset(self._token)
-        except ValueError:  # an abandoned coroutine is closed in another context
-            pass
         self._report.__exit__()
 
 

@@ -24,7 +24,7 @@ IN_FLIGHT_MAX: Final = 64
 RELEASE_SHARE: Final = 2
 """Releases get this many times the limit, so that they keep up with joins."""
 ADMISSION_SHARE: Final = 2
-"""So many times the limit may wait for a turn to join, which keeps that lane full."""
+"""The number of campaigns that wait for a turn to join, as a multiple of the limit. They keep that lane full."""
 SLOW_PARTS: Final = 10
 SLOW_S_MAX: Final = 0.5
 """A response is slow after TTL/10 or this time, whichever is less. A claim is useless after TTL/3."""
