@@ -164,6 +164,7 @@ def test_requests_that_wait_for_a_holder_do_not_block_other_names():
             holders = [asyncio.create_task(enter(Lock(holder, name).hold(), 2)) for name in names]
             await asyncio.sleep(0.5)
             waiting = start(Lock(cluster, name).hold() for name in names)
+            await asyncio.sleep(0.1)  # so that they are ahead of the next request
             assert await enter(Lock(cluster, "free").try_hold(1))
             assert not any(task.done() for task in waiting)
             await asyncio.gather(*holders, *waiting)
