@@ -19,7 +19,7 @@ from incumbent.check import history
 from incumbent.check.history import HistoryEventKind as EventName
 from incumbent.demo.election.faults import SHOWN, Failover, FaultKind, LeadershipBoard
 from incumbent.demo.election.guardians import GuardianProcesses
-from incumbent.demo.election.nodes import DemoFailed, DemoNodes, DemoProcess, free_ports
+from incumbent.demo.election.nodes import DemoFailed, DemoNodes, DemoProcess
 from incumbent.demo.election.recorder import Recorder, TermRecorder, process_name
 from incumbent.demo.election.view import TITLES, TerminalView
 from incumbent.demo.election.worker import DemoWorker, ResourceClient
@@ -27,6 +27,7 @@ from incumbent.leadership.connect import connect
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.rules.preference import Preference
+from tests.net.ports import free_port
 
 PATIENCE_S = 30.0
 
@@ -204,7 +205,7 @@ async def test_a_failover_is_over_with_the_first_accepted_write(tmp_path: Path) 
 @pytest.mark.slow
 async def test_a_node_knows_candidates_by_their_names_whatever_else_they_say(tmp_path: Path) -> None:
     """This happens after a hand-over that an operator requests during the demo."""
-    (port,) = free_ports(1)
+    port = free_port()
     url = f"cluster://{tmp_path}/a?cluster=demo&node=a&peers=a@127.0.0.1:{port}"
     async with connect(url, ttl=1.0, guardian=False) as cluster:
         recorder = TermRecorder(Recorder(tmp_path / "history.jsonl"))
@@ -312,7 +313,3 @@ def test_every_fault_has_a_title_and_is_documented() -> None:
     page = (Path(__file__).parent.parent.parent / "docs" / "reference" / "cli.md").read_text()
     assert set(TITLES) == {kind.value for kind in FaultKind}
     assert [kind for kind in SHOWN if f"`{kind}`" not in page] == []
-
-
-def test_free_ports_differ() -> None:
-    assert len(set(free_ports(3))) == 3

@@ -10,8 +10,8 @@ import tempfile
 from pathlib import Path
 
 Address = tuple[str, int]  # not imported, because this module also runs under earlier releases
-PORTS = range(10_000, 32_768)
-"""Linux assigns higher ports to outgoing connections, so one could be taken while its voter is down."""
+PORTS = range(10_000, 25_000)
+"""The demos and outgoing connections use higher ports, so one could be taken while its voter is down."""
 LAST_PORT = Path(tempfile.gettempdir(), f"incumbent-test-port-{os.geteuid()}")
 
 

@@ -4,7 +4,6 @@ import json
 import os
 import pkgutil
 import re
-import socket
 import sys
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
@@ -14,6 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 
 import incumbent
+from incumbent.demo.ports import reserve_port
 from incumbent.errors import InvalidInput, Unsupported
 from tests.platforms.programs import CANDIDATE, PATIENCE_S, ROOT, command, running, until
 
@@ -75,8 +75,7 @@ def test_local_fails_over_before_the_ttl(tmp_path):
 
 
 def test_built_in_cluster_fails_over_before_the_ttl(tmp_path):
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    address = f"127.0.0.1:{reserve_port()}"
     serve = ("serve", "--node", "a", "--data-dir", tmp_path / "a", "--peers", f"a={address}")
     with ExitStack() as stack:
         voter = stack.enter_context(running(tmp_path, "-m", "incumbent", *serve))
@@ -114,6 +113,13 @@ def test_dashboard_shows_the_leader(tmp_path):
                     assert events.status == 200
                     assert any(f"-{leader.process.pid}-".encode() in line for line in events)
             assert "Traceback" not in dashboard.output
+
+
+def test_demo_does_not_pick_a_reserved_port(tmp_path):
+    port = reserve_port()
+    program = f"from incumbent.demo import ports; ports.PORTS = [{port}]; ports.reserve_port()"
+    with running(tmp_path, "-c", program) as other:
+        other.wait_for("the demo found no free port")
 
 
 def test_demo():

@@ -9,11 +9,11 @@ import asyncio
 import logging
 import os
 import runpy
-import socket
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from incumbent.demo.ports import reserve_port
 from incumbent.system.helper_call import call_of
 from incumbent.system.parent_death import die_with
 from incumbent.system.process_control import CONTINUE, STOP, send
@@ -28,7 +28,7 @@ class ExampleProcesses:
     def __init__(self, module: str, names: str, hosts: Mapping[str, str] | None = None) -> None:
         """`hosts`: their addresses, if they are not all on this one."""
         self._module = module
-        self.addresses = {name: f"{(hosts or {}).get(name, '127.0.0.1')}:{free_port()}" for name in names}
+        self.addresses = {name: f"{(hosts or {}).get(name, '127.0.0.1')}:{reserve_port()}" for name in names}
         self.within: Callable[[str], Sequence[str]] = lambda _: ()
         """What stands before the command of a process that runs on a host of its own."""
         self._running: dict[str, asyncio.subprocess.Process] = {}
@@ -80,12 +80,6 @@ class ExampleProcesses:
         leaving = [asyncio.create_task(self.leave(name)) for name in tuple(self._running)]
         if leaving:
             await asyncio.wait(leaving)
-
-
-def free_port() -> int:
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        return int(found.getsockname()[1])
 
 
 if __name__ == "__main__":

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -14,6 +13,7 @@ from urllib.parse import quote
 
 from incumbent.demo.election.guardians import GuardianProcesses
 from incumbent.demo.election.recorder import CLOCK, Recorder, process_name
+from incumbent.demo.ports import reserve_port
 from incumbent.errors import IncumbentError
 from incumbent.system.helper_call import call_of
 from incumbent.system.helper_link import DETACHED
@@ -153,7 +153,7 @@ class DemoNodes:
         self._starts = dict.fromkeys(self.NAMES, 0)
         self._killed: dict[str, int] = {}  # when, until it is recorded
         self.operator = Recorder(directory / "history-operator.jsonl")
-        self.ports = dict(zip(self.NAMES, free_ports(3), strict=True))
+        self.ports = {name: reserve_port() for name in self.NAMES}
         peers = ",".join(f"{name}@127.0.0.1:{port}" for name, port in self.ports.items())
         self._urls = {
             name: f"cluster://{quote(str(directory / name))}?cluster=demo&node={name}&peers={peers}"
@@ -271,18 +271,6 @@ class DemoNodes:
         """All histories merged, as lines."""
         files = sorted(self.directory.glob("history-*.jsonl"))
         return [line for file in files for line in file.read_text().splitlines()]
-
-
-def free_ports(count: int) -> list[int]:
-    """Ports on loopback that are free at this moment."""
-    sockets = [socket.socket() for _ in range(count)]
-    try:
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [each.getsockname()[1] for each in sockets]
-    finally:
-        for each in sockets:
-            each.close()
 
 
 def wait_ms(start_ns: int, end_ns: int) -> float:
