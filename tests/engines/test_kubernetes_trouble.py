@@ -32,6 +32,7 @@ from tests.engines.kubernetes_lab import (
     leading,
     waits,
 )
+from tests.releases.processes import until
 
 WRITES = ("create", "update", "delete")
 
@@ -199,15 +200,26 @@ async def test_a_missing_right_is_said(lab: KubernetesLab) -> None:
 # --- claims under way -----------------------------------------------------------------------------------------------------
 
 
-BY = pytest.mark.parametrize("by", ["a view", "lists"])
-"""What the claim looks at: there is a view where the election's Lease is there."""
+BY = pytest.mark.parametrize("by", ["a view", "a view without the Lease", "lists"])
+"""What the claim looks at before its write."""
 
 
-async def elected_before(lab: KubernetesLab, by: str) -> None:
-    if by == "a view":
-        engine = await lab.engine()
-        session, _ = await leading(engine)
-        await engine.end_session(session.ref)
+async def slow_claimant(lab: KubernetesLab, by: str):
+    """An engine whose write to the election's Lease takes a second."""
+    if by != "a view without the Lease":
+        former = await lab.engine()
+        session, _ = await leading(former)
+        await former.end_session(session.ref)
+    engine = await lab.engine()
+    if by == "lists":
+        await engine._informer.close()
+    verb = "create" if by == "a view without the Lease" else "update"
+    lab.api.faults.append(Fault(Harm.DELAY, verb, "e", seconds=1.0))
+    return engine
+
+
+async def write_under_way(lab: KubernetesLab) -> None:
+    await until(lambda: not lab.api.faults[0].times)
 
 
 @BY
@@ -215,13 +227,11 @@ async def elected_before(lab: KubernetesLab, by: str) -> None:
 async def test_a_claim_under_way_while_its_session_ends_is_never_answered(
     lab: KubernetesLab, by: str
 ) -> None:
-    """P1, P48: the update that takes the election is done after the session's end: it is undone, and no claim."""
-    await elected_before(lab, by)
-    engine, other = await lab.engine(), await lab.engine()
+    """P1, P48: the write that takes the election is done after the session's end: it is undone, and no claim."""
+    engine, other = await slow_claimant(lab, by), await lab.engine()
     session, member = await joined(engine)
-    lab.api.faults.append(Fault(Harm.DELAY, "update", "e", seconds=1.0))
     claim = asyncio.create_task(engine.claim(member))
-    await asyncio.sleep(0.1)
+    await write_under_way(lab)
     await other.end_session(session.ref)
     with pytest.raises(MemberGone):
         await claim
@@ -235,12 +245,10 @@ async def test_a_claim_under_way_while_the_incarnation_is_raised_is_never_answer
     lab: KubernetesLab, by: str
 ) -> None:
     """P31: After a restore from an older backup no token is given out twice."""
-    await elected_before(lab, by)
-    engine = await lab.engine()
+    engine = await slow_claimant(lab, by)
     _, member = await joined(engine)
-    lab.api.faults.append(Fault(Harm.DELAY, "update", "e", seconds=1.0))
     claim = asyncio.create_task(engine.claim(member))
-    await asyncio.sleep(0.1)
+    await write_under_way(lab)
     await bump(lab.url)
     with pytest.raises(IncarnationChanged):
         await claim
@@ -262,9 +270,9 @@ async def test_a_client_that_is_closed_answers_those_who_wait(lab: KubernetesLab
     """P29: with an error, and never with a cancellation that nobody asked for."""
     engine = await lab.engine()
     _, member = await joined(engine)
-    lab.api.faults.append(Fault(Harm.DELAY, "update", seconds=0.2))
+    lab.api.faults.append(Fault(Harm.DELAY, name="e", seconds=0.5))
     claim = asyncio.create_task(engine.claim(member))
-    await asyncio.sleep(0.05)
+    await write_under_way(lab)
     await engine.close()
     with pytest.raises(OutcomeUnknown):
         await claim

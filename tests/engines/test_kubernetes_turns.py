@@ -35,13 +35,17 @@ def no_hurry(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-async def lab(tmp_path: Path) -> AsyncIterator[KubernetesLab]:
-    """Its election was held before, so its Lease is there."""
+async def lab(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[KubernetesLab]:
+    """Unless the name is new, its election was held before, so its Lease is there."""
     async with kubernetes_lab(tmp_path) as lab:
-        engine = await lab.engine()
-        session, _ = await leading(engine)
-        await engine.end_session(session.ref)
+        if getattr(request, "param", "used") == "used":
+            engine = await lab.engine()
+            session, _ = await leading(engine)
+            await engine.end_session(session.ref)
         yield lab
+
+
+NEW_NAME_TOO = pytest.mark.parametrize("lab", ["used", "new"], indirect=True)
 
 
 async def opened(engine: KubernetesEngine) -> Session:
@@ -85,6 +89,58 @@ async def test_a_turn_takes_four_writes_and_a_succession_one(lab: KubernetesLab)
     assert asked(lab) == ["update"]
 
 
+async def test_a_new_name_takes_four_writes_too(lab: KubernetesLab) -> None:
+    engine = await lab.engine()
+    session = await opened(engine)
+    asked(lab)
+    member, answer = await engine.stand(session, "lock/order-1", "r", b"", "c")
+    await engine.leave(member)
+    assert isinstance(answer, Claimed)
+    assert asked(lab) == ["create", "create", "update", "delete"]
+
+
+async def test_a_lease_that_the_informer_forgot_keeps_its_cells(
+    lab: KubernetesLab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(informer, "FREE_KNOWN_MAX", 0)
+    engine = await lab.engine()
+    (cell,) = await engine.write_cells("e", [CellWrite("c", b"v", None)], None)
+    before = names.token_of(await lab.leases.get("e"))
+    _, answer = await engine.stand(await opened(engine), "e", "r", b"", "c")
+    assert isinstance(answer, Claimed)
+    assert lab.api.requests.count(("create", "e")) == 2  # the fixture's, and one that was rejected
+    assert answer.cell == cell
+    assert answer.token > before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lab", ["new"], indirect=True)
+async def test_a_late_creation_after_a_whole_term_elects_nobody(lab: KubernetesLab) -> None:
+    """P1: unlike an update it compares no version, so it succeeds with an old token once the Lease was pruned."""
+    engine, other = await lab.engine(), await lab.engine()
+    session, member = await joined(engine)
+    sent, released, ask = asyncio.Event(), asyncio.Event(), engine._server.ask
+
+    async def held_back(method, *arguments, **options):
+        if method == "POST":
+            sent.set()
+            await released.wait()
+        return await ask(method, *arguments, **options)
+
+    engine._server.ask = held_back
+    claim = asyncio.create_task(engine.claim(member))
+    await sent.wait()
+    await other.end_session(session.ref)
+    heir, lead = await stood(other, await opened(other))
+    await other.leave(heir)
+    assert await other.prune_group("e", {})
+    released.set()
+    with pytest.raises(MemberGone):
+        await claim
+    assert 0 < names.token_of(await lab.leases.get("e")) < lead.token
+    assert (await stood(other, await opened(other)))[1].token > lead.token
+
+
 async def test_an_heir_sees_the_leaver_go_and_reads_nothing(lab: KubernetesLab) -> None:
     """P41: it is woken when the election is let go, and the leaver's Lease is deleted a moment later."""
     engine, other = await lab.engine(), await lab.engine()
@@ -102,6 +158,7 @@ async def test_an_heir_sees_the_leaver_go_and_reads_nothing(lab: KubernetesLab) 
     assert asked(lab) == ["update", "delete", "update"]
 
 
+@NEW_NAME_TOO
 async def test_who_stands_behind_another_takes_nothing(lab: KubernetesLab) -> None:
     """P7: although the election is free: who came before has not claimed yet."""
     engine, other = await lab.engine(), await lab.engine()
@@ -113,6 +170,7 @@ async def test_who_stands_behind_another_takes_nothing(lab: KubernetesLab) -> No
     await claimed(engine, first)
 
 
+@NEW_NAME_TOO
 async def test_a_view_that_is_behind_elects_nobody(lab: KubernetesLab) -> None:
     """P7: the update compares the version."""
     engine = await lab.engine()
@@ -139,6 +197,7 @@ async def test_where_no_event_comes_the_group_is_read(
     assert not (await engine.roster("e")).members
 
 
+@NEW_NAME_TOO
 async def test_a_silent_session_does_not_lead_at_once(lab: KubernetesLab) -> None:
     """P1: a view is no more than a list: who was silent for its TTL is over."""
     engine = await lab.engine()
@@ -167,6 +226,7 @@ async def test_what_an_informer_read_anew_from_a_restored_server_is_not_believed
     assert names.token_of(lease) < lead.token
 
 
+@NEW_NAME_TOO
 async def test_an_update_that_a_restored_server_took_is_undone(lab: KubernetesLab) -> None:
     """P31: its past is not what was seen, so what was seen says nothing of who is first."""
     engine, other = await lab.engine(), await lab.engine()
@@ -184,6 +244,7 @@ async def test_an_update_that_a_restored_server_took_is_undone(lab: KubernetesLa
 # --- before its revision is written down ----------------------------------------------------------------------------------
 
 
+@NEW_NAME_TOO
 async def test_a_label_on_who_leads_lets_nobody_take_over(lab: KubernetesLab) -> None:
     """P49: the label makes it look as if it had joined just now, and its holder as if it were gone."""
     engine, other = await lab.engine(), await lab.engine()
@@ -228,6 +289,7 @@ async def test_who_has_let_go_to_leave_claims_no_more(lab: KubernetesLab) -> Non
 @pytest.mark.slow
 @pytest.mark.parametrize("harm", [Harm.DROP_REPLY, Harm.STATUS_AFTER, Harm.REFUSE, Harm.STATUS])
 @pytest.mark.parametrize("skip", range(4))
+@NEW_NAME_TOO
 async def test_a_turn_survives_one_lost_answer_anywhere(lab: KubernetesLab, harm: Harm, skip: int) -> None:
     """P2: A failed or cancelled campaign leaves nothing behind after one TTL. P3: A request that is repeated because its
     answer was lost takes effect once."""

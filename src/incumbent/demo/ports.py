@@ -14,17 +14,16 @@ PORTS: Final = range(25_000, 30_000)
 
 def reserve_port() -> int:
     """A free TCP port on loopback, which no other demo picks until this process ends."""
+    reason = ""
     for port in random.SystemRandom().sample(PORTS, len(PORTS)):
         with socket.socket() as probe, socket.socket(type=socket.SOCK_DGRAM) as reservation:
             try:
                 reservation.bind(("127.0.0.1", port))
                 probe.bind(("127.0.0.1", port))
             except OSError as error:
-                reason = error
+                reason = str(error.strerror)
                 continue
             # The TCP port has to stay free for the node, so the UDP port of that number marks it as taken.
             reservation.detach()
             return port
-    raise IncumbentError(
-        f"the demo found no free port from {PORTS[0]} to {PORTS[-1]} on 127.0.0.1: {reason.strerror}"
-    )
+    raise IncumbentError(f"the demo found no free port from {PORTS[0]} to {PORTS[-1]} on 127.0.0.1: {reason}")

@@ -95,7 +95,7 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a token need not rise",
         CLAIMS,
-        "    if token <= token_of(election):",
+        "    if election is not None and token <= token_of(election):",
         "    if False:",
         (ENGINE,),
         promises=("P30", "P32"),
@@ -231,8 +231,8 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a token is of the Lease's own version, also after a restore",
         CLAIMS,
-        "    revision = max(snapshot.revision, version_of(election))",
-        "    revision = version_of(election)",
+        "    revision = max(snapshot.revision, 0 if election is None else version_of(election))",
+        "    revision = snapshot.revision if election is None else version_of(election)",
         (RESTORES,),
         promises=("P31",),
     ),

@@ -6,9 +6,9 @@ compares the version. Then it reads again. The claim succeeds only if the member
 holder. Example: a's session is ended while a's update is on its way. The second read does not find a, and so a does not lead.
 
 Both reads may use what the informer has seen instead of asking the server. Before the update, any state since the member's joining
-will do: a first member stays first, and if the election's Lease has changed since, the update fails. After the update, the informer
-must have seen the event of that update. If it does not come in time, or shows anything but success, the group is read from the
-server.
+will do: a first member stays first, and if the election's Lease has changed since, the update fails. If the informer knows no such
+Lease, it is created with its holder instead, which fails if it exists. After the write, the informer must have seen its event. If
+that does not come in time, or shows anything but success, the group is read from the server.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Final
 from incumbent.engines.api import Claimed, Member, Waiting
 from incumbent.engines.kubernetes import ending
 from incumbent.engines.kubernetes.cell_store import CellStore
-from incumbent.engines.kubernetes.client import Conflict, Leases, NotThere
+from incumbent.engines.kubernetes.client import Conflict, Exists, Leases, NotThere
 from incumbent.engines.kubernetes.group_reader import GroupReader
 from incumbent.engines.kubernetes.leases import (
     JOINED,
@@ -75,12 +75,13 @@ class Claims:
         if before is None or me is None or before.members[0] is not me or before.raised_at > me.revision:
             return None
         election = before.election
-        if election is None or spec(election, "holderIdentity"):
+        if election is not None and spec(election, "holderIdentity"):
             return None
         token = _next_token(election, before)
+        write = leases.create if election is None else leases.update
         try:
-            taken = await leases.update(_taken(election, me, token, member.group))
-        except (Conflict, NotThere):
+            taken = await write(_taken(election or new_election(member.group), me, token, member.group))
+        except (Conflict, Exists, NotThere):
             return None
         if version_of(taken) <= before.revision:  # the server was restored since the informer looked
             await ending.release(leases, taken, me.may_be)
@@ -186,17 +187,17 @@ def _still_there(snapshot: GroupSnapshot, member: Member) -> QueuedLease:
     return me
 
 
-def _next_token(election: Lease, snapshot: GroupSnapshot) -> int:
+def _next_token(election: Lease | None, snapshot: GroupSnapshot) -> int:
     """The next token, made of the revision at which the group was read.
 
     After a restore, the election's Lease has an old version. If the restore raised the revision, as etcd recommends for Kubernetes,
     only the group's revision is above all earlier tokens. Raises IncarnationChanged when the token would not be higher.
     """
-    revision = max(snapshot.revision, version_of(election))
+    revision = max(snapshot.revision, 0 if election is None else version_of(election))
     if not 0 < revision <= TOKEN_NATIVE_MAX:
         raise Unsupported(f"the resourceVersion {revision} does not fit a token's 56 bits")
     token = make_token(snapshot.incarnation, revision)
-    if token <= token_of(election):
+    if election is not None and token <= token_of(election):
         raise IncarnationChanged(
             f"the token {token} would come after {token_of(election)}: the cluster was restored; run `incumbent engine bump`"
         )

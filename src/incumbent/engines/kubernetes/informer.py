@@ -56,7 +56,7 @@ LISTS_MAX: Final = 3
 FREE_KNOWN_MAX: Final = 256
 """Elections without a holder that stay in memory. The others are read from the server when they are claimed."""
 UNUSED_KEPT: Final = 64
-"""Free elections without cells that stay in the namespace, because a claim is faster if its Lease exists."""
+"""Free elections without cells that stay in the namespace, so that a name in regular use is not deleted each time."""
 UNUSED_KNOWN_MAX: Final = 16_384
 """The names of such elections that wait for deletion."""
 
