@@ -7,8 +7,8 @@ session is still open. `groups` is what `list_groups` sees, and `records` is the
 `--burst 0` measures only storage, which needs no idle machine. `--names 0` measures only the rates. `--semaphores`
 measures the storage of semaphores with one slot instead of locks.
 
-`--delay-ms` puts a relay before the servers for the last two. It has no effect on `local`, or on a `cluster` client that
-is redirected to the leading voter; `paced` shows whether a cycle really takes longer.
+`--delay-ms` puts a relay before the servers for the last two. It has no effect on `local`. On the other
+engines, the benchmark fails if a cycle is too fast to have gone through the relay.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
+from unittest.mock import patch
 from urllib.parse import urlsplit
 from urllib.request import ProxyHandler, build_opener
 
@@ -39,12 +40,15 @@ from tests.servers.every import EVERY, on_each
 import incumbent
 from incumbent.engines.api import ListingEngine
 from incumbent.recipes import Lock, Semaphore
+from incumbent.voter.client.voter_connection import VoterConnection
 
 PACE: Final = 20
 """Paced requests in progress at a time."""
 SETTLE_S: Final = 1.0
 """Time for an engine's background cleanup before its storage is read."""
 LOOPBACK_PORT: Final = re.compile(r"(?<=127\.0\.0\.1:)\d+")
+_relays: Final = set[asyncio.Task[None]]()
+"""asyncio does not keep the task of a closed connection alive."""
 
 
 async def cycles(
@@ -148,6 +152,8 @@ async def rates(engine: str, url: str, paced: int, burst: int, delay_s: float) -
             began_s = time.monotonic()
             took_ms[name] += await cycles(cluster, name, numbers, at_once)
             took_s[name] += time.monotonic() - began_s
+    if engine != "local" and min(min(samples) for samples in took_ms.values()) < 2e3 * delay_s:
+        raise SystemExit(f"{engine}: a cycle bypassed the relay")
     rows = [
         case(f"{engine} {name}", samples, per_s=round(len(samples) / took_s[name], 1))
         for name, samples in took_ms.items()
@@ -170,6 +176,14 @@ async def delayed(url: str, delay_s: float) -> AsyncIterator[str]:
             server = await asyncio.start_server(partial(relay, int(port), delay_s), "127.0.0.1", 0)
             stack.callback(server.close)
             ports[port] = str(server.sockets[0].getsockname()[1])
+        # A client of the built-in cluster learns the voters' own addresses, which would bypass the relays.
+        dial = VoterConnection.dial
+
+        def dial_relay(cluster: str, address: tuple[str, int], *more: Any, **options: Any) -> Any:
+            host, port = address
+            return dial(cluster, (host, int(ports.get(str(port), port))), *more, **options)
+
+        stack.enter_context(patch.object(VoterConnection, "dial", dial_relay))
         text = LOOPBACK_PORT.sub(lambda found: ports[found[0]], text)
         if kubeconfig:
             await asyncio.to_thread(Path(f"{kubeconfig}-far").write_text, text)
@@ -186,6 +200,10 @@ async def relay(
                 loop.call_later(delay_s, sink.write, data)  # without waiting: latency, not bandwidth
         loop.call_later(delay_s, sink.close)
 
+    task = asyncio.current_task()
+    assert task is not None
+    _relays.add(task)
+    task.add_done_callback(_relays.discard)
     with suppress(OSError, asyncio.CancelledError):
         far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
         await asyncio.gather(copy(reader, far_writer, 0), copy(far_reader, writer, delay_s))

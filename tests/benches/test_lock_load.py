@@ -7,11 +7,12 @@ from tests.benches.scripts import printed
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_it_reports_storage_and_rates():
+@pytest.mark.parametrize("engine", ["redis", "cluster"])
+def test_it_reports_storage_and_rates(engine):
     report = printed(
         "lock_load.py",
         "--engine",
-        "redis",
+        engine,
         "--names",
         "50",
         "--burst",
@@ -23,7 +24,7 @@ def test_it_reports_storage_and_rates():
     )
     few, many, paced, burst = report["cases"]
     assert [row["n"] for row in report["cases"]] == [5, 45, 10, 20]
-    assert few["records"] > 0
+    assert engine == "cluster" or few["records"] > 0
     assert many["groups"] == 0
     assert paced["p50_ms"] >= 20
     assert burst["burst_to_paced"] > 0
