@@ -89,6 +89,7 @@ async def test_a_redis_that_lost_its_data_is_led_on_after_a_bump(
                 await asyncio.sleep(0.1)
             (line,) = told()
             assert "redis://default:***@" in line
+            assert line.count("engine bump") == 1
             assert await registry.bump(url) == 1
             await until(lambda: len(terms) == 2)
             assert terms[1].token > terms[0].token

@@ -52,9 +52,10 @@ class ClientContext:
         """The shared timers for a delay, which must be a constant of this cluster object."""
         return self._timers.get(delay_s) or self._timers.setdefault(delay_s, Timers(delay_s))
 
-    @property
-    def fix_of_reset(self) -> str:
-        """The remedy that is added to the text of an IncarnationChanged."""
+    def fix_of_reset(self, error: Exception) -> str:
+        """The remedy that is added to the text of an IncarnationChanged, unless the engine has given it."""
+        if "engine bump" in str(error):
+            return ""
         url = self.url or "URL"
         return f". To let the processes that saw this lead now, run `incumbent engine bump {url}`"
 

@@ -74,7 +74,7 @@ class ZooKeeperHistory:
         ):
             raise IncarnationChanged(
                 f"ZooKeeper was restored or emptied, and its incarnation {incarnation} was not raised since: run "
-                f"incumbent engine bump"
+                "`incumbent engine bump URL`"
             )
         self._must_exceed = None
         self.incarnation = incarnation

@@ -219,7 +219,7 @@ class QueuedCandidate:
         """The engine was restored. The first time, perhaps only this member or its session is from before the restore, and the
         next attempt succeeds. If not, an operator has to raise the incarnation."""
         lasting_s = 0.0 if isinstance(error, TokenFell) else RESET_SURE_S
-        self._resets.failed(error, lasting_s=lasting_s, fix=self._context.fix_of_reset)
+        self._resets.failed(error, lasting_s=lasting_s, fix=self._context.fix_of_reset(error))
         self.policy.trusted = False
 
     async def _attempt(self, keepalive: SessionKeepalive) -> WonElection:

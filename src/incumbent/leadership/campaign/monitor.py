@@ -121,7 +121,7 @@ class TermMonitor:
                     return Reason.EVICTED
                 except IncarnationChanged as error:
                     log.warning("%s: %s", self._election, error)
-                    self.cause = str(error) + context.fix_of_reset
+                    self.cause = str(error) + context.fix_of_reset(error)
                     return Reason.ENGINE_RESET
                 except Unsupported as error:
                     log.error("%s: this process stops leading: %s", self._election, error)
