@@ -52,6 +52,19 @@ async def names(cluster):
 
 
 @pytest.mark.slow
+async def test_the_pause_of_an_empty_election_is_not_overlooked(cluster, run, tmp_path, capsys):
+    await led(cluster, "gone", 1)
+    async with cluster.election("jobs").campaign():
+        for name, is_empty in (("gone", True), ("jobs", False)):
+            words = ["pause", f"local://{tmp_path}", name, "--timeout", "45"]
+            assert await asyncio.to_thread(main, words) == 0
+            output = capsys.readouterr()
+            assert output.out == "done\n"
+            assert (f"{name} has no candidates" in output.err) is is_empty
+        assert "paused; nobody leads: there is no candidate" in await run("list", "--prefix", "gone")
+
+
+@pytest.mark.slow
 async def test_list_shows_leaders_and_problems(cluster, run):
     await led(cluster, "gone\x1b[2J", 1)
     election = cluster.election("jobs", candidate="a")

@@ -7,6 +7,7 @@ import asyncio
 import getpass
 import json
 import socket
+import sys
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import asdict
@@ -38,7 +39,7 @@ from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Leader, Sighti
 from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system import linux
-from incumbent.text import join_lines
+from incumbent.text import join_lines, one_line
 
 EXIT_NOT_SO: Final = 1
 EXIT_UNKNOWN: Final = 2
@@ -152,7 +153,12 @@ async def engine_faults(url: str) -> list[Statement]:
 
 
 async def _pause(election: Election, said: argparse.Namespace) -> CommandOutput:
-    return _outcome(await election.operations.pause(by=_user(), reason=said.reason))
+    is_empty = not await election.candidates()
+    outcome = await election.operations.pause(by=_user(), reason=said.reason)
+    if is_empty and outcome.ok:  # allowed, for example before a deployment, but the name may be mistyped
+        warning = f"{said.election} has no candidates; if the name is wrong, run `incumbent resume` for it"
+        print(one_line(f"incumbent: {warning}"), file=sys.stderr)
+    return _outcome(outcome)
 
 
 async def _resume(election: Election, _: argparse.Namespace) -> CommandOutput:

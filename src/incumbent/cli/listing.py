@@ -115,8 +115,15 @@ def _row(one: ElectionSummary) -> tuple[str, ...]:
         str(one.token or "-"),
         "-" if one.since_ms is None else format_time(one.since_ms),
         str(len(one.candidates)),
-        one.problem.text if one.problem else "paused" if one.paused else "ok" if one.candidates else "idle",
+        _state(one),
     )
+
+
+def _state(one: ElectionSummary) -> str:
+    if one.problem is None:
+        return "paused" if one.paused else "ok" if one.candidates else "idle"
+    is_also_paused = one.paused and one.problem.code is not StatementCode.PAUSED
+    return f"paused; {one.problem.text}" if is_also_paused else one.problem.text
 
 
 def _job(job: ScheduledJob) -> str:
