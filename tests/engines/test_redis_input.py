@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
 import subprocess
 import sys
@@ -111,6 +112,15 @@ async def test_answers_may_come_in_any_pieces(size: int) -> None:
     with pytest.raises(ErrorReply) as refused:
         await wire.hear()
     assert (refused.value.code, refused.value.text) == ("OOM", "no more")
+
+
+async def test_a_burst_on_a_broken_connection_does_not_flood_the_log(caplog) -> None:
+    ours, theirs = socket.socketpair()
+    _, wire = await asyncio.get_running_loop().create_connection(Wire, sock=ours)
+    theirs.close()
+    failures = await asyncio.gather(*(wire.ask("PING") for _ in range(20)), return_exceptions=True)
+    assert all(isinstance(failure, OSError) for failure in failures)
+    assert not [record for record in caplog.records if record.name == "asyncio"]
 
 
 async def test_a_server_that_is_no_redis_is_refused() -> None:

@@ -59,6 +59,18 @@ async def recorded(cluster):
     return {group.name.split("/")[1] async for page in pages for group in page if group.cells}
 
 
+async def test_a_forked_child_leaves_the_removal_to_its_parent(memory, monkeypatch):
+    async with incumbent.connect(engine=memory.client(), ttl=60) as cluster:
+        await use(cluster, 1, 2, 3)
+        idle = idle_semaphores.idle_semaphores(cluster)
+        with monkeypatch.context() as child:
+            child.setattr(idle._owner, "_pid", 0)
+            await use(cluster, 4)
+            assert await recorded(cluster) == {"1", "2", "3", "4"}
+        await use(cluster, 4)
+        assert await recorded(cluster) == {"2", "3", "4"}
+
+
 async def test_only_the_most_recently_used_names_keep_their_record(memory):
     async with incumbent.connect(engine=memory.client(), ttl=60) as cluster:
         await use(cluster, "often", 1, 2, "often", 3, 4, "often", 5)
