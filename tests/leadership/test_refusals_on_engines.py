@@ -11,6 +11,8 @@ from kazoo.client import KazooClient
 
 import incumbent
 from incumbent.engines import registry
+from incumbent.errors import IncarnationChanged
+from incumbent.leadership.connect import context_of
 from incumbent.leadership.rules.leader import Leader
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
@@ -94,3 +96,14 @@ async def test_a_redis_that_lost_its_data_is_led_on_after_a_bump(
             await until(lambda: len(terms) == 2)
             assert terms[1].token > terms[0].token
             leading.cancel()
+
+
+@pytest.mark.parametrize(
+    "advice", ["", ": run `incumbent engine bump URL`", ": incumbent engine bump '{url}'"]
+)
+async def test_the_remedy_for_a_restore_has_the_command_and_the_url_once(tmp_path, advice):
+    url = f"local://{tmp_path}"
+    async with incumbent.connect(url) as cluster:
+        error = IncarnationChanged("restored" + advice.format(url=url))
+        text = str(error) + context_of(cluster).fix_of_reset(error)
+    assert (text.count("engine bump"), text.count(url)) == (1, 1)

@@ -53,9 +53,9 @@ class ClientContext:
         return self._timers.get(delay_s) or self._timers.setdefault(delay_s, Timers(delay_s))
 
     def fix_of_reset(self, error: Exception) -> str:
-        """The remedy that is added to the text of an IncarnationChanged, unless the engine has given it."""
+        """The remedy that is added to the text of an IncarnationChanged, as far as the engine has not given it."""
         if "engine bump" in str(error):
-            return ""
+            return f". The URL is {self.url}" if self.url and "bump URL" in str(error) else ""
         url = self.url or "URL"
         return f". To let the processes that saw this lead now, run `incumbent engine bump {url}`"
 
