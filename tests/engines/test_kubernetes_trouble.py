@@ -222,16 +222,27 @@ async def write_under_way(lab: KubernetesLab) -> None:
     await until(lambda: not lab.api.faults[0].times)
 
 
+async def slow_claim(lab: KubernetesLab, by: str):
+    """A session, and its claim while the write is delayed."""
+    engine = await slow_claimant(lab, by)
+    if by == "a view without the Lease":
+        session = await engine.open_session(TTL_S, "r" * 32)
+        claim = asyncio.create_task(engine.stand(session, "e", "r", b""))
+    else:
+        session, member = await joined(engine)
+        claim = asyncio.create_task(engine.claim(member))
+    await write_under_way(lab)
+    return session, claim
+
+
 @BY
 @pytest.mark.slow
 async def test_a_claim_under_way_while_its_session_ends_is_never_answered(
     lab: KubernetesLab, by: str
 ) -> None:
     """P1, P48: the write that takes the election is done after the session's end: it is undone, and no claim."""
-    engine, other = await slow_claimant(lab, by), await lab.engine()
-    session, member = await joined(engine)
-    claim = asyncio.create_task(engine.claim(member))
-    await write_under_way(lab)
+    other = await lab.engine()
+    session, claim = await slow_claim(lab, by)
     await other.end_session(session.ref)
     with pytest.raises(MemberGone):
         await claim
@@ -245,10 +256,7 @@ async def test_a_claim_under_way_while_the_incarnation_is_raised_is_never_answer
     lab: KubernetesLab, by: str
 ) -> None:
     """P31: After a restore from an older backup no token is given out twice."""
-    engine = await slow_claimant(lab, by)
-    _, member = await joined(engine)
-    claim = asyncio.create_task(engine.claim(member))
-    await write_under_way(lab)
+    _, claim = await slow_claim(lab, by)
     await bump(lab.url)
     with pytest.raises(IncarnationChanged):
         await claim
@@ -270,7 +278,7 @@ async def test_a_client_that_is_closed_answers_those_who_wait(lab: KubernetesLab
     """P29: with an error, and never with a cancellation that nobody asked for."""
     engine = await lab.engine()
     _, member = await joined(engine)
-    lab.api.faults.append(Fault(Harm.DELAY, name="e", seconds=0.5))
+    lab.api.faults.append(Fault(Harm.DELAY, "update", "e", seconds=1.0))
     claim = asyncio.create_task(engine.claim(member))
     await write_under_way(lab)
     await engine.close()

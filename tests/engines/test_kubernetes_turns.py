@@ -113,22 +113,47 @@ async def test_a_lease_that_the_informer_forgot_keeps_its_cells(
     assert answer.token > before
 
 
+async def test_a_full_quota_does_not_block_a_lease_that_the_informer_forgot(
+    lab: KubernetesLab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(informer, "FREE_KNOWN_MAX", 0)
+    engine = await lab.engine()
+    _, member = await joined(engine)
+    lab.api.faults.append(Fault(Harm.STATUS, "create", times=100, status=403, message="exceeded quota"))
+    await claimed(engine, member)
+
+
+@pytest.mark.parametrize("lab", ["new"], indirect=True)
+async def test_a_candidate_behind_client_go_creates_no_election(lab: KubernetesLab) -> None:
+    """A ResourceQuota would count each attempt, and a full one would prevent the takeover."""
+    engine = await lab.engine()
+    assert await lab.go(duration_s=1).step()
+    await engine._informer.reaches(lab.api.store.revision)
+    asked(lab)
+    member, answer = await engine.stand(await opened(engine), "e", "r", b"")
+    assert isinstance(answer, Waiting)
+    await waits(engine, member)
+    lab.clock.move(2)
+    await claimed(engine, member)
+    assert ("create", "e") not in lab.api.requests
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("lab", ["new"], indirect=True)
 async def test_a_late_creation_after_a_whole_term_elects_nobody(lab: KubernetesLab) -> None:
     """P1: unlike an update it compares no version, so it succeeds with an old token once the Lease was pruned."""
     engine, other = await lab.engine(), await lab.engine()
-    session, member = await joined(engine)
+    session = await opened(engine)
     sent, released, ask = asyncio.Event(), asyncio.Event(), engine._server.ask
 
-    async def held_back(method, *arguments, **options):
-        if method == "POST":
+    async def held_back(method, target, body, *arguments, **options):
+        if method == "POST" and names.name_of(body) == "e":
             sent.set()
             await released.wait()
-        return await ask(method, *arguments, **options)
+        return await ask(method, target, body, *arguments, **options)
 
     engine._server.ask = held_back
-    claim = asyncio.create_task(engine.claim(member))
+    claim = asyncio.create_task(engine.stand(session, "e", "r", b""))
     await sent.wait()
     await other.end_session(session.ref)
     heir, lead = await stood(other, await opened(other))
@@ -170,7 +195,6 @@ async def test_who_stands_behind_another_takes_nothing(lab: KubernetesLab) -> No
     await claimed(engine, first)
 
 
-@NEW_NAME_TOO
 async def test_a_view_that_is_behind_elects_nobody(lab: KubernetesLab) -> None:
     """P7: the update compares the version."""
     engine = await lab.engine()
@@ -197,7 +221,6 @@ async def test_where_no_event_comes_the_group_is_read(
     assert not (await engine.roster("e")).members
 
 
-@NEW_NAME_TOO
 async def test_a_silent_session_does_not_lead_at_once(lab: KubernetesLab) -> None:
     """P1: a view is no more than a list: who was silent for its TTL is over."""
     engine = await lab.engine()
@@ -226,7 +249,6 @@ async def test_what_an_informer_read_anew_from_a_restored_server_is_not_believed
     assert names.token_of(lease) < lead.token
 
 
-@NEW_NAME_TOO
 async def test_an_update_that_a_restored_server_took_is_undone(lab: KubernetesLab) -> None:
     """P31: its past is not what was seen, so what was seen says nothing of who is first."""
     engine, other = await lab.engine(), await lab.engine()

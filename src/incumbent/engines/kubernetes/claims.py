@@ -6,9 +6,9 @@ compares the version. Then it reads again. The claim succeeds only if the member
 holder. Example: a's session is ended while a's update is on its way. The second read does not find a, and so a does not lead.
 
 Both reads may use what the informer has seen instead of asking the server. Before the update, any state since the member's joining
-will do: a first member stays first, and if the election's Lease has changed since, the update fails. If the informer knows no such
-Lease, it is created with its holder instead, which fails if it exists. After the write, the informer must have seen its event. If
-that does not come in time, or shows anything but success, the group is read from the server.
+will do: a first member stays first, and if the election's Lease has changed since, the update fails. For a new name, the Lease is
+created with its holder instead, which fails if it exists. After the write, the informer must have seen its event. If that does not
+come in time, or shows anything but success, the group is read from the server.
 """
 
 from __future__ import annotations
@@ -68,14 +68,20 @@ class Claims:
     async def claim(self, leases: Leases, member: Member, cell: str | None) -> Claimed | Waiting:
         return await self.at_once(leases, member, cell) or await self.by_lists(leases, member, cell)
 
-    async def at_once(self, leases: Leases, member: Member, cell: str | None) -> Claimed | None:
-        """Claim with one write and no read. Returns None when the informer has not seen enough; then nothing is decided."""
+    async def at_once(
+        self, leases: Leases, member: Member, cell: str | None, *, may_create: bool = False
+    ) -> Claimed | None:
+        """Claim with one write and no read. Returns None when the informer has not seen enough; then nothing is decided.
+
+        Pass `may_create` only for a first attempt: a ResourceQuota counts and rejects a creation even if the Lease exists.
+        """
         before = await self.groups.seen(member.group, member.revision)
         me = None if before is None else before.find(member)
         if before is None or me is None or before.members[0] is not me or before.raised_at > me.revision:
             return None
         election = before.election
-        if election is not None and spec(election, "holderIdentity"):
+        is_free = may_create if election is None else not spec(election, "holderIdentity")
+        if not is_free:
             return None
         token = _next_token(election, before)
         write = leases.create if election is None else leases.update
@@ -199,6 +205,6 @@ def _next_token(election: Lease | None, snapshot: GroupSnapshot) -> int:
     token = make_token(snapshot.incarnation, revision)
     if election is not None and token <= token_of(election):
         raise IncarnationChanged(
-            f"the token {token} would come after {token_of(election)}: the cluster was restored; run `incumbent engine bump`"
+            f"the token {token} would come after {token_of(election)}: the cluster was restored; run `incumbent engine bump URL`"
         )
     return token

@@ -292,7 +292,8 @@ class KubernetesEngine:
             try:
                 answer: Claimed | Waiting | None = None
                 if is_new:
-                    answer = await self._claims.at_once(leases, member, cell)
+                    is_new_name = self._informer.lease(election_name(group)) is None
+                    answer = await self._claims.at_once(leases, member, cell, may_create=is_new_name)
                 if answer is None:
                     await self._check_joined(leases, joining, session)
                     answer = await self._claims.by_lists(leases, member, cell)
