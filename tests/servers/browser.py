@@ -60,7 +60,9 @@ def launched(directory: Path):
 
     tree, fonts = chromium(), directory / "fonts.conf"
     fonts.write_text(FONTS.format(tree=tree, cache=directory / "fonts"))
-    environment = {**os.environ, "LD_LIBRARY_PATH": libraries(tree), "FONTCONFIG_FILE": str(fonts)}
+    # libpulse looks for its private library by an absolute path, which exists only if the machine has it too.
+    paths = [libraries(tree), *map(str, tree.glob("usr/lib/*-linux-gnu*/pulseaudio"))]
+    environment = {**os.environ, "LD_LIBRARY_PATH": ":".join(paths), "FONTCONFIG_FILE": str(fonts)}
     with sync_playwright() as playwright:
         program = tree / "usr/lib/chromium/chromium"
         browser = playwright.chromium.launch(executable_path=program, args=OFFLINE, env=environment)
