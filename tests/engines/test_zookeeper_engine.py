@@ -411,6 +411,8 @@ async def test_sixteen_of_the_largest_cells_are_one_step(zookeeper: ZooKeeperSer
             stale = [CellWrite("0", b"x" * size, 1)]
             with pytest.raises(Exception, match="version"):
                 await engine.write_cells("e", stale, None)
+            await engine.read_cell("e", "0")  # the server handles this after the clean-up
+            client.sync(f"/{path}")
             for n in range(16):
                 assert len(client.get_children(f"/{path}/.incumbent/groups/e/{n}")) == 1
 
@@ -423,8 +425,10 @@ async def test_a_large_value_that_nobody_named_is_swept_away(zookeeper: ZooKeepe
             cell = f"/{path}/.incumbent/groups/e/c"
             client.create(f"{cell}/{'ab' * 16}", b"of a writer that died")
             await engine.write_cells("e", [CellWrite("c", big, None)], None)
+            client.sync(cell)
             assert len(client.get_children(cell)) == 2, "it may yet be named"
             await engine.write_cells("e", [CellWrite("c", big, None)], None)
+            client.sync(cell)
             assert len(client.get_children(cell)) == 1
 
 
