@@ -129,13 +129,15 @@ def test_a_closed_pipe_and_a_poor_locale_end_no_command_with_a_traceback(tmp_pat
         "PYTHONPATH": "src",
     }
     program = f"{sys.executable} -m incumbent"
-    for command in (
-        f"{program} --help | true; exit ${{PIPESTATUS[0]}}",
-        f"{program} simulate --seeds 2 | true; exit ${{PIPESTATUS[0]}}",
-        f"{program} pause --why 'Zoë ☃' local://{tmp_path}/x e && {program} status local://{tmp_path}/x e",
+    warning = "incumbent: e has no candidates; if the name is wrong, run `incumbent resume` for it\n"
+    election = f"local://{tmp_path}/x e"
+    for command, stderr in (
+        (f"{program} --help | true; exit ${{PIPESTATUS[0]}}", ""),
+        (f"{program} simulate --seeds 2 | true; exit ${{PIPESTATUS[0]}}", ""),
+        (f"{program} pause --why 'Zoë ☃' {election} && {program} status {election}", warning),
     ):
         done = subprocess.run(
             ["bash", "-c", command], env=environment, capture_output=True, text=True, check=False
         )
-        assert done.stderr == ""
+        assert done.stderr == stderr
         assert done.returncode in (0, 1, 141), command

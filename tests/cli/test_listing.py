@@ -65,6 +65,16 @@ async def test_the_pause_of_an_empty_election_is_not_overlooked(cluster, run, tm
 
 
 @pytest.mark.slow
+async def test_a_pause_succeeds_if_the_candidates_cannot_be_read(cluster, tmp_path, monkeypatch):
+    async def reject(_):
+        raise NotAllowed("no permission")
+
+    monkeypatch.setattr(incumbent.Election, "candidates", reject)
+    assert await asyncio.to_thread(main, ["pause", f"local://{tmp_path}", "jobs", "--timeout", "45"]) == 0
+    assert (await cluster.election("jobs").operations.present()).control.paused
+
+
+@pytest.mark.slow
 async def test_list_shows_leaders_and_problems(cluster, run):
     await led(cluster, "gone\x1b[2J", 1)
     election = cluster.election("jobs", candidate="a")

@@ -153,11 +153,11 @@ async def engine_faults(url: str) -> list[Statement]:
 
 
 async def _pause(election: Election, said: argparse.Namespace) -> CommandOutput:
-    is_empty = not await election.candidates()
     outcome = await election.operations.pause(by=_user(), reason=said.reason)
-    if is_empty and outcome.ok:  # allowed, for example before a deployment, but the name may be mistyped
-        warning = f"{said.election} has no candidates; if the name is wrong, run `incumbent resume` for it"
-        print(one_line(f"incumbent: {warning}"), file=sys.stderr)
+    with suppress(IncumbentError, TimeoutError):  # the pause is in effect even if this read fails
+        if outcome.ok and not await election.candidates():  # valid before a deployment, but may be a typo
+            advice = "if the name is wrong, run `incumbent resume` for it"
+            print(one_line(f"incumbent: {said.election} has no candidates; {advice}"), file=sys.stderr)
     return _outcome(outcome)
 
 
