@@ -274,11 +274,11 @@ async def test_a_join_that_arrives_after_the_leave_is_void(engine: EtcdEngine) -
     group = name()
     session, member = await joined(engine, group)
     lease = LeaseId(int(member.id, 16))
-    late = engine._groups.join(lease, group, b"", engine._history.revision - 1)
+    late = engine._groups.join(lease, group, b"", engine._history.revision - 1, lease)
     await engine.leave(member)
     result = await engine._store.submit(late, timeout=5.0)
     assert not result.succeeded
-    assert engine._groups.joined(lease, group, result) is None
+    assert engine._groups.joined(lease, group, result) == lease
     assert (await engine.roster(group)).members == ()
     again = await engine.join(session, group, "r", b"")
     assert again.revision > member.revision

@@ -76,7 +76,7 @@ async def test_a_delayed_join_stays_void_after_its_mark_was_replaced(engine: Etc
     session, member = await joined(engine, "g")
     lease = lease_of(member.id)
     assert lease is not None
-    late = engine._groups.join(lease, "g", b"", member.revision - 1)
+    late = engine._groups.join(lease, "g", b"", member.revision - 1, lease)
     await engine.leave(member)
     for _ in range(MARKS_PER_CALL):
         await engine.leave(await engine.join(session, name(), "r", b""))

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from incumbent.engines.cluster.reference import ClusterReference
@@ -11,7 +12,7 @@ from incumbent.engines.etcd.settings import EtcdSettings
 from incumbent.engines.kubernetes.reference import KubernetesReference
 from incumbent.engines.kubernetes.settings import KubernetesSettings
 from incumbent.engines.local.reference import LocalReference
-from incumbent.engines.reference import Reference
+from incumbent.engines.reference import Reference, body
 from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.errors import InvalidInput
 from incumbent.ids import LeaseId
@@ -44,7 +45,12 @@ def read(scheme: str, ref: bytes):
 def test_references_that_d909ef1_wrote_are_read(scheme: str) -> None:
     written = bytes.fromhex(WRITTEN[scheme])
     assert read(scheme, written) == REFERENCES[scheme]
-    if scheme != "zookeeper":  # whose reference has one more field since, the login
+    if scheme in ("etcd", "zookeeper"):  # these have one more field since, which earlier releases ignore
+        then, now = (
+            msgspec.msgpack.decode(body(ref, scheme)) for ref in (written, REFERENCES[scheme].to_bytes())
+        )
+        assert now[:-1] == then
+    else:
         assert REFERENCES[scheme].to_bytes() == written
 
 

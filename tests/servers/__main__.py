@@ -14,6 +14,7 @@ from tests.servers import (
     postgres,
     prometheus,
     redis,
+    stalls,
     zookeeper,
 )
 from tests.servers.packages import debian, fetch_all, tool
@@ -23,6 +24,7 @@ NEEDED = {
     f"Redis {redis.VERSION}": redis.program,
     f"PostgreSQL {postgres.VERSION}": partial(postgres._programs, postgres.VERSION),
     "HAProxy": partial(debian, *haproxy.PACKAGES),
+    "strace": partial(debian, *stalls.PACKAGES),
     "PgBouncer": partial(debian, *pgbouncer.PACKAGES),
     f"ZooKeeper {zookeeper.VERSION}": partial(zookeeper._jars, zookeeper.VERSION),
     **{name: partial(tool, name) for name in ("java", "zsh", "fish")},

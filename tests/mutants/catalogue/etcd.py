@@ -10,6 +10,7 @@ MEMBERS: Final = "engines/etcd/members.py"
 STORE: Final = "engines/etcd/store.py"
 SIGHT: Final = "engines/etcd/history.py"
 ENGINE: Final = "engines/etcd/engine.py"
+LEASES: Final = "engines/etcd/leases.py"
 URL: Final = "tests/engines/test_etcd_url.py"
 
 
@@ -119,8 +120,8 @@ ETCD: Final[tuple[Mutant, ...]] = (
     Mutant(
         "who leads on a full etcd cannot resign",
         ENGINE,
-        "                    free=self._groups.remove(group, id, revision, marked=False),\n",
-        "",
+        "self._submit(command, free=unmarked)",
+        "self._submit(command)",
         (on_etcd("engine.py::test_who_leads_on_a_full_etcd_can_resign"),),
     ),
     Mutant(
@@ -207,5 +208,77 @@ ETCD: Final[tuple[Mutant, ...]] = (
         "                error.add_note(str(endpoint))\n",
         (on_etcd("watches.py::test_a_watch_of_a_member_that_is_stopped_ends_in_time"),),
         promises=("P38",),
+    ),
+    Mutant(
+        "a session keeps a lease that etcd's deposed leader knows",
+        LEASES,
+        "lease.term < renewal.term and self._store.may_revoke_early",
+        "False",
+        (on_etcd("moves.py::test_a_leader_outlasts_a_stalled_disk_of_etcds_leader"),),
+        promises=("P58",),
+    ),
+    Mutant(
+        "sessions move on an etcd without the fault",
+        LEASES,
+        " and self._store.may_revoke_early",
+        "",
+        (on_etcd("moves.py::test_only_affected_versions_move_and_only_after_an_election"),),
+        promises=("P58",),
+    ),
+    Mutant(
+        "an interrupted move to a new lease is forgotten",
+        LEASES,
+        "                await self._move_keys(session, lease.source, lease.id, left_s)\n                lease.source = None\n",
+        "                source, lease.source = lease.source, None\n                await self._move_keys(session, source, lease.id, left_s)\n",
+        (on_etcd("moves.py::test_an_interrupted_move"),),
+        promises=("P58",),
+    ),
+    Mutant(
+        "a session outlives the lease that its members were under",
+        LEASES,
+        "            if attached is None:\n",
+        "            if False:\n",
+        (on_etcd("moves.py::test_an_interrupted_move"),),
+        promises=("P58",),
+    ),
+    Mutant(
+        "only a session's first lease is revoked",
+        LEASES,
+        "    if reference.root is None:\n",
+        "    if True:\n",
+        (on_etcd("moves.py::test_a_moved_session_can_be_ended"),),
+        promises=("P58",),
+    ),
+    Mutant(
+        "a moved session's first lease is not restored",
+        LEASES,
+        "                if lease.id != session:\n",
+        "                if False:\n",
+        (on_etcd("moves.py::test_an_earlier_release_evicts_a_moved_member_and_reads_its_reference"),),
+        promises=("P58",),
+    ),
+    Mutant(
+        "a join passes under a lease that its session has left",
+        MEMBERS,
+        "                Condition(session, Compare.LEASE, Is.EQUAL, under),\n",
+        "",
+        (on_etcd("moves.py::test_no_later_request_puts_a_member_under_the_old_lease"),),
+        promises=("P58",),
+    ),
+    Mutant(
+        "an update puts a member under its first lease",
+        MEMBERS,
+        "PutKey(key, value, SAME_LEASE)",
+        "PutKey(key, value, lease_of(member.id))",
+        (on_etcd("moves.py::test_no_later_request_puts_a_member_under_the_old_lease"),),
+        promises=("P58",),
+    ),
+    Mutant(
+        "a moved member cannot be removed",
+        ENGINE,
+        "                if result.code is KvResultCode.LEASE_NOT_FOUND:  # the",
+        "                if False:  # the",
+        (on_etcd("moves.py::test_a_moved_member_can_be_removed"),),
+        promises=("P58",),
     ),
 )

@@ -8,6 +8,7 @@ from incumbent.engines.api import Ref
 from incumbent.engines.base_ender import BaseEnder
 from incumbent.engines.etcd.gateway import Gateway
 from incumbent.engines.etcd.history import EtcdHistory
+from incumbent.engines.etcd.leases import revoke_session
 from incumbent.engines.etcd.reference import EtcdReference
 from incumbent.engines.etcd.store import EtcdStore
 from incumbent.errors import IncarnationChanged, OutcomeUnknown
@@ -35,7 +36,7 @@ class EtcdEnder(BaseEnder[EtcdReference, Gateway]):
         await EtcdStore(gateway).granted(reference.lease, timeout=CALL_S_MAX)
 
     async def _end_once(self, gateway: Gateway, reference: EtcdReference) -> bool:
-        return await EtcdStore(gateway).revoke(reference.lease, timeout=CALL_S_MAX)
+        return await revoke_session(EtcdStore(gateway), reference, timeout=CALL_S_MAX)
 
     async def _close(self, gateway: Gateway) -> None:
         await gateway.close()

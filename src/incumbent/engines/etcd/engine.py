@@ -31,6 +31,7 @@ from incumbent.engines.etcd.gateway import CALLS_MAX, Gateway
 from incumbent.engines.etcd.guarantees import GUARANTEES
 from incumbent.engines.etcd.history import EtcdHistory, HistoryMark
 from incumbent.engines.etcd.layout import EtcdLayout, lease_for, lease_of
+from incumbent.engines.etcd.leases import SessionLeases
 from incumbent.engines.etcd.marks import LeftMarks
 from incumbent.engines.etcd.members import Groups, incarnation_of, raised_since
 from incumbent.engines.etcd.reference import EtcdReference
@@ -59,7 +60,6 @@ from incumbent.kv.api import (
     NO_LEASE,
     Compare,
     Condition,
-    DeleteRange,
     Is,
     KvResultCode,
     OperationResult,
@@ -89,6 +89,7 @@ class EtcdEngine:
         self._history = gateway.history
         self._store = EtcdStore(gateway)
         self._layout = layout
+        self._leases = SessionLeases(self._store, layout, self._history)
         self._groups = Groups(layout)
         self._watches = EtcdWatches(gateway, Range(layout.incarnation_key), Range(*layout.everything))
         self._calls = CallQueue(CALLS_MAX)  # calls for sessions bypass it
@@ -122,7 +123,10 @@ class EtcdEngine:
         mark = hashlib.sha256(request_id.encode(errors="surrogatepass")).hexdigest().encode()
         for number in range(LEASE_IDS_MAX):
             lease = lease_for(request_id, number)
-            ref = EtcdReference(self._history.cluster, lease, self._gateway.settings).to_bytes()
+            ref = EtcdReference(
+                self._history.cluster, lease, self._gateway.settings, self._layout.root
+            ).to_bytes()
+            self._leases.granting(lease)
             if await self._grant(lease, total_s, mark):
                 break
         else:
@@ -166,7 +170,7 @@ class EtcdEngine:
         key = self._layout.session_key(lease)
         command = Txn(
             conditions=(Condition(key, Compare.CREATE, Is.EQUAL, 0),),
-            then=(PutKey(key, value, lease), self._idle(lease)),
+            then=(PutKey(key, value, lease), self._layout.idle(lease)),
             orelse=(Range(key),),
         )
         result, _ = await self._submit(command, free=_look(command))
@@ -198,42 +202,35 @@ class EtcdEngine:
     async def _extend(self, lease: LeaseId, ttl_s: float) -> tuple[int, OperationResult]:
         """Returns the revision at which the session was opened, and the incarnation. Raises SessionGone."""
         self._check_open()
-        proof = Txn(then=(Range(self._layout.session_key(lease)), Range(self._layout.incarnation_key)))
-        result = await self._store.renew(lease, ttl_s, proof, self._idle(lease), timeout=self._call_timeout_s)
-        found, incarnation, *_ = result.results
-        if not found.kvs:
+        try:
+            return await self._leases.renew(lease, ttl_s, timeout=self._call_timeout_s)
+        except SessionGone:
             self._marks.forget(lease)
-            raise SessionGone("the session has ended")
-        return found.kvs[0].create_revision, incarnation
-
-    def _idle(self, lease: LeaseId) -> DeleteRange:
-        """A deletion of a key that never exists, since no group has an empty name. It needs the right to delete, and it goes through the
-        log like a real one."""
-        return DeleteRange(self._layout.left_key(lease, ""))
+            raise
 
     async def end_session(self, ref: Ref) -> bool:
         """Returns True also when an answer was lost and the next attempt found the session ended: most likely the first one
         ended it."""
         try:
-            lease = self._reference(ref).lease
+            reference = self._reference(ref)
         except IncarnationChanged:
             return False
-        return await self._revoke(lease)
-
-    async def _revoke(self, lease: LeaseId) -> bool:
         self._check_open()
         ended, asked_before = await until_known(
-            lambda left_s: self._store.revoke(lease, timeout=left_s), self._call_timeout_s
+            lambda left_s: self._leases.end(reference, timeout=left_s), self._call_timeout_s
         )
-        self._marks.forget(lease)
+        self._marks.forget(reference.lease)
         return ended or asked_before
+
+    async def _revoke(self, lease: LeaseId) -> None:
+        await until_known(lambda left_s: self._store.revoke(lease, timeout=left_s), self._call_timeout_s)
 
     # --- members --------------------------------------------------------------------------------------------------
 
     async def join(self, session: Session, group: str, request_id: str, value: bytes) -> Member:
         lease = self._reference(session.ref).lease
         member, _ = await self._join(
-            lease, group, lambda since: self._groups.join(lease, group, value, since)
+            lease, group, lambda since, under: self._groups.join(lease, group, value, since, under)
         )
         return member
 
@@ -252,7 +249,7 @@ class EtcdEngine:
         lease = self._reference(session.ref).lease
         mark = self._history.mark()
         member, result = await self._join(
-            lease, group, lambda since: self._groups.stand(lease, group, value, since, cell)
+            lease, group, lambda since, under: self._groups.stand(lease, group, value, since, under, cell)
         )
         if not result.succeeded:  # the session was a member already
             return await claim_joined(self, member, cell)
@@ -264,24 +261,27 @@ class EtcdEngine:
             raise
         return (member, claimed) if claimed is not None else await claim_joined(self, member, cell)
 
-    async def _join(self, lease: LeaseId, group: str, command: Callable[[int], Txn]) -> tuple[Member, Result]:
-        """`command` makes the transaction for a revision. A leave after that revision makes the join void."""
+    async def _join(
+        self, lease: LeaseId, group: str, command: Callable[[int, LeaseId], Txn]
+    ) -> tuple[Member, Result]:
+        """`command` makes the transaction for a revision and the session's current lease. A leave after that revision makes the join void."""
         self._marks.joining(lease)
         async with self._turn():
             since = self._history.revision  # at least that of each leave of this client that was answered
+            under = self._leases.current(lease)
             for _ in range(JOINS_MAX):
-                asked = command(since)
+                asked = command(since, under)
                 result, _ = await self._submit(asked, free=_look(asked))
-                member = self._groups.joined(lease, group, result)
-                if member is not None:
-                    return member, result
-                since = result.revision
+                joined = self._groups.joined(lease, group, result)
+                if isinstance(joined, Member):
+                    return joined, result
+                since, under = result.revision, joined
         raise EngineUnavailable("the session left the group during each attempt to join")
 
     async def update(self, member: Member, value: bytes) -> None:
-        lease = _lease_of(member)
+        _lease_of(member)
         async with self._turn():
-            result, _ = await self._submit(self._groups.update(lease, member, value))
+            result, _ = await self._submit(self._groups.update(member, value))
         updated(member, result)
 
     async def leave(self, member: Member) -> None:
@@ -297,17 +297,17 @@ class EtcdEngine:
         lease = lease_of(id) or NO_LEASE
         async with self._turn():
             marks = self._marks.take_due(lease, self._calls.in_flight)
+            under, unmarked = self._leases.current(lease), self._groups.remove(group, id, revision)
             if marks:
-                command = self._groups.leave_and_sweep(lease, Member(group, id, revision))
+                command = self._groups.leave_and_sweep(lease, Member(group, id, revision), under)
             else:
-                command = self._groups.remove(group, id, revision)
+                command = self._groups.remove(group, id, revision, under)
             try:
-                result, asked_before = await self._submit(
-                    command,
-                    free=self._groups.remove(group, id, revision, marked=False),
-                )
+                result, asked_before = await self._submit(command, free=unmarked)
                 if marks and result.succeeded:
                     marks = 0
+                if result.code is KvResultCode.LEASE_NOT_FOUND:  # the member has moved to another lease
+                    result, asked_before = await self._submit(unmarked)
             finally:
                 self._marks.add(lease, marks + 1)
         return result.succeeded or asked_before

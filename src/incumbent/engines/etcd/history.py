@@ -51,6 +51,11 @@ class EtcdHistory:
     terms: dict[int, int] = field(default_factory=dict)
     former: set[int] = field(default_factory=set)  # ids of the clusters that this one has replaced
 
+    @property
+    def term(self) -> int:
+        """The highest Raft term in which an entry is known to be committed."""
+        return max(self.terms.values(), default=0)
+
     def mark(self) -> HistoryMark:
         return HistoryMark(self.revision, dict(self.terms), self.incarnation)
 

@@ -7,6 +7,8 @@
     <root>%incumbent/left/<lease>                         replaces those marks from time to time (see `marks`)
     <root>%incumbent/incarnation                          decimal; absent = 0
 
+<lease> is the session's first lease, also after its keys have moved to another one (see `leases`).
+
 The root is the URL's path with a slash behind it, or nothing. In names, "%" and "/" are written %25 and %2F, so that two names never
 share a key (P5). With `plain` a group's name stands as it is: so elections of other libraries whose names hold a slash can be shared.
 Then a group's keys may lie below those of another group. Only keys one level below a group are its members.
@@ -23,6 +25,7 @@ from incumbent.engines.api import NAME_BYTES_MAX
 from incumbent.engines.transactions.members import KeyRange
 from incumbent.errors import InvalidInput
 from incumbent.ids import LeaseId
+from incumbent.kv.api import DeleteRange
 
 OWN: Final = "%incumbent/"
 """An escaped name never begins with this, since it would hold %25."""
@@ -65,6 +68,11 @@ class EtcdLayout:
 
     def left_any_key(self, lease: LeaseId) -> bytes:
         return self._own(f"left/{member_id(lease)}")
+
+    def idle(self, lease: LeaseId) -> DeleteRange:
+        """A deletion of a key that never exists, since no group has an empty name. It needs the right to delete, and it goes through the
+        log like a real one."""
+        return DeleteRange(self.left_key(lease, ""))
 
     @property
     def everything(self) -> KeyRange:
@@ -142,6 +150,13 @@ def lease_for(request_id: str, number: int) -> LeaseId:
         f"incumbent session {number} {request_id}".encode(errors="surrogatepass")
     ).digest()
     return LeaseId(_MARK << _HASH_BITS | int.from_bytes(digest[: _HASH_BITS // 8], "big"))
+
+
+def moved_lease(session: LeaseId, term: int) -> LeaseId:
+    """The lease that a session moves to in a Raft term. Its 62 bits of hash make a collision negligible, and bit 62 is
+    clear, so it never equals a session's id."""
+    digest = hashlib.sha256(f"incumbent session {session} in term {term}".encode()).digest()
+    return LeaseId(int.from_bytes(digest[:8], "big") >> 2)
 
 
 def member_id(lease: LeaseId) -> str:

@@ -13,11 +13,13 @@ from typing import Final
 
 from incumbent.engines.api import Claimed, Entry, Member, Roster, Waiting
 from incumbent.engines.etcd.layout import EtcdLayout, lease_of, member_id
+from incumbent.engines.etcd.wire import SAME_LEASE
 from incumbent.engines.transactions.cells import as_cell
 from incumbent.engines.transactions.members import WaitCursor, member_gone
 from incumbent.errors import IncarnationChanged, ProtocolViolation, SessionGone, invariant
 from incumbent.ids import TOKEN_INCARNATION_MAX, LeaseId, make_token
 from incumbent.kv.api import (
+    NO_LEASE,
     Compare,
     Condition,
     DeleteRange,
@@ -50,35 +52,45 @@ class Groups:
 
     # --- joining and leaving --------------------------------------------------------------------------------------
 
-    def join(self, lease: LeaseId, group: str, value: bytes, since: int) -> Txn:
+    def join(self, lease: LeaseId, group: str, value: bytes, since: int, under: LeaseId) -> Txn:
         """Put the member's key if it is not there, and if the session has not left the group after the revision `since`.
 
         Example: a join is delayed on the network; its caller gives up and leaves; then the join arrives. Without the second
         condition it would create a member that no process claims for, and the election would stand still (P2).
+
+        `under` is the session's current lease. The join is void if the session has moved to another one.
         """
         key, left = self.layout.member_key(group, member_id(lease)), self.layout.left_key(lease, group)
+        session = self.layout.session_key(lease)
         return Txn(
             conditions=(
                 Condition(key, Compare.CREATE, Is.EQUAL, 0),
                 Condition(left, Compare.MOD, Is.LESS, since + 1),
                 Condition(self.layout.left_any_key(lease), Compare.MOD, Is.LESS, since + 1),
+                Condition(session, Compare.LEASE, Is.EQUAL, under),
             ),
-            then=(PutKey(key, value, lease),),
-            orelse=(Range(key),),
+            then=(PutKey(key, value, under),),
+            orelse=(Range(key), Range(session)),
         )
 
-    def joined(self, lease: LeaseId, group: str, result: Result) -> Member | None:
-        """The member; None when the session has left the group after `since`: try again with a later revision. Raises SessionGone."""
+    def joined(self, lease: LeaseId, group: str, result: Result) -> Member | LeaseId:
+        """The member. If the join was void, the session's current lease: try again with a later revision. Raises SessionGone."""
         if result.code is KvResultCode.LEASE_NOT_FOUND:
             raise SessionGone("the session has ended")
         if result.succeeded:
             return Member(group, member_id(lease), result.revision)
-        found = result.results[0].kvs
-        return Member(group, member_id(lease), found[0].create_revision) if found else None
+        found, session = result.results
+        if not session.kvs or not session.kvs[0].lease:
+            raise SessionGone("the session has ended")
+        if found.kvs:
+            return Member(group, member_id(lease), found.kvs[0].create_revision)
+        return session.kvs[0].lease
 
-    def stand(self, lease: LeaseId, group: str, value: bytes, since: int, cell: str | None) -> Txn:
+    def stand(
+        self, lease: LeaseId, group: str, value: bytes, since: int, under: LeaseId, cell: str | None
+    ) -> Txn:
         """A join that also reads whether there is any other member."""
-        asked, (start, end) = self.join(lease, group, value, since), self.layout.members(group)
+        asked, (start, end) = self.join(lease, group, value, since, under), self.layout.members(group)
         return Txn(
             asked.conditions,
             (*asked.then, Range(start, end, limit=2), *self._beside(group, cell)),
@@ -93,28 +105,26 @@ class Groups:
         # No incarnation can have been raised since: all of this was read at the revision of the join.
         return _first(member, incarnation, cell) if alone else None
 
-    def remove(self, group: str, member: str, revision: int, *, marked: bool = True) -> Txn:
+    def remove(self, group: str, member: str, revision: int, mark_under: LeaseId = NO_LEASE) -> Txn:
         """Delete the member's key if it has this create revision, so that a delayed removal never hits a later member of the same session.
-        With `marked`, a delayed join becomes void; the mark costs space."""
+        With the session's current lease as `mark_under`, a delayed join becomes void; the mark costs space."""
         key, lease = self.layout.member_key(group, member), lease_of(member)
-        mark = (
-            (PutKey(self.layout.left_key(lease, group), b"", lease),) if marked and lease is not None else ()
-        )
+        mark = (PutKey(self.layout.left_key(lease, group), b"", mark_under),) if lease and mark_under else ()
         return Txn(conditions=(_is_there(key, revision),), then=(DeleteRange(key), *mark))
 
-    def leave_and_sweep(self, lease: LeaseId, member: Member) -> Txn:
+    def leave_and_sweep(self, lease: LeaseId, member: Member, under: LeaseId) -> Txn:
         """Like `remove`, but replaces all of the session's marks with one that makes every delayed join void."""
-        asked = self.remove(member.group, member.id, member.revision, marked=False)
+        asked = self.remove(member.group, member.id, member.revision)
         sweep = (
             DeleteRange(*self.layout.left_keys(lease)),
-            PutKey(self.layout.left_any_key(lease), b"", lease),
+            PutKey(self.layout.left_any_key(lease), b"", under),
         )
         return Txn(asked.conditions, (*asked.then, *sweep))
 
-    def update(self, lease: LeaseId, member: Member, value: bytes) -> Txn:
+    def update(self, member: Member, value: bytes) -> Txn:
         """Change the value. The key keeps its lease and its create revision, so the member keeps its place in the queue."""
         key = self.layout.member_key(member.group, member.id)
-        return Txn(conditions=(_is_there(key, member.revision),), then=(PutKey(key, value, lease),))
+        return Txn(conditions=(_is_there(key, member.revision),), then=(PutKey(key, value, SAME_LEASE),))
 
     # --- the first member --------------------------------------------------------------------------------------------
 

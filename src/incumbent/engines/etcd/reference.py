@@ -13,6 +13,7 @@ class EtcdReference(PackedReference, frozen=True, array_like=True):
     cluster: int  # etcd's id of the cluster
     lease: LeaseId
     settings: EtcdSettings
+    root: str | None = None  # where the session's key is; None before 0.3.0, whose sessions keep their lease
 
     def is_valid(self) -> bool:
         return 0 < self.lease < 1 << 63 and bool(self.settings.endpoints)

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from incumbent.engines.etcd.gateway import PAUSE_S, Gateway
 from incumbent.engines.etcd.refusals import EtcdRefusal, Json, RefusalReason, reason_of
 from incumbent.engines.etcd.settings import Address
-from incumbent.engines.etcd.versions import may_read_stale
+from incumbent.engines.etcd.versions import may_read_stale, may_revoke_early
 from incumbent.engines.etcd.wire import (
+    attached_of,
     granted_of,
     header_of,
     keys_of,
     keys_request,
+    move_request,
     readable_of,
     result_of,
     seconds_of,
@@ -26,13 +29,22 @@ from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import DeleteRange, KvResultCode, Result, Txn
 
 TXN: Final = "/v3/kv/txn"
+KEEP_ALIVE: Final = "/v3/lease/keepalive"
 NO_SPACE_FIX: Final = "its quota is used up: compact, defragment, then `etcdctl alarm disarm`"
+
+
+class Renewal(NamedTuple):
+    result: Result  # of the proof
+    term: int  # the Raft term in which the proof was read
+    ttl_s: int  # what the lease was granted; 0 when it was not found
 
 
 class EtcdStore:
     def __init__(self, gateway: Gateway) -> None:
         self._gateway = gateway
         self._may_read_stale: dict[Address, bool] = {}
+        self.may_revoke_early = False
+        """Whether any member that renewed a lease has that fault."""
 
     async def submit(self, command: Txn, *, timeout: float, free: Txn | None = None) -> Result:
         """Raises EngineUnavailable or Overloaded (certainly not done), OutcomeUnknown. A lease that is gone is a Result.
@@ -101,6 +113,34 @@ class EtcdStore:
         )
         return granted_of(told)
 
+    async def attached(self, lease: LeaseId, *, timeout: float) -> list[bytes] | None:
+        """The keys of a lease; None when there is no such lease. Not linearizable. Raises EngineUnavailable."""
+        told = await self._gateway.read(
+            "/v3/lease/timetolive", {"ID": str(lease), "keys": True}, timeout_s=timeout, linearizable=False
+        )
+        return attached_of(told)
+
+    async def move(self, keys: Sequence[bytes], source: LeaseId, target: LeaseId, *, timeout: float) -> bool:
+        """Attach those of the keys to `target` that are attached to `source`. Returns False when `target` has ended.
+        Raises as `submit`."""
+        try:
+            await self._gateway.ask(TXN, move_request(keys, source, target), timeout_s=timeout)
+        except EtcdRefusal as refusal:
+            if reason_of(refusal) is not RefusalReason.LEASE_NOT_FOUND:
+                raise _unknown(refusal) from refusal
+            return False
+        return True
+
+    async def keep_alive(self, lease: LeaseId, *, timeout: float) -> bool:
+        """Extend a lease without proof. Returns False when it was not found. Raises as `submit`."""
+        try:
+            told = await self._gateway.ask(
+                KEEP_ALIVE, {"ID": str(lease)}, timeout_s=timeout, linearizable=False
+            )
+        except EtcdRefusal as refusal:
+            raise _unknown(refusal) from refusal
+        return seconds_of(told) > 0
+
     async def revoke(self, lease: LeaseId, *, timeout: float) -> bool:
         """Returns False when the lease had ended already. Raises as `submit`."""
         try:
@@ -113,8 +153,10 @@ class EtcdStore:
 
     async def renew(
         self, lease: LeaseId, ttl_s: float, proof: Txn, idle: DeleteRange, *, timeout: float
-    ) -> Result:
+    ) -> Renewal:
         """Extend a lease by at least `ttl_s`, and return what `proof` reads after it at the same member.
+
+        The first read of `proof` is for the session's key. If that is gone or has another lease, nothing was renewed.
 
         An etcd's leader extends leases without asking a quorum, so a deposed leader may still answer "extended" although the present
         leader has let the lease expire. Therefore a renewal counts only when two things hold. The member that forwarded it was in
@@ -130,9 +172,9 @@ class EtcdStore:
         while True:
             trouble = "no quorum confirmed the renewal"
             try:
-                result, counts = await self._renew_once(lease, ttl_s, proof, idle, deadline - _now_s())
-                if counts or not result.results[0].kvs:
-                    return result
+                renewal, counts = await self._renew_once(lease, ttl_s, proof, idle, deadline - _now_s())
+                if counts or not any(kv.lease == lease for kv in renewal.result.results[0].kvs):
+                    return renewal
             except (EngineUnavailable, OutcomeUnknown) as error:
                 trouble = str(error)
             except EtcdRefusal as refusal:
@@ -143,20 +185,22 @@ class EtcdStore:
 
     async def _renew_once(
         self, lease: LeaseId, ttl_s: float, proof: Txn, idle: DeleteRange, timeout_s: float
-    ) -> tuple[Result, bool]:
+    ) -> tuple[Renewal, bool]:
         endpoint = self._gateway.endpoint
         terms = dict(self._gateway.history.terms)  # the members' terms before the renewal
         renewed = await self._gateway.ask_at(
-            endpoint, "/v3/lease/keepalive", {"ID": str(lease)}, timeout_s=timeout_s, linearizable=False
+            endpoint, KEEP_ALIVE, {"ID": str(lease)}, timeout_s=timeout_s, linearizable=False
         )
         if endpoint not in self._may_read_stale:
             version = await self._gateway.version_at(endpoint, min(self._gateway.attempt_s, timeout_s))
             self._may_read_stale[endpoint] = may_read_stale(version)
+            self.may_revoke_early |= may_revoke_early(version)
         if self._may_read_stale[endpoint]:
             proof = Txn(then=(*proof.then, idle))
         told = await self._gateway.ask_at(endpoint, TXN, transaction(proof), timeout_s=timeout_s)
-        # A new leader that has not yet applied the grant does not find the lease either. The read below decides.
-        return result_of(told), seconds_of(renewed) >= ttl_s and _one_term(terms, renewed, told)
+        # A new leader that has not yet applied the grant does not find the lease either. The read decides.
+        renewal = Renewal(result_of(told), header_of(told).term, seconds_of(renewed))
+        return renewal, renewal.ttl_s >= ttl_s and _one_term(terms, renewed, told)
 
 
 def _unknown(refusal: EtcdRefusal) -> OutcomeUnknown:

@@ -6,7 +6,7 @@ Bytes are base64, 64-bit numbers are text, and zeros are left out (Protocol Buff
 from __future__ import annotations
 
 from base64 import b64decode, b64encode
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
@@ -41,6 +41,8 @@ _TARGETS: Final = {
     Compare.LEASE: ("LEASE", "lease"),
 }
 _RESULTS: Final = {Is.EQUAL: "EQUAL", Is.NOT_EQUAL: "NOT_EQUAL", Is.GREATER: "GREATER", Is.LESS: "LESS"}
+SAME_LEASE: Final = LeaseId(-1)
+"""As the lease of a `PutKey`: the key must exist, and keeps its lease."""
 
 
 class KeyEvent(NamedTuple):
@@ -83,6 +85,24 @@ def transaction(txn: Txn) -> Json:
         "success": [_operation(operation) for operation in txn.then],
         "failure": [_operation(operation) for operation in txn.orelse],
     }
+
+
+def move_request(keys: Sequence[bytes], source: LeaseId, target: LeaseId) -> Json:
+    """A transaction that attaches to `target` each of the keys that is still attached to `source`."""
+    moves = (
+        {
+            "compare": [_condition(Condition(key, Compare.LEASE, Is.EQUAL, source))],
+            "success": [{"request_put": {"key": text(key), "ignore_value": True, "lease": str(target)}}],
+        }
+        for key in keys
+    )
+    return {"success": [{"request_txn": move} for move in moves]}
+
+
+def attached_of(told: Json) -> list[bytes] | None:
+    """The keys of a lease; None when there is no lease. Raises ProtocolViolation."""
+    with _as_etcd_says_it():
+        return [b64decode(key) for key in told.get("keys", ())] if granted_of(told) else None
 
 
 def result_of(told: Json) -> Result:
@@ -168,6 +188,8 @@ def _condition(condition: Condition) -> Json:
 
 def _operation(operation: Operation) -> Json:
     match operation:
+        case PutKey(key, value, lease) if lease == SAME_LEASE:
+            return {"request_put": {"key": text(key), "value": text(value), "ignore_lease": True}}
         case PutKey(key, value, lease):
             return {"request_put": {"key": text(key), "value": text(value), "lease": str(lease)}}
         case Range():
