@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import threading
+import time
 
 import pytest
 
-from incumbent.system.threads import DaemonExecutor
+from incumbent.system.threads import DaemonExecutor, on_loop
 from tests.engines.programs import run
 
 
@@ -22,6 +24,30 @@ def test_calls_run_in_order_and_give_results_and_errors() -> None:
     assert isinstance(failed.exception(), ValueError)
     with pytest.raises(RuntimeError, match="one was shut down"):
         executor.submit(int)
+
+
+def test_a_call_on_a_loop_takes_one_turn() -> None:
+    """Each turn of a busy loop can take a large part of a probe's timeout."""
+    loop, executor = asyncio.new_event_loop(), DaemonExecutor(1, "probe")
+
+    def after_one_turn(fn):
+        result = executor.submit(on_loop, loop, fn, 10.0)
+        while not loop._ready:
+            time.sleep(0.001)
+        loop.call_soon(loop.stop)
+        loop.run_forever()
+        return result.result()
+
+    assert after_one_turn(threading.get_ident) == threading.get_ident()
+    with pytest.raises(ZeroDivisionError):
+        after_one_turn(lambda: 1 / 0)
+    late = []
+    with pytest.raises(TimeoutError):
+        on_loop(loop, lambda: late.append("called"), 0.01)
+    loop.run_until_complete(asyncio.sleep(0))
+    assert not late
+    loop.close()
+    executor.shutdown()
 
 
 def test_as_many_calls_run_at_once_as_there_are_threads() -> None:

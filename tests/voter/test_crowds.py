@@ -20,7 +20,8 @@ from incumbent.net.address import Address
 from tests.net.ports import free_addresses
 from tests.voter.processes import Processes, processes, until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+# `/livez` allows an event loop one second, and a crowd keeps every core busy by itself.
+pytestmark = [pytest.mark.slow, pytest.mark.timing, pytest.mark.timeout(120)]
 CALM = {"heartbeat-ms": "100", "election-ms": "2000"}
 """A busy machine changes no leader."""
 
@@ -117,7 +118,7 @@ async def test_a_client_that_takes_all_it_can_get(tmp_path: Path) -> None:
                 engine = await connect(nodes.url)
                 with pytest.raises(Overloaded, match="sessions_max"):
                     while True:
-                        await engine.open_session(5.0, secrets.token_hex(16))
+                        await engine.open_session(600.0, secrets.token_hex(16))
                 await engine.close()
                 await asyncio.to_thread(nodes.restart_a_follower)
                 assert [await asyncio.to_thread(lives, http) for http in nodes.http.values()] == [True] * 3

@@ -17,6 +17,7 @@ from http import HTTPStatus
 from typing import Any, Final, Protocol
 
 from incumbent.server.http import TEXT, PageAnswer, Pages
+from incumbent.system.threads import on_loop
 
 STATUS_TIMEOUT_S: Final = 1.0
 
@@ -32,12 +33,9 @@ def pages(node: HasStatus) -> Pages:
     """
     loop = asyncio.get_running_loop()
 
-    async def status() -> Any:
-        return node.status()
-
     def respond(render: Callable[[Any], PageAnswer], _: str) -> PageAnswer:
         try:
-            return render(asyncio.run_coroutine_threadsafe(status(), loop).result(STATUS_TIMEOUT_S))
+            return render(on_loop(loop, node.status, STATUS_TIMEOUT_S))
         except TimeoutError:
             return HTTPStatus.SERVICE_UNAVAILABLE, TEXT, "the event loop does not respond\n"
 

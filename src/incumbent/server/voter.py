@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import TimeoutError as Late
 from http import HTTPStatus
 from itertools import accumulate
 from typing import Any, Final
@@ -19,6 +18,7 @@ from typing import Any, Final
 from incumbent.consensus.api import CAMPAIGN_NOTES, SERVING_NOTE
 from incumbent.server.http import JSON, TEXT, Page, PageAnswer, Pages
 from incumbent.system.clock import BoottimeClock
+from incumbent.system.threads import on_loop
 from incumbent.voter.loop.metrics import BUCKETS_MS, Timings
 from incumbent.voter.serving.operator_server import described
 from incumbent.voter.voter import Voter
@@ -69,14 +69,11 @@ METRICS: Final = {
 def pages(voter: Voter, loop: asyncio.AbstractEventLoop) -> Pages:
     """The pages for `StatusServer`, which calls them from its threads."""
 
-    def on_loop(answer: Callable[[], PageAnswer]) -> Page:
+    def page(answer: Callable[[], PageAnswer]) -> Page:
         def ask(_: str) -> PageAnswer:
-            async def look() -> PageAnswer:
-                return answer()
-
             try:
-                return asyncio.run_coroutine_threadsafe(look(), loop).result(LOOP_ANSWERS_S)
-            except Late:
+                return on_loop(loop, answer, LOOP_ANSWERS_S)
+            except TimeoutError:
                 return (
                     HTTPStatus.SERVICE_UNAVAILABLE,
                     TEXT,
@@ -86,12 +83,10 @@ def pages(voter: Voter, loop: asyncio.AbstractEventLoop) -> Pages:
         return ask
 
     return {
-        "/livez": on_loop(lambda: (HTTPStatus.OK, TEXT, "ok\n")),
-        "/readyz": on_loop(lambda: _ready(voter)),
-        "/leader": on_loop(lambda: _leader(voter)),
-        "/metrics": on_loop(
-            lambda: (HTTPStatus.OK, TEXT, "".join(f"{line}\n" for line in exposition(voter)))
-        ),
+        "/livez": page(lambda: (HTTPStatus.OK, TEXT, "ok\n")),
+        "/readyz": page(lambda: _ready(voter)),
+        "/leader": page(lambda: _leader(voter)),
+        "/metrics": page(lambda: (HTTPStatus.OK, TEXT, "".join(f"{line}\n" for line in exposition(voter)))),
     }
 
 

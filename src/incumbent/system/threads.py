@@ -106,6 +106,27 @@ async def in_thread(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) ->
 _resolver: Final = DaemonExecutor(4, "incumbent-resolver")
 
 
+def on_loop(loop: asyncio.AbstractEventLoop, fn: Callable[[], T], timeout_s: float) -> T:
+    """Call `fn` on an event loop from another thread. Raises TimeoutError.
+
+    This waits for one turn of the loop. `run_coroutine_threadsafe` waits for three, which adds up on a busy loop.
+    """
+    future = Future[T]()
+
+    def call() -> None:
+        if future.set_running_or_notify_cancel():
+            try:
+                future.set_result(fn())
+            except Exception as error:
+                future.set_exception(error)
+
+    loop.call_soon_threadsafe(call)
+    try:
+        return future.result(timeout_s)
+    finally:
+        future.cancel()
+
+
 async def resolve(host: str, port: int | str | None) -> list[str]:
     """Look up the addresses of a host, on threads of this module. Raises OSError."""
     found = await asyncio.wrap_future(
