@@ -47,6 +47,7 @@ FRAMES: list[Frame] = [
     Hello((1, 1), SpeakerKind.CLIENT, "app"),
     Refuse(RefuseCode.INPUT, "peers", "wrong", "right"),
     Bye(),
+    Bye(answered_all=True),
     PeerMessage(b"\x00\xff"),
     Call(1, Submit(Txn(then=(PutKey(b"k", b"v", LeaseId(7)),), orelse=(Range(b"k"),)))),
     Call(2, Submit(LeaseGrant(LeaseId(9), 5))),

@@ -6,7 +6,7 @@ import asyncio
 import socket
 from collections import deque
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -29,6 +29,7 @@ from incumbent.voter.transport.connection import LIMITS, NetworkLimits
 from incumbent.voter.transport.formation import client_hello
 from incumbent.voter.transport.frames import (
     AnswerRefused,
+    AnswerUnknown,
     Call,
     CallAnswer,
     Frame,
@@ -344,7 +345,8 @@ async def test_ten_thousand_connections_disturb_nobody(tmp_path: Path) -> None:
                 open_now.popleft().close()
             if n % 50 == 0:
                 await busy.submit(PutKey(b"k", b"%d" % n), timeout=TIMEOUT_S)
-        assert voter._network.counts["refused_handshakes"] > 0
+        # The last 300 are still open, but the voter may not have accepted them yet.
+        await until(lambda: voter._network.counts["refused_handshakes"] > 0)
         while open_now:
             open_now.popleft().close()
         await busy.submit(PutKey(b"k", b"last"), timeout=TIMEOUT_S)
@@ -400,6 +402,50 @@ async def test_who_did_not_answer_a_probe_is_not_waited_for(
         with pytest.raises(OutcomeUnknown):
             await command
         await client.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("recently", [True, False])
+async def test_a_leader_that_announced_a_transfer_is_waited_for(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, recently: bool
+) -> None:
+    """Its disk may be slower than the successor's, so its response can come after the news of the next leader."""
+    monkeypatch.setattr("incumbent.voter.client.client.ATTEMPT_TIMEOUT_S", 60.0)
+    monkeypatch.setattr("incumbent.voter.client.client.TRANSFER_S", 60.0 if recently else 0.0)
+    async with one_voter(tmp_path) as (voter, address):
+        client = ClusterClient({"a": address}, CLUSTER)
+        await client.submit(PutKey(b"k", b"1"), timeout=TIMEOUT_S)
+        await voter.driver.transfer(voter.me)
+        await client.read(Range(b"k"), timeout=TIMEOUT_S)  # its response comes after the announcement
+        for connection in voter._network._connections:
+            connection._transport.pause_reading()
+        command = asyncio.create_task(client.submit(PutKey(b"k", b"2"), timeout=60.0))
+        await asyncio.sleep(0.2)
+        client._on_led("b", LeaderAnnounced(99, NodeId("b.0"), None))
+        await asyncio.sleep(0.2)
+        for connection in voter._network._connections:
+            connection._transport.resume_reading()
+        with nullcontext() if recently else pytest.raises(OutcomeUnknown):
+            await command
+        await client.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("started", [False, True])
+async def test_a_command_that_crosses_a_voters_goodbye(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, started: bool
+) -> None:
+    """It can be sent to another voter, unless this one has a command without a response."""
+    async with one_voter(tmp_path) as (voter, address):
+        caller = await VoterConnection.dial(CLUSTER, address, LIMITS)
+        (connection,) = voter._network._connections
+        monkeypatch.setattr(voter.driver, "call", lambda _request, _tell: None)
+        answer = caller.ask(Submit(PutKey(b"k", b"v")))
+        if started:
+            await until(lambda: connection.calls_in_flight)
+        connection.bye()
+        assert isinstance(await answer, AnswerUnknown if started else AnswerRefused)
+        await caller.close()
 
 
 @pytest.mark.slow

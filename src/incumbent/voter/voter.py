@@ -11,6 +11,7 @@ import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing
 from dataclasses import dataclass
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -121,6 +122,7 @@ class Voter:
                 watches_max=config.limits.watches_max,
                 on_membership=formation.on_membership,
                 on_digest=reporter.report,
+                on_transfer=partial(formation.calls.announce, transferring=True),
             )
             formation.calls.driver = formation.operator_server.driver = driver
             voter = cls(config, me, formation, driver)

@@ -62,7 +62,10 @@ STANDBY_CHECK_S: Final = 0.5
 """The shortest time between two checks for a second connection."""
 SILENCE_GRACE_S: Final = 0.02
 """When another leader is known, how long the former leader may take to refuse a request; nothing more, if it has not answered a probe for so
-long by then. A former leader that has announced the new one is alive: it has `ATTEMPT_TIMEOUT_S`, because its disk may be slow."""
+long by then. A former leader that has announced the new one is alive: it has `ATTEMPT_TIMEOUT_S`, because its disk may be slow.
+So has one that announced a transfer."""
+TRANSFER_S: Final = 5.0
+"""How long the announcement of a transfer counts. The transfer may fail, and the leader may hang later."""
 CALLS_MAX: Final = 512
 """Commands and reads in flight, well below a voter's limit for one connection. More wait here; renewals never do."""
 NS_PER_S: Final = 1_000_000_000
@@ -102,6 +105,7 @@ class ClusterClient:
         self._news = asyncio.Event()  # replaced at each news of another leader
         self._term = 0  # the term of the newest leader that a voter announced
         self._terms: dict[str, int] = {}  # by voter, the term of the leader that it announced last
+        self._transfers: dict[str, float] = {}  # by voter, when it last announced a transfer
         self._standby_checked_s = 0.0
         self._follower: asyncio.Task[None] | None = None
         self._closed = False
@@ -353,7 +357,10 @@ class ClusterClient:
 
     def _on_led(self, voter: str, led: LeaderAnnounced) -> None:
         """A voter announces a leader. Requests to a former leader stop waiting."""
+        loop = asyncio.get_running_loop()
         self._terms[voter] = led.term
+        if led.transferring:
+            self._transfers[voter] = loop.time()
         name = name_of(led.leader)
         if led.term < self._term or (led.term == self._term and name == self._hint):
             return
@@ -366,11 +373,11 @@ class ClusterClient:
         for future, former in list(self._asked.items()):
             if (
                 former != name
+                and not self._is_transferring(former)
                 and (caller := self._open_caller(former))
                 and caller.silent_for(SILENCE_GRACE_S)
             ):
                 _give_up(future)
-        loop = asyncio.get_running_loop()
         loop.call_later(SILENCE_GRACE_S, self._give_up_on_former, name, led.term, False)
         loop.call_later(ATTEMPT_TIMEOUT_S, self._give_up_on_former, name, led.term, True)
 
@@ -384,10 +391,15 @@ class ClusterClient:
             self._prober = asyncio.get_running_loop().call_later(SILENCE_GRACE_S, self._probe)
 
     def _give_up_on_former(self, leader: str, term: int, alive: bool) -> None:  # noqa: FBT001  - called by a timer
-        """Give up requests to leaders before `term`: their results are unknown. `alive`: also to voters that know of that term."""
+        """Give up requests to leaders before `term`: their results are unknown. `alive`: also to voters that are known to run."""
         for future, name in list(self._asked.items()):
-            if name != leader and term == self._term and (alive or self._terms.get(name, -1) < term):
+            runs = self._terms.get(name, -1) >= term or self._is_transferring(name)
+            if name != leader and term == self._term and (alive or not runs):
                 _give_up(future)
+
+    def _is_transferring(self, voter: str) -> bool:
+        announced_s = self._transfers.get(voter)
+        return announced_s is not None and asyncio.get_running_loop().time() - announced_s < TRANSFER_S
 
     # what the local voter knows
 

@@ -115,8 +115,8 @@ class VoterConnection:
         return self._connection.is_open
 
     def ask(self, request: Request) -> asyncio.Future[AnswerOutcome]:
-        """Send `request`. The result is the voter's answer; AnswerRefused if the request was not sent; AnswerUnknown if the connection closed
-        first. Cancel the future to stop waiting."""
+        """Send `request`. The result is the voter's answer; AnswerRefused if the request was not sent, or the voter stopped without
+        starting it; AnswerUnknown if the connection closed first. Cancel the future to stop waiting."""
         future: asyncio.Future[AnswerOutcome] = asyncio.get_running_loop().create_future()
         self._last_id += 1
         if not self._connection.is_open:
@@ -217,6 +217,8 @@ class VoterConnection:
                     watching.woken.set()
             case WatchOver():
                 self._end_watch(frame.id, _why_over(frame))
+            case Bye(answered_all=True):
+                self._end_calls(AnswerRefused(RefusedReason.NOT_LEADER))
             case Bye() | Pong():
                 pass
             case _:
@@ -234,9 +236,12 @@ class VoterConnection:
             self._pinger.cancel()
         for number in list(self._watches):
             self._end_watch(number, WatchLost("the connection to the voter ended"))
+        self._end_calls(AnswerUnknown())
+
+    def _end_calls(self, outcome: AnswerOutcome) -> None:
         for future in list(self._waiting.values()):
             if not future.done():
-                future.set_result(AnswerUnknown())
+                future.set_result(outcome)
 
 
 def _why_over(over: WatchOver) -> EngineError:

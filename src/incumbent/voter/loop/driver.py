@@ -96,10 +96,11 @@ class Driver:
         watches_max: int = WATCHES_MAX,
         on_membership: Callable[[Membership], None] = lambda _: None,
         on_digest: Callable[[ReportDigest], None] = lambda _: None,
+        on_transfer: Callable[[], None] = lambda: None,
     ) -> None:
         """`disk` runs the calls to the storage, one after another; by default on a thread of its own. `archive` writes snapshots at the same
         time. `on_membership` is called with each new membership, and with the first one. `on_digest` is called with digests of this
-        node's state, which the leader should add to the log."""
+        node's state, which the leader should add to the log. `on_transfer` is called before `transfer` begins."""
         status = node.status().replica
         self.leadership = Leadership(status.role, status.term, status.leader, status.serving)
         """The newest leadership that this voter knows. It helps to find the leader, and does not prove leadership."""
@@ -109,6 +110,7 @@ class Driver:
         self._node = node
         self._on_membership = on_membership
         self._on_digest = on_digest
+        self._on_transfer = on_transfer
         self._membership: Membership | None = None  # the last one that `on_membership` was called with
         self._storage = storage
         self._transport = transport
@@ -205,6 +207,7 @@ class Driver:
     def transfer(self, to: NodeId) -> asyncio.Future[RequestResult]:
         """Make another voter the leader. Ends when `to` leads."""
         future = _unanswered()
+        self._on_transfer()
         self._ask(self._node.transfer, to, partial(_end, future))
         return future
 

@@ -97,10 +97,13 @@ class CallServer:
         """Tell clients of each new leader. A client that waits for a dead leader then stops waiting."""
         while not driver.ended:
             await driver.leadership_changed()
-            self._followers = {connection for connection in self._followers if connection.is_open}
-            if (led := self._led()) is not None:
-                for connection in self._followers:
-                    _send(connection, led)
+            self.announce()
+
+    def announce(self, *, transferring: bool = False) -> None:
+        self._followers = {connection for connection in self._followers if connection.is_open}
+        if (led := self._led()) is not None:
+            for connection in self._followers:
+                _send(connection, replace(led, transferring=transferring))
 
     def _led(self) -> LeaderAnnounced | None:
         if self.driver is None or self.driver.leadership.leader is None:

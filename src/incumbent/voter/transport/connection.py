@@ -139,7 +139,7 @@ class FrameConnection(asyncio.Protocol):
 
     def bye(self) -> None:
         """Close deliberately: the other side does not take it for a crash."""
-        self._end_with(Bye())
+        self._end_with(Bye(answered_all=not self.calls_in_flight))
 
     def abort(self) -> None:
         """Close at once. Queued frames are lost."""

@@ -82,6 +82,9 @@ class Refuse(msgspec.Struct, frozen=True, array_like=True, tag="refuse"):
 class Bye(msgspec.Struct, frozen=True, array_like=True, tag="bye"):
     """The sender closes deliberately; its process has not died."""
 
+    # To a client: calls that have no answer by now were never started. Voters before 0.3.0 don't say so.
+    answered_all: bool = False
+
 
 class PeerMessage(msgspec.Struct, frozen=True, array_like=True, tag="message"):
     """One message of the consensus protocol, in the protocol's own encoding."""
@@ -175,6 +178,8 @@ class LeaderAnnounced(msgspec.Struct, frozen=True, array_like=True, tag="led"):
     term: int
     leader: NodeId
     address: Address | None
+    # The sender is about to transfer its leadership, so it will answer even after another voter leads. Since 0.3.0.
+    transferring: bool = False
 
 
 class Ping(msgspec.Struct, frozen=True, array_like=True, tag="ping"):
