@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import subprocess
 import sys
 import time
@@ -17,8 +18,7 @@ from incumbent.engines.etcd import leases
 from incumbent.engines.etcd.ender import make_ender
 from incumbent.engines.etcd.engine import EtcdEngine
 from incumbent.engines.etcd.layout import lease_of
-from incumbent.engines.etcd.leases import MOVE_KEYS_MAX
-from incumbent.engines.etcd.versions import may_revoke_early
+from incumbent.engines.etcd.leases import MOVE_KEYS_MAX, MOVES_MAX
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, SessionGone
 from tests.engines.etcd_engines import PATIENCE_S, enable_logins, engine_on, first, joined, name, text
 from tests.engines.etcd_process import Candidates
@@ -45,7 +45,6 @@ def service(
 @pytest.fixture
 async def engine(service: EtcdService) -> AsyncIterator[EtcdEngine]:
     async with engine_on(service.url(path="/t")) as opened:
-        opened._store.may_revoke_early = True  # as for a server that doesn't tell its version
         yield opened
 
 
@@ -73,10 +72,15 @@ async def revoke(engine: EtcdEngine, lease: int) -> None:
     assert await engine._store.revoke(lease, timeout=PATIENCE_S)
 
 
+async def settled(engine: EtcdEngine) -> None:
+    await asyncio.gather(*engine._leases._tasks)
+
+
 async def moved(service: EtcdService, engine: EtcdEngine) -> tuple[Session, Member]:
     session, member = await joined(engine, name(), b"value")
     elect_another(service)
     await engine.renew(session)
+    await settled(engine)
     assert await lease_under(engine, member) != lease_of(member.id)
     return session, member
 
@@ -107,9 +111,49 @@ def test_a_leader_outlasts_a_stalled_disk_of_etcds_leader(version: str, tmp_path
             candidates.close()
 
 
+async def test_sessions_outlast_a_pause_of_etcds_leader(tmp_path: Path) -> None:
+    """P58: etcd revokes 16 leases at a time. On new versions the first 16 requests time out, and the rest succeed."""
+    ttl_s, count, early, survivors = 5.0, 48, [], set()
+
+    async def keep(engine: EtcdEngine, number: int) -> None:
+        confirmed_s = time.monotonic()
+        session = await engine.open_session(ttl_s, f"session {number}")
+        survivors.add(number)
+        while True:
+            await asyncio.sleep(0.5)
+            sent_s = time.monotonic()
+            try:
+                await engine.renew(session)
+                confirmed_s = sent_s
+            except EngineUnavailable:
+                pass
+            except SessionGone:
+                survivors.remove(number)
+                if time.monotonic() < confirmed_s + ttl_s:
+                    early.append(number)
+                return
+
+    with serving(tmp_path, 3) as service:
+        deposed = service.server.wait()
+        others = (
+            f"{host}:{port}" for each, (host, port) in service.server.clients.items() if each != deposed
+        )
+        async with engine_on(f"etcd://{','.join(others)}") as engine, asyncio.TaskGroup() as tasks:
+            keeping = [tasks.create_task(keep(engine, number)) for number in range(count)]
+            await asyncio.sleep(1)
+            service.server.signal(deposed, signal.SIGSTOP)
+            await asyncio.sleep(ttl_s + 1)
+            service.server.signal(deposed, signal.SIGCONT)
+            await asyncio.sleep(8)  # etcd's timeout is 5 s and two election timeouts
+            for task in keeping:
+                task.cancel()
+    assert not early
+    assert survivors
+
+
 async def test_members_keep_their_places_and_values(service: EtcdService, engine: EtcdEngine) -> None:
     session, member = await joined(engine, name(), b"value")
-    many = [await engine.join(session, name(), "r", b"") for _ in range(2 * MOVE_KEYS_MAX + 1)]
+    many = [await engine.join(session, name(), "r", b"") for _ in range(MOVES_MAX * MOVE_KEYS_MAX + 1)]
     claimed = await first(engine, member)
     for _ in range(2):
         known = await lease_under(engine, member)
@@ -125,15 +169,37 @@ async def test_members_keep_their_places_and_values(service: EtcdService, engine
     assert await lease_under(engine, member) == current
 
 
-async def test_only_affected_versions_move_and_only_after_an_election(service: EtcdService) -> None:
-    version = service.server.ask("m0", STATUS)["version"]
-    async with engine_on(service.url(path="/t")) as engine:
-        session, member = await joined(engine, name())
-        await engine.renew(session)
-        assert await lease_under(engine, member) == lease_of(member.id)
-        elect_another(service)
-        await engine.renew(session)
-        assert (await lease_under(engine, member) != lease_of(member.id)) is may_revoke_early(version)
+async def test_a_session_moves_only_after_an_election(service: EtcdService, engine: EtcdEngine) -> None:
+    session, member = await joined(engine, name())
+    await engine.renew(session)
+    assert await lease_under(engine, member) == lease_of(member.id)
+    elect_another(service)
+    async with engine_on(service.url(path="/t")) as other:  # which doesn't know when the lease was granted
+        await other.renew(session)
+    assert await lease_under(engine, member) != lease_of(member.id)
+
+
+async def test_a_move_outlasts_the_renewal_that_began_it(
+    service: EtcdService, engine: EtcdEngine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An attempt to renew has a third of the TTL, which may not be enough for thousands of locks."""
+    session, member = await joined(engine, name())
+    reached, go_on, attached = asyncio.Event(), asyncio.Event(), engine._store.attached
+
+    async def slowly(*arguments, **options):
+        reached.set()
+        await go_on.wait()
+        return await attached(*arguments, **options)
+
+    monkeypatch.setattr(engine._store, "attached", slowly)
+    elect_another(service)
+    renewing = asyncio.create_task(engine.renew(session))
+    await reached.wait()
+    renewing.cancel()
+    await asyncio.wait([renewing])
+    go_on.set()
+    await settled(engine)
+    assert await lease_under(engine, member) != lease_of(member.id)
 
 
 async def test_no_later_request_puts_a_member_under_the_old_lease(
@@ -275,7 +341,9 @@ async def test_an_earlier_release_evicts_a_moved_member_and_reads_its_reference(
     environment = released_env(release)
     session, member = await moved(service, engine)
     await revoke(engine, lease_of(member.id))
-    await engine.renew(session)
+    for _ in range(2):
+        await engine.renew(session)
+        await settled(engine)
     words = [service.url(path="/t"), member.group, member.id, str(member.revision), session.ref.hex()]
     subprocess.run([sys.executable, "-c", EVICT, *words], env=environment, check=True)
     assert not (await engine.roster(member.group)).members
@@ -285,7 +353,6 @@ async def test_a_user_with_rights_below_the_prefix_can_move(tmp_path: Path) -> N
     with serving(tmp_path, 1, "--bcrypt-cost", "4", version=VERSIONS[-1]) as service:
         enable_logins(service, "hush")
         async with engine_on(service.url(path="/t").replace("//", "//app:hush@")) as engine:
-            engine._store.may_revoke_early = True
             session, member = await joined(engine, name())
             await service.restart()
             await engine.renew(session)

@@ -89,7 +89,7 @@ class EtcdEngine:
         self._history = gateway.history
         self._store = EtcdStore(gateway)
         self._layout = layout
-        self._leases = SessionLeases(self._store, layout, self._history)
+        self._leases = SessionLeases(self._store, layout, call_timeout_s)
         self._groups = Groups(layout)
         self._watches = EtcdWatches(gateway, Range(layout.incarnation_key), Range(*layout.everything))
         self._calls = CallQueue(CALLS_MAX)  # calls for sessions bypass it
@@ -126,7 +126,6 @@ class EtcdEngine:
             ref = EtcdReference(
                 self._history.cluster, lease, self._gateway.settings, self._layout.root
             ).to_bytes()
-            self._leases.granting(lease)
             if await self._grant(lease, total_s, mark):
                 break
         else:
@@ -141,9 +140,12 @@ class EtcdEngine:
     async def _grant(self, lease: LeaseId, total_s: int, mark: bytes) -> bool:
         """Create the lease and the session's key, or find those of an earlier attempt. Returns False when another session has the id,
         which the session's key shows."""
+        term = self._history.term
         granted, _ = await until_known(
             lambda left_s: self._store.grant(lease, total_s, timeout=left_s), self._call_timeout_s
         )
+        if granted == total_s:
+            self._leases.granted(lease, term)
         if granted in (None, total_s):
             try:
                 if not await self._take(lease, b"%b %d" % (mark, total_s)):
@@ -203,7 +205,7 @@ class EtcdEngine:
         """Returns the revision at which the session was opened, and the incarnation. Raises SessionGone."""
         self._check_open()
         try:
-            return await self._leases.renew(lease, ttl_s, timeout=self._call_timeout_s)
+            return await self._leases.renew(lease, ttl_s)
         except SessionGone:
             self._marks.forget(lease)
             raise
@@ -390,6 +392,7 @@ class EtcdEngine:
         if self._gateway.closed or not self._owner.is_current:
             return  # closed already, or in a forked child, where the connections belong to the parent
         self._gateway.closed = True
+        await self._leases.close()
         await self._watches.close()
         await self._gateway.close()
 

@@ -3,7 +3,7 @@
 Why the engine is built as it is:
 
 - A deposed leader of etcd answers keep-alives too, so a renewal also needs the read. On versions with stale reads, a write replaces it.
-- On some versions a deposed leader also revokes leases, so sessions move to new ones (see `leases`).
+- A deposed leader can also revoke leases, so sessions move to new ones (see `leases`).
 - A leave records its revision, so that a join which arrives late is void.
 """
 

@@ -1,9 +1,12 @@
 """Renew and end the leases of sessions, and keep them away from etcd's deposed leaders.
 
-Before 3.4.31 and 3.5.13, an etcd leader that stalls doesn't see the renewals that its successor accepts. When it resumes,
-it revokes all leases that it knows, while their holders still lead (etcd issue 15247). It can't know a lease that was
-granted in a later Raft term. So on these versions, a renewal only counts if the lease was granted in the current term.
-After each election in etcd, the session's keys move to a new lease. They keep their names and create revisions.
+An etcd leader that stalls doesn't see the renewals that its successor accepts. When it resumes, it can revoke the leases
+that it knows, while their holders still lead (etcd issue 15247). The fix in 3.4.31 and 3.5.13 covers a stalled disk, but
+3.7 still does this after a pause of the whole process.
+
+A deposed leader can't know a lease that was granted in a later Raft term. So a renewal only counts if the lease was granted
+in the current term, and after each election in etcd, the session's keys move to a new lease. They keep their names and
+create revisions.
 
 A session's id is the id of its first lease. The session's key tells which lease it has now.
 """
@@ -11,15 +14,14 @@ A session's id is the id of its first lease. The session's key tells which lease
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from incumbent.engines.etcd.history import EtcdHistory
 from incumbent.engines.etcd.layout import EtcdLayout, moved_lease
 from incumbent.engines.etcd.reference import EtcdReference
 from incumbent.engines.etcd.store import EtcdStore
+from incumbent.engines.transactions.lost_answers import until_known
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded, SessionGone
 from incumbent.ids import LeaseId
 from incumbent.kv.api import OperationResult, Range, Txn
@@ -30,6 +32,8 @@ ROUNDS_MAX: Final = 8
 """How often one call repeats a step because another request changed the session's lease or its keys."""
 MOVE_KEYS_MAX: Final = 64
 """Keys in one transaction. By default, etcd accepts 128 operations."""
+MOVES_MAX: Final = 4
+"""Transactions of one session that are in flight at once."""
 Countdown: TypeAlias = Callable[[], float]
 """Returns the seconds that a call has left."""
 
@@ -37,33 +41,41 @@ Countdown: TypeAlias = Callable[[], float]
 @dataclass(slots=True)
 class _Lease:
     id: LeaseId
-    term: int  # the lease was granted in this Raft term or a later one
+    term: int = 0  # the lease was granted in this Raft term or a later one
     source: LeaseId | None = None  # the previous lease, until it is known to have no keys
+    moving: asyncio.Task[None] | None = None
+    keeping: asyncio.Task[None] | None = None
+    first_gone: bool = False  # the session's first lease was not found
 
 
 class SessionLeases:
-    def __init__(self, store: EtcdStore, layout: EtcdLayout, history: EtcdHistory) -> None:
+    """Call `close` when done."""
+
+    def __init__(self, store: EtcdStore, layout: EtcdLayout, timeout_s: float) -> None:
         self._store = store
         self._layout = layout
-        self._history = history
+        self._timeout_s = timeout_s
         self._leases: dict[LeaseId, _Lease] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
 
-    def granting(self, session: LeaseId) -> None:
-        """Call this before the session's first lease is granted."""
-        self._lease(session)
+    def granted(self, session: LeaseId, term: int) -> None:
+        """Record that the session's first lease was granted in `term` or later, which saves a move."""
+        lease = self._lease(session)
+        if lease.id == session:
+            lease.term = term
 
     def current(self, session: LeaseId) -> LeaseId:
         """The lease for the session's new keys. It can be out of date if another client renews the session."""
         known = self._leases.get(session)
         return session if known is None else known.id
 
-    async def renew(self, session: LeaseId, ttl_s: float, *, timeout: float) -> tuple[int, OperationResult]:
+    async def renew(self, session: LeaseId, ttl_s: float) -> tuple[int, OperationResult]:
         """Return the revision at which the session was opened, and the incarnation.
 
-        Raises SessionGone, EngineUnavailable, Overloaded. If the call fails or is cancelled during a move, the next one finishes it.
+        Raises SessionGone, EngineUnavailable, Overloaded. A move continues if this call is cancelled.
         """
         try:
-            return await self._renew(session, ttl_s, _countdown(timeout))
+            return await self._renew(session, ttl_s, _countdown(self._timeout_s))
         except OutcomeUnknown as error:
             raise EngineUnavailable(f"the session is still moving to a new lease: {error}") from error
 
@@ -72,65 +84,108 @@ class SessionLeases:
         proof = Txn(then=(Range(self._layout.session_key(session)), Range(self._layout.incarnation_key)))
         idle = self._layout.idle(session)
         for _ in range(ROUNDS_MAX):
-            if lease.source is not None:
-                await self._move_keys(session, lease.source, lease.id, left_s)
-                lease.source = None
-            renewal = await self._store.renew(lease.id, ttl_s, proof, idle, timeout=left_s())
+            await self._finish_move(session, lease, left_s())
+            renewed = lease.id
+            renewal = await self._store.renew(renewed, ttl_s, proof, idle, timeout=left_s())
             found, incarnation, *_ = renewal.result.results
             if not found.kvs or not found.kvs[0].lease:
                 self._leases.pop(session, None)
                 raise SessionGone("the session has ended")
             (key,) = found.kvs
-            if key.lease != lease.id:  # another client moved it
-                lease.id = key.lease
-                lease.term = renewal.term if key.lease == moved_lease(session, renewal.term) else 0
-            elif lease.term < renewal.term and self._store.may_revoke_early:
-                target = moved_lease(session, renewal.term)
+            target = moved_lease(session, renewal.term)
+            if lease.id != renewed:  # a concurrent renewal has begun a move
+                continue
+            if key.lease != renewed:  # another client moved it
+                lease.id, lease.term = key.lease, renewal.term if key.lease == target else 0
+            elif lease.term < renewal.term:
                 await self._store.grant(target, renewal.ttl_s, timeout=left_s())
-                lease.id, lease.term, lease.source = target, renewal.term, lease.id
+                if lease.id == renewed:
+                    lease.id, lease.term, lease.source = target, renewal.term, renewed
             else:
-                if lease.id != session:
-                    await self._keep_first(session, renewal.ttl_s, left_s)
+                if renewed != session and (lease.keeping is None or lease.keeping.done()):
+                    lease.keeping = self._start(self._keep_first(session, lease, renewal.ttl_s))
                 return key.create_revision, incarnation
         raise EngineUnavailable("etcd elected a new leader during each attempt to renew")
 
-    async def _move_keys(self, session: LeaseId, source: LeaseId, target: LeaseId, left_s: Countdown) -> None:
+    async def _finish_move(self, session: LeaseId, lease: _Lease, timeout_s: float) -> None:
+        if lease.source is None:
+            return
+        if lease.moving is None or lease.moving.done():
+            lease.moving = self._start(self._move(session, lease, lease.source))
+        moving = lease.moving
+        await asyncio.wait({moving}, timeout=timeout_s)
+        if not moving.done() or moving.cancelled():
+            raise EngineUnavailable("the session is still moving to a new lease")
+        moving.result()
+
+    async def _move(self, session: LeaseId, lease: _Lease, source: LeaseId) -> None:
         """The session's key moves first, which voids all joins under `source`. A list without that key is therefore
         recent enough to contain every member. If `source` ends before it is empty, members may have ended with it."""
         keys = [self._layout.session_key(session)]
         for _ in range(ROUNDS_MAX):
-            for start in range(0, len(keys), MOVE_KEYS_MAX):
-                batch = keys[start : start + MOVE_KEYS_MAX]
-                if not await self._store.move(batch, source, target, timeout=left_s()):
-                    raise SessionGone("the session has ended")
-            attached = await self._store.attached(source, timeout=left_s())
+            await self._attach(keys, source, lease.id)
+            attached = await self._store.attached(source, timeout=self._timeout_s)
             if attached is None:
                 raise SessionGone("the session has ended")
             if not attached:
+                lease.source = None
                 return
             keys = attached
         raise EngineUnavailable("the session's previous lease still has keys")
 
-    async def _keep_first(self, session: LeaseId, ttl_s: int, left_s: Countdown) -> None:
-        """Releases before 0.3.0 can evict a member only while the lease in its name exists. The renewal doesn't depend on it."""
-        with suppress(EngineUnavailable, OutcomeUnknown, Overloaded):
-            if not await self._store.keep_alive(session, timeout=left_s()):
-                await self._store.grant(session, ttl_s, timeout=left_s())
+    async def _attach(self, keys: Sequence[bytes], source: LeaseId, target: LeaseId) -> None:
+        async def attach(batch: Sequence[bytes]) -> None:
+            alive, _ = await until_known(
+                lambda left_s: self._store.move(batch, source, target, timeout=left_s), self._timeout_s
+            )
+            if not alive:
+                raise SessionGone("the session has ended")
+
+        batches = [keys[start : start + MOVE_KEYS_MAX] for start in range(0, len(keys), MOVE_KEYS_MAX)]
+        for start in range(0, len(batches), MOVES_MAX):
+            some = batches[start : start + MOVES_MAX]
+            for error in await asyncio.gather(*map(attach, some), return_exceptions=True):
+                if error is not None:
+                    raise error
+
+    async def _keep_first(self, session: LeaseId, lease: _Lease, ttl_s: int) -> None:
+        """Releases before 0.3.0 can evict a member only while the lease in its name exists. A missing lease is granted
+        again after the next renewal, because somebody may be ending the session."""
+        if lease.first_gone:
+            await self._store.grant(session, ttl_s, timeout=self._timeout_s)
+        lease.first_gone = not await self._store.keep_alive(session, timeout=self._timeout_s)
 
     async def end(self, reference: EtcdReference, *, timeout: float) -> bool:
         """As `revoke_session`, and also ends the members that an unfinished move has left behind."""
-        lease = self._leases.get(reference.lease)
-        source = None if lease is None else lease.source
-        ended = await revoke_session(self._store, reference, source, timeout=timeout)
+        lease = self._lease(reference.lease)
+        if lease.keeping is not None:
+            lease.keeping.cancel()
+        ended = await revoke_session(self._store, reference, lease.source, timeout=timeout)
         self._leases.pop(reference.lease, None)
         return ended
 
+    async def close(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
     def _lease(self, session: LeaseId) -> _Lease:
-        lease = self._leases.pop(session, None) or _Lease(session, self._history.term)
+        lease = self._leases.pop(session, None) or _Lease(session)
         self._leases[session] = lease
         if len(self._leases) > SESSIONS_MAX:
             del self._leases[next(iter(self._leases))]
         return lease
+
+    def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work, name="incumbent maintains an etcd lease")
+        self._tasks.add(task)
+        task.add_done_callback(self._on_done)
+        return task
+
+    def _on_done(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled():
+            task.exception()  # the next renewal repeats the work, and raises a move's error
 
 
 async def revoke_session(
@@ -138,6 +193,7 @@ async def revoke_session(
 ) -> bool:
     """Revoke a session's first lease, its current one, and `source`. Returns False if the session had already ended.
 
+    If a process dies during its second or a later move, the members on its previous lease stay until that expires.
     Raises as `EtcdStore.submit`.
     """
     left_s = _countdown(timeout)

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from incumbent.engines.etcd.gateway import PAUSE_S, Gateway
 from incumbent.engines.etcd.refusals import EtcdRefusal, Json, RefusalReason, reason_of
 from incumbent.engines.etcd.settings import Address
-from incumbent.engines.etcd.versions import may_read_stale, may_revoke_early
+from incumbent.engines.etcd.versions import may_read_stale
 from incumbent.engines.etcd.wire import (
     attached_of,
     granted_of,
@@ -43,8 +43,6 @@ class EtcdStore:
     def __init__(self, gateway: Gateway) -> None:
         self._gateway = gateway
         self._may_read_stale: dict[Address, bool] = {}
-        self.may_revoke_early = False
-        """Whether any member that renewed a lease has that fault."""
 
     async def submit(self, command: Txn, *, timeout: float, free: Txn | None = None) -> Result:
         """Raises EngineUnavailable or Overloaded (certainly not done), OutcomeUnknown. A lease that is gone is a Result.
@@ -194,7 +192,6 @@ class EtcdStore:
         if endpoint not in self._may_read_stale:
             version = await self._gateway.version_at(endpoint, min(self._gateway.attempt_s, timeout_s))
             self._may_read_stale[endpoint] = may_read_stale(version)
-            self.may_revoke_early |= may_revoke_early(version)
         if self._may_read_stale[endpoint]:
             proof = Txn(then=(*proof.then, idle))
         told = await self._gateway.ask_at(endpoint, TXN, transaction(proof), timeout_s=timeout_s)

@@ -46,9 +46,8 @@ KNOWN: Final = (
     ),
     KnownFault(
         Severity.WARNING, "etcd-early-revoke", (0,), ((3, 4, 31), (3, 5, 13)),
-        "a leader that stalls may end sessions that were renewed with the next one (etcd issue 15247): "
-        "this engine moves its sessions to new leases to prevent that, but other libraries and incumbent before 0.3.0 "
-        "can have two leaders for a moment",
+        "a leader whose disk stalls may end sessions that were renewed with the next one (etcd issue 15247): "
+        "this engine prevents that, but other libraries and incumbent before 0.3.0 can have two leaders for a moment",
     ),
     KnownFault(
         Severity.WARNING, "etcd-deposed-renewal", (0,), ((3, 4, 31), (3, 5, 13)),
@@ -81,17 +80,8 @@ def version_of(text: str) -> Version:
 
 def may_read_stale(said: str) -> bool:
     """Whether a member of this version may answer a linearizable read from old state. True for an unknown version."""
-    return _may_have(said, "etcd-stale-reads")
-
-
-def may_revoke_early(said: str) -> bool:
-    """Whether a deposed leader of this version may revoke leases. True for an unknown version."""
-    return _may_have(said, "etcd-early-revoke")
-
-
-def _may_have(said: str, code: str) -> bool:
-    fault = next(known for known in KNOWN if known.code == code)
-    return _VERSION.match(said) is None or _is_hit(version_of(said), fault)
+    stale = next(known for known in KNOWN if known.code == "etcd-stale-reads")
+    return _VERSION.match(said) is None or _is_hit(version_of(said), stale)
 
 
 def findings_of(version: Version, *, alone: bool) -> Iterator[Finding]:
