@@ -318,6 +318,15 @@ async def test_a_delayed_join_stays_void_after_a_move(service: EtcdService, engi
     assert not (await engine._store.submit(late, timeout=PATIENCE_S)).succeeded
 
 
+async def test_the_first_lease_is_granted_again(service: EtcdService, engine: EtcdEngine) -> None:
+    session, member = await moved(service, engine)
+    await revoke(engine, lease_of(member.id))
+    for _ in range(2):
+        await engine.renew(session)
+        await settled(engine)
+    assert await engine._store.granted(lease_of(member.id), timeout=PATIENCE_S) == session.ttl
+
+
 EVICT = """
 import asyncio, sys
 from incumbent.engines import registry

@@ -262,7 +262,7 @@ ETCD: Final[tuple[Mutant, ...]] = (
         LEASES,
         "        if lease.first_gone:\n",
         "        if False:\n",
-        (on_etcd("moves.py::test_an_earlier_release_evicts_a_moved_member_and_reads_its_reference"),),
+        (on_etcd("moves.py::test_the_first_lease_is_granted_again"),),
         promises=("P58",),
     ),
     Mutant(
