@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from incumbent.engines.local.directory import DATABASE
+from tests.engines.programs import stop_outside_a_write
 from tests.examples import ROOT, blocks, programs
 
 PAGE = ROOT / "docs" / "tutorial.md"
@@ -55,7 +57,8 @@ def test_the_tutorial(tmp_path: Path) -> None:
         assert 0.9 < time.monotonic() - began_s < 4, "the safety distance, and not the TTL"
         alice = run("alice")
         wait_for(tmp_path, 2)
-        bob.process.send_signal(signal.SIGSTOP)
+        (database,) = tmp_path.rglob(DATABASE)
+        stop_outside_a_write(bob.process, database.parent)
         tokens.append(alice.line())
         bob.process.send_signal(signal.SIGCONT)
         assert bob.line() == "bob stops: expired"

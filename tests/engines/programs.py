@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import os
+import signal
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
+
+from incumbent.engines.local.directory import DATABASE
 
 ROOT = Path(__file__).parents[2]
 WITHIN_S = 30
@@ -19,3 +25,11 @@ def run(
         cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=within_s, check=False,
     )  # fmt: skip
     return done.returncode, done.stdout
+
+
+def stop_outside_a_write(process, directory):
+    """A process that is stopped inside a transaction would block the database of `local://`."""
+    with closing(sqlite3.connect(directory / DATABASE, timeout=45, isolation_level=None)) as database:
+        database.execute("BEGIN IMMEDIATE")
+        process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED)

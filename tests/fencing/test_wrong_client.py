@@ -17,6 +17,7 @@ import pytest
 from incumbent.check.history import parse
 from incumbent.check.leadership import ElectionJudgement, ElectionVerdict, judge
 from incumbent.demo.election.recorder import Recorder, process_name
+from tests.engines.programs import stop_outside_a_write
 from tests.fencing.sinks import ELECTION, Places, lines, prepare
 from tests.fencing.test_http_servers import worker
 from tests.fencing.wrong_client import LATE_WRITES
@@ -99,7 +100,7 @@ def test_whatever_it_does_wrong_nothing_is_corrupted(mode: str, places: Places) 
     with client(mode, places) as wrong:
         old = wrong.until("wrote")
         if mode in ("stopped", "swallows"):
-            wrong.process.send_signal(signal.SIGSTOP)
+            stop_outside_a_write(wrong.process, Path(places.directory) / "engine")
         if mode == "forks":
             recorder = Recorder(Path(places.directory) / "test.history")
             recorder.record("killed", process=process_name(wrong.process.pid))

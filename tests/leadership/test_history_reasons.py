@@ -1,19 +1,15 @@
 """The history says why a leader is gone when that leader could not write it."""
 
 import asyncio
-import os
-import signal
-import sqlite3
 import subprocess
 import sys
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from secrets import token_hex
 
 import pytest
 
 import incumbent
 from incumbent.engines.api import CellWrite
-from incumbent.engines.local.directory import DATABASE
 from incumbent.leadership.rules.history import (
     HISTORY_CELL,
     PROCESS_DIED,
@@ -26,6 +22,7 @@ from incumbent.leadership.rules.member_value import member_value
 from incumbent.system.process_state import ProcessState, process_identity, state_of
 from tests.engines.kubernetes_lab import TTL_S, joined, kubernetes_lab
 from tests.engines.leading import opened
+from tests.engines.programs import stop_outside_a_write
 from tests.releases.processes import background, until
 from tests.servers.postgres import postgres
 
@@ -72,14 +69,6 @@ async def test_the_end_of_a_silent_leader(tmp_path, reason):
             async with election.campaign():
                 _, new = await until(recorded)
     assert (new.gap_ms is not None) == (reason == "evicted"), "only then is the time of the end known"
-
-
-def stop_outside_a_write(process, directory):
-    """A process that is stopped inside a transaction would block the database."""
-    with closing(sqlite3.connect(directory / DATABASE, timeout=45, isolation_level=None)) as database:
-        database.execute("BEGIN IMMEDIATE")
-        process.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, process.pid, os.WSTOPPED)
 
 
 @pytest.fixture(scope="module")

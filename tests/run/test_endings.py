@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from incumbent.run.tree import descendants
+from tests.engines.programs import stop_outside_a_write
 from tests.run.hosts import (
     Hosts,
     as_a_service,
@@ -131,7 +132,7 @@ def test_a_leader_that_is_evicted_ends_its_tree(hosts: Hosts) -> None:
 def test_a_stopped_supervisors_tree_is_dead_before_the_next_one_leads(hosts: Hosts) -> None:
     """P72: it ignores SIGTERM, and the watchdog needs no order to end it."""
     leader, beats = leader_and_standby(hosts, "--ttl", "2", first=STUBBORN)
-    leader.send_signal(signal.SIGSTOP)
+    stop_outside_a_write(leader, Path(hosts.url.removeprefix("local://")))
     until(lambda: two_terms(beats), "the next one leads after the TTL")
     leader.send_signal(signal.SIGCONT)
     assert leader.wait(30) == 75
