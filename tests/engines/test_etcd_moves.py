@@ -23,6 +23,7 @@ from incumbent.errors import EngineUnavailable, OutcomeUnknown, SessionGone
 from tests.engines.etcd_engines import PATIENCE_S, enable_logins, engine_on, first, joined, name, text
 from tests.engines.etcd_process import Candidates
 from tests.engines.etcd_service import EtcdService, serving
+from tests.engines.test_etcd_logins import CHEAP, RIGHTS, add_user
 from tests.releases.trees import released_env
 from tests.servers.etcd import VERSIONS, etcd
 from tests.servers.stalls import stalled_disk
@@ -53,12 +54,11 @@ def elect_another(service: EtcdService) -> None:
     leader = server.wait()
     heir = next(member for member in server.clients if member != leader)
     heir_id = server.ask(heir, STATUS)["header"]["member_id"]
-    with suppress(TimeoutError):
-        server.ask(leader, "/v3/maintenance/transfer-leadership", targetID=heir_id)
     end = time.monotonic() + PATIENCE_S
     while server.wait() == leader:
         assert time.monotonic() < end
-        time.sleep(0.02)
+        with suppress(OSError):  # Raft abandons a transfer that takes longer than an election timeout
+            server.ask(leader, "/v3/maintenance/transfer-leadership", targetID=heir_id)
 
 
 async def lease_under(engine: EtcdEngine, member: Member) -> int:
@@ -358,15 +358,41 @@ async def test_an_earlier_release_evicts_a_moved_member_and_reads_its_reference(
     assert not (await engine.roster(member.group)).members
 
 
-async def test_a_user_with_rights_below_the_prefix_can_move(tmp_path: Path) -> None:
-    with serving(tmp_path, 1, "--bcrypt-cost", "4", version=VERSIONS[-1]) as service:
+@pytest.mark.parametrize("version", VERSIONS)
+async def test_the_least_permissions_are_enough_to_move(version: str, tmp_path: Path) -> None:
+    with serving(tmp_path, 1, *CHEAP, version=version) as service:
+        add_user(service, "least", RIGHTS)
         enable_logins(service, "hush")
-        async with engine_on(service.url(path="/t").replace("//", "//app:hush@")) as engine:
-            session, member = await joined(engine, name())
-            await service.restart()
-            await engine.renew(session)
+        async with engine_on(service.url(path="/t?timeout=30").replace("//", "//least:hush@")) as engine:
+            session, member = await joined(engine, "e")
+            service.server.kill("m0")
+            service.server.start("m0")
+            await engine.renew(session)  # waits for the restart
             await revoke(engine, lease_of(member.id))
             await first(engine, member)
+            assert await engine.end_session(session.ref)
+            assert not (await engine.roster("e")).members
+
+
+async def test_a_deposed_leaders_list_of_keys_ends_no_move(
+    service: EtcdService, engine: EtcdEngine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    session, member = await joined(engine, name())
+    before, read = engine._history.term, engine._gateway.read
+    elect_another(service)
+
+    async def stale(path, *arguments, **options):
+        told = await read(path, *arguments, **options)
+        if path.endswith("timetolive"):
+            told.update(keys=[], header={**told["header"], "raft_term": str(before)})
+        return told
+
+    with monkeypatch.context() as patch:
+        patch.setattr(engine._gateway, "read", stale)
+        with pytest.raises(EngineUnavailable, match="lags behind"):
+            await engine.renew(session)
+    await engine.renew(session)
+    assert await lease_under(engine, member) != lease_of(member.id)
 
 
 async def test_forgotten_sessions_are_looked_up(

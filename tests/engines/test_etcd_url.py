@@ -163,6 +163,15 @@ def test_a_restore_with_raised_revisions_needs_no_bump(term: int) -> None:
     assert not sight.is_over(raised.revision + 1)
 
 
+def test_a_restore_that_another_member_reveals_resets_the_raft_term() -> None:
+    """New sessions would otherwise count as granted in the old, higher term, and never move to a new lease."""
+    sight = seen()
+    sight.see(sight.mark(), AnswerHeader(1, 8, 2, 10 + 1_000_000_000), linearizable=True)
+    assert sight.term == 2
+    sight.see(sight.mark(), AnswerHeader(1, 7, 2, 10 + 1_000_000_000), linearizable=True)
+    sight.check()
+
+
 def test_answers_out_of_order_and_members_that_lag_are_no_other_etcd() -> None:
     sight = seen()
     early = sight.mark()

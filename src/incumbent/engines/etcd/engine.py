@@ -145,7 +145,7 @@ class EtcdEngine:
             lambda left_s: self._store.grant(lease, total_s, timeout=left_s), self._call_timeout_s
         )
         if granted == total_s:
-            self._leases.granted(lease, term)
+            self._leases.granted(lease, min(term, self._history.term))  # lower after a restore
         if granted in (None, total_s):
             try:
                 if not await self._take(lease, b"%b %d" % (mark, total_s)):

@@ -75,6 +75,7 @@ class EtcdHistory:
             self._replaced(header, f"its revision is {header.revision}, and was {mark.revision}")
         if self.revision and header.revision - self.revision >= BUMP_MIN:
             self.since = header.revision
+            self.terms = {}  # a restore also sets the Raft term back
         self.cluster = header.cluster
         self.revision = max(self.revision, header.revision)
         if header.member in self.terms or len(self.terms) < MEMBERS_MAX:

@@ -160,7 +160,7 @@ def moved_lease(session: LeaseId, term: int) -> LeaseId:
 
 
 def member_id(lease: LeaseId) -> str:
-    """A member's id is its session's lease id, so a session has at most one member in a group."""
+    """A member's id is that of its session's first lease, so a session has at most one member in a group."""
     return f"{lease:x}"
 
 

@@ -8,7 +8,8 @@ A deposed leader can't know a lease that was granted in a later Raft term. So a 
 in the current term, and after each election in etcd, the session's keys move to a new lease. They keep their names and
 create revisions.
 
-A session's id is the id of its first lease. The session's key tells which lease it has now.
+A session's id is the id of its first lease. The session's key tells which lease it has now. Only one client
+at a time should renew a session, because another one can't tell whether a move has finished.
 """
 
 from __future__ import annotations
@@ -119,12 +120,12 @@ class SessionLeases:
         moving.result()
 
     async def _move(self, session: LeaseId, lease: _Lease, source: LeaseId) -> None:
-        """The session's key moves first, which voids all joins under `source`. A list without that key is therefore
-        recent enough to contain every member. If `source` ends before it is empty, members may have ended with it."""
+        """The session's key moves first, which voids all joins under `source`. A list of the present term without
+        that key is therefore recent enough to contain every member. If `source` ends before it is empty, members may have ended with it."""
         keys = [self._layout.session_key(session)]
         for _ in range(ROUNDS_MAX):
             await self._attach(keys, source, lease.id)
-            attached = await self._store.attached(source, timeout=self._timeout_s)
+            attached = await self._store.attached(source, lease.term, timeout=self._timeout_s)
             if attached is None:
                 raise SessionGone("the session has ended")
             if not attached:
@@ -173,7 +174,11 @@ class SessionLeases:
         lease = self._leases.pop(session, None) or _Lease(session)
         self._leases[session] = lease
         if len(self._leases) > SESSIONS_MAX:
-            del self._leases[next(iter(self._leases))]
+            # An unfinished move must not be forgotten, unless there is nothing else.
+            settled = (
+                each for each, known in self._leases.items() if known.source is None and each != session
+            )
+            del self._leases[next(settled, next(iter(self._leases)))]
         return lease
 
     def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:

@@ -111,11 +111,17 @@ class EtcdStore:
         )
         return granted_of(told)
 
-    async def attached(self, lease: LeaseId, *, timeout: float) -> list[bytes] | None:
-        """The keys of a lease; None when there is no such lease. Not linearizable. Raises EngineUnavailable."""
+    async def attached(self, lease: LeaseId, term: int, *, timeout: float) -> list[bytes] | None:
+        """The keys of a lease as of the Raft term `term` or later; None when there is no such lease.
+
+        Not linearizable. Raises EngineUnavailable.
+        """
         told = await self._gateway.read(
             "/v3/lease/timetolive", {"ID": str(lease), "keys": True}, timeout_s=timeout, linearizable=False
         )
+        if header_of(told).term < term:  # a deposed leader responds from its own, old state
+            self._gateway.leave(self._gateway.endpoint)
+            raise EngineUnavailable("a member that lags behind listed the session's keys")
         return attached_of(told)
 
     async def move(self, keys: Sequence[bytes], source: LeaseId, target: LeaseId, *, timeout: float) -> bool:
