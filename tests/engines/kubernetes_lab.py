@@ -83,6 +83,18 @@ async def kubernetes_lab(path: Path) -> AsyncIterator[KubernetesLab]:
             if lab.is_fake:
                 api.faults.clear()
             await lab.close()
+            if not lab.is_fake:
+                await _let_tls_close()
+
+
+async def _let_tls_close() -> None:
+    """asyncio closes a connection that is cancelled just after its handshake gracefully, which needs the server's
+    response. A connection that nobody closes still causes a ResourceWarning."""
+    transports = asyncio.get_running_loop()._transports
+    for _ in range(50):
+        if all(transport.get_protocol() is None for transport in list(transports.values())):
+            return
+        await asyncio.sleep(0.01)
 
 
 async def joined(engine: KubernetesEngine, group: str = "e", ttl: float = TTL_S) -> tuple[Session, Member]:
