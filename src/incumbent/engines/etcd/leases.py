@@ -34,7 +34,7 @@ ROUNDS_MAX: Final = 8
 MOVE_KEYS_MAX: Final = 64
 """Keys in one transaction. By default, etcd accepts 128 operations."""
 MOVES_MAX: Final = 4
-"""Transactions of one session that are in flight at once."""
+"""The most transactions that one session's move sends at once."""
 Countdown: TypeAlias = Callable[[], float]
 """Returns the seconds that a call has left."""
 
@@ -120,8 +120,12 @@ class SessionLeases:
         moving.result()
 
     async def _move(self, session: LeaseId, lease: _Lease, source: LeaseId) -> None:
-        """The session's key moves first, which voids all joins under `source`. A list of the present term without
-        that key is therefore recent enough to contain every member. If `source` ends before it is empty, members may have ended with it."""
+        """Attach all keys of `source` to the new lease.
+
+        The session's key moves first, which rejects later joins under `source`. A key list from the current Raft
+        term that lacks this key therefore includes every member. If `source` ends before it is empty, members may
+        have been deleted with it, so the session counts as ended.
+        """
         keys = [self._layout.session_key(session)]
         for _ in range(ROUNDS_MAX):
             await self._attach(keys, source, lease.id)
@@ -190,7 +194,7 @@ class SessionLeases:
     def _on_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled():
-            task.exception()  # the next renewal repeats the work, and raises a move's error
+            task.exception()  # the next renewal retries; only the errors of a move reach its caller
 
 
 async def revoke_session(
