@@ -23,8 +23,9 @@ def name_of(check: Check) -> str:
 @pytest.mark.parametrize("check", CHECKS, ids=name_of)
 async def test_the_check_sees_the_fault_planted_for_it(check: Check) -> None:
     fault = FAULTS[name_of(check)]
-    with pytest.raises((NotConforming, IncumbentError)):
+    with pytest.raises((NotConforming, IncumbentError)) as caught:
         await run_check(check, StrangerHarness(fault.store, fault.engine, patience_s=0.05))
+    assert "too slow" not in str(caught.value), "the fault was mistaken for a pause"
 
 
 def test_every_fault_is_planted_for_a_check() -> None:

@@ -63,6 +63,7 @@ async def run_check(check: Check, harness: EngineHarness) -> str | None:
     Raises:
         NotConforming: The engine violates the protocol. The message says how.
     """
+    last: Inconclusive | None = None
     for _ in range(ATTEMPTS_MAX):
         async with harness.service() as service:
             lab = Lab(service)
@@ -70,14 +71,15 @@ async def run_check(check: Check, harness: EngineHarness) -> str | None:
                 await check(lab)
             except NotApplicable as reason:
                 return str(reason)
-            except Inconclusive:
+            except Inconclusive as inconclusive:
+                last = inconclusive
                 continue
             finally:
                 await lab.close()
         return None
     raise NotConforming(
         f"{_name(check)}: this machine is too slow for ttl_s; use a longer one in the harness"
-    )
+    ) from last
 
 
 async def check_engine(harness: EngineHarness) -> dict[str, str | None]:

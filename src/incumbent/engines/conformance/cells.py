@@ -6,15 +6,16 @@ import asyncio
 
 from incumbent.engines.api import CELL_BYTES_MIN, Cell, CellWrite, Claimed, Engine
 from incumbent.engines.conformance.harness import (
-    Inconclusive,
     Lab,
     expect,
     expect_raises,
     first,
+    lead_briefly,
+    pass_expiry,
     request_id,
     waiting,
 )
-from incumbent.errors import InvalidInput, MemberGone, NotFirst, VersionConflict
+from incumbent.errors import InvalidInput, NotFirst, VersionConflict
 
 
 async def check_cell_versions_rise(lab: Lab) -> None:
@@ -126,15 +127,8 @@ async def check_a_guard_passes_only_the_first(lab: Lab) -> None:
 async def check_a_guard_refuses_after_expiry(lab: Lab) -> None:
     alice = await lab.client()
     group = lab.name("guard")
-    opened_s = lab.now_s()
-    member = await lab.join(alice, group, ttl=lab.ttl_s)
-    try:
-        lead = await first(alice, member)
-    except MemberGone:
-        if lab.now_s() - opened_s > lab.ttl_s * 0.9:
-            raise Inconclusive from None
-        raise
-    await lab.pass_time(lab.ttl_s + lab.late_s)
+    lead = await lead_briefly(lab, alice, group)
+    await pass_expiry(lab)
     await _expect_refused(alice, group, lead, Cell(None, 0), "its session expired")
 
 

@@ -8,13 +8,16 @@ from dataclasses import dataclass, field
 
 from incumbent.engines.api import Cell, CellWrite, Claimed, Engine, Member, Waiting
 from incumbent.engines.conformance.harness import (
-    Inconclusive,
     Lab,
     NotApplicable,
+    before_expiry,
     expect,
     expect_member_gone,
     expect_raises,
     first,
+    join_briefly,
+    lead_briefly,
+    pass_expiry,
     request_id,
     waiting,
 )
@@ -185,7 +188,7 @@ async def _claim_and_fall_silent(lab: Lab, arena: _Arena, engine: Engine) -> Non
         return
     if lab.now_s() - opened_s < lab.ttl_s * 0.9:
         arena.enter(claimed)
-    await lab.pass_time(lab.ttl_s + lab.late_s)
+    await pass_expiry(lab)
 
 
 async def check_waiting_leaves_no_gap(lab: Lab) -> None:
@@ -207,11 +210,12 @@ async def check_expiry_reaches_who_waits(lab: Lab) -> None:
     """A waiting member learns of an expired session by a wake-up, or by claiming again after retry_after."""
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("heir")
-    session = await lab.session(alice, lab.ttl_s)
-    await alice.join(session, group, request_id(), b"")
-    heir = await lab.join(bob, group)
-    answer = await waiting(bob, heir)
-    passing = asyncio.create_task(lab.pass_time(lab.ttl_s + lab.late_s))
+    lasting = await lab.session(bob)
+    session, _, opened_s = await join_briefly(lab, alice, group)
+    heir = await bob.join(lasting, group, request_id(), b"")
+    with before_expiry(lab, opened_s, session.lag):
+        answer = await waiting(bob, heir)
+    passing = asyncio.create_task(pass_expiry(lab))
     try:
         await lab.wake(bob, group, answer)
         await passing
@@ -226,8 +230,8 @@ async def check_a_claim_after_expiry_finds_nothing(lab: Lab) -> None:
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("late")
     ahead = await lab.join(alice, group)
-    late = await lab.join(bob, group, ttl=lab.ttl_s)
-    await lab.pass_time(lab.ttl_s + lab.late_s)
+    _, late, _ = await join_briefly(lab, bob, group)
+    await pass_expiry(lab)
     await alice.leave(ahead)
     await expect_member_gone(bob, late, "expiry")
 
@@ -238,19 +242,15 @@ async def check_tokens_rise(lab: Lab) -> None:
     group = lab.name("tokens")
     tokens: list[int] = []
 
-    async def lead(engine: Engine, ttl: float | None = None) -> tuple[Member, bytes]:
-        session = await lab.session(engine, ttl)
-        opened_s = lab.now_s()
-        member = await engine.join(session, group, request_id(), b"")
-        try:
-            token = (await first(engine, member)).token
-        except MemberGone:
-            if ttl is not None and lab.now_s() - opened_s > ttl * 0.9:
-                raise Inconclusive from None
-            raise
+    def record(token: int) -> None:
         expect(0 < token < TOKEN_LIMIT, "0 < token < 2**63")
         expect(token > max(tokens, default=0), f"tokens rise: {token} came after {tokens}")
         tokens.append(token)
+
+    async def lead(engine: Engine) -> tuple[Member, bytes]:
+        session = await lab.session(engine)
+        member = await engine.join(session, group, request_id(), b"")
+        record((await first(engine, member)).token)
         return member, session.ref
 
     for engine in (alice, bob, alice):
@@ -260,8 +260,8 @@ async def check_tokens_rise(lab: Lab) -> None:
     await alice.end_session(ref)
     member, _ = await lead(alice)
     await bob.remove(group, member.id, member.revision)
-    await lead(alice, lab.ttl_s)
-    await lab.pass_time(lab.ttl_s + lab.late_s)
+    record((await lead_briefly(lab, alice, group)).token)
+    await pass_expiry(lab)
     await lead(bob)
 
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 import math
 import secrets
-from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
 from typing import Protocol
 
 from incumbent.engines.api import Claimed, Engine, Member, Roster, Session, SucceedingEngine, Waiting
@@ -107,6 +107,65 @@ async def expect_raises(error: type[IncumbentError], sentence: str) -> AsyncIter
     except IncumbentError as other:
         raise NotConforming(f"{sentence}; got {type(other).__name__}: {other}") from other
     raise NotConforming(f"{sentence}; nothing was raised")
+
+
+@contextmanager
+def before_expiry(lab: Lab, since_s: float, lag_s: float = 0.0) -> Iterator[None]:
+    """Mark a block that needs a session with the short TTL to be alive.
+
+    The process can pause at any point, so a failure in the block counts only if the session can't have
+    expired yet. That is decided by the time after the failure.
+
+    Args:
+        lab: The check's lab.
+        since_s: The time just before the call that opened or last renewed the session.
+        lag_s: The session's `lag`, if the session is already open.
+
+    Raises:
+        Inconclusive: The block failed, and the session may have expired by then.
+    """
+    try:
+        yield
+    except (IncumbentError, NotConforming) as error:
+        if lab.now_s() - since_s > lab.ttl_s * 0.9 - lag_s:
+            raise Inconclusive(f"{type(error).__name__}: {error}") from error
+        raise
+
+
+async def join_briefly(
+    lab: Lab, engine: Engine, group: str, release_delay: float = 0.0
+) -> tuple[Session, Member, float]:
+    """Join with a new session that has the short TTL. Also returns the time from which the TTL counts."""
+    opened_s = lab.now_s()
+    with before_expiry(lab, opened_s):
+        session = await lab.session(engine, lab.ttl_s, release_delay=release_delay)
+    with before_expiry(lab, opened_s, session.lag):
+        return session, await engine.join(session, group, request_id(), b""), opened_s
+
+
+async def lead_briefly(lab: Lab, engine: Engine, group: str) -> Claimed:
+    """Become the first member of an empty group, with a new session that has the short TTL."""
+    session, member, opened_s = await join_briefly(lab, engine, group)
+    with before_expiry(lab, opened_s, session.lag):
+        return await first(engine, member)
+
+
+async def pass_expiry(lab: Lab) -> None:
+    """Let enough time pass that every unrenewed session with the short TTL must have ended.
+
+    A pause of this process also stops a service that runs in it. The lateness passes in several steps, so
+    that one pause can't use up all the time that the service has to end the session.
+    """
+    await lab.pass_time(lab.ttl_s)
+    for _ in range(4):
+        await lab.pass_time(lab.late_s / 4)
+
+
+def expect_not_overdue(lab: Lab, overdue: object, delay_s: float, sentence: str) -> None:
+    """Fail if an expiry is overdue, unless a delay of this process may have held up the service too."""
+    if overdue and delay_s > lab.late_s / 2 + 0.001:
+        raise Inconclusive(sentence)
+    expect(not overdue, sentence)
 
 
 def request_id() -> str:
@@ -280,16 +339,17 @@ async def ended_between(lab: Lab, engine: Engine, member: Member, limit_s: float
     """
     alive_s = give_up_s = lab.now_s()
     give_up_s += limit_s
+    step_s, delay_s = lab.ttl_s / 16, 0.0
     while True:
         asked_s = lab.now_s()
         there = is_in(member, await engine.roster(member.group))
         if not there:
             return alive_s, lab.now_s()
-        expect(
-            asked_s <= give_up_s, f"a silent session ends at most {lab.late_s} s after ttl + release_delay"
-        )
+        delay_s = max(delay_s, asked_s - alive_s - step_s)
+        sentence = f"a silent session ends at most {lab.late_s} s after ttl + release_delay"
+        expect_not_overdue(lab, asked_s > give_up_s, delay_s, sentence)
         alive_s = asked_s
-        await lab.pass_time(lab.ttl_s / 16)
+        await lab.pass_time(step_s)
 
 
 def is_in(member: Member, roster: Roster) -> bool:

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from incumbent.engines.api import CellWrite, Engine, Member
 from incumbent.engines.conformance.harness import (
-    Inconclusive,
     Lab,
     NotApplicable,
     ended_between,
     expect,
+    expect_not_overdue,
     first,
+    lead_briefly,
     request_id,
 )
-from incumbent.errors import MemberGone, SessionGone
 
 
 async def check_a_waiting_client_works_after_the_holder_dies(lab: Lab) -> None:
@@ -28,7 +28,8 @@ async def check_short_lived_clients_work_after_the_holder_dies(lab: Lab) -> None
     """P80: each client leaves at once, unless `Entry.expires_in` tells it to wait. The first one that arrives
     after the holder's TTL must do the work, at most one more TTL later."""
     holder = await _dead_holder(lab)
-    expired_s = lab.now_s() + lab.ttl_s + lab.late_s
+    previous_s, delay_s = lab.now_s(), 0.0
+    expired_s = previous_s + lab.ttl_s + lab.late_s
     while True:
         arrived_s = lab.now_s()
         client = await lab.client()
@@ -44,7 +45,10 @@ async def check_short_lived_clients_work_after_the_holder_dies(lab: Lab) -> None
         if arrived_s > expired_s and client.guarantees.server_clock == "observer":
             # Engines that were written before the hint existed still conform.
             raise NotApplicable("without Entry.expires_in, short-lived clients never get past a dead holder")
-        expect(arrived_s <= expired_s, "a dead holder expires although no client stays for a whole TTL")
+        delay_s = max(delay_s, arrived_s - previous_s - lab.ttl_s / 2)
+        sentence = "a dead holder expires although no client stays for a whole TTL"
+        expect_not_overdue(lab, arrived_s > expired_s, delay_s, sentence)
+        previous_s = arrived_s
         await client.end_session(session.ref)
         await lab.disconnect(client)
         await lab.pass_time(lab.ttl_s / 2)
@@ -53,14 +57,7 @@ async def check_short_lived_clients_work_after_the_holder_dies(lab: Lab) -> None
 
 async def _dead_holder(lab: Lab) -> Member:
     client = await lab.client()
-    began_s = lab.now_s()
-    try:
-        holder = await lab.join(client, lab.name("progress"), ttl=lab.ttl_s)
-        await first(client, holder)
-    except (SessionGone, MemberGone):
-        if lab.now_s() - began_s > lab.ttl_s / 2:
-            raise Inconclusive from None
-        raise
+    holder = (await lead_briefly(lab, client, lab.name("progress"))).member
     await lab.disconnect(client)  # the session stays, as after a host failure
     return holder
 

@@ -8,12 +8,15 @@ from incumbent.engines.api import REF_BYTES_MAX, TTL_MAX_S, TTL_MIN_S, Engine, S
 from incumbent.engines.conformance.harness import (
     Inconclusive,
     Lab,
+    before_expiry,
     ended_between,
     expect,
     expect_member_gone,
     expect_raises,
     ids,
     is_in,
+    join_briefly,
+    pass_expiry,
     request_id,
 )
 from incumbent.errors import EngineUnavailable, InvalidInput, SessionGone
@@ -55,18 +58,15 @@ async def check_a_retried_open_renews(lab: Lab) -> None:
     alice = await lab.client()
     same, group = request_id(), lab.name("retry")
     opened_s = lab.now_s()
-    session = await alice.open_session(lab.ttl_s, same)
-    try:
+    with before_expiry(lab, opened_s):
+        session = await alice.open_session(lab.ttl_s, same)
+    with before_expiry(lab, opened_s, session.lag):
         member = await alice.join(session, group, request_id(), b"")
         await lab.pass_time(lab.ttl_s / 2)
         before_s = lab.now_s()
         again = await alice.open_session(lab.ttl_s, same)
-    except (SessionGone, EngineUnavailable):
-        if lab.now_s() - opened_s >= lab.ttl_s:
-            raise Inconclusive from None
-        raise
-    if lab.now_s() - opened_s >= lab.ttl_s:
-        raise Inconclusive
+    if lab.now_s() - opened_s >= lab.ttl_s - session.lag:
+        raise Inconclusive  # the retry may have opened a new session
     _, gone_s = await ended_between(lab, alice, member, lab.ttl_s + lab.late_s)
     sentence = "a retried open_session gives the full ttl from the retry on"
     expect(gone_s - before_s >= again.ttl - again.lag - _slack(again.ttl), sentence)
@@ -102,23 +102,12 @@ async def check_a_bad_release_delay_is_refused(lab: Lab) -> None:
 
 async def check_a_renewed_session_lives(lab: Lab) -> None:
     alice = await lab.client()
-    session, group = await lab.session(alice, lab.ttl_s), lab.name("renewed")
-    renewed_s = lab.now_s()
-    member = await alice.join(session, group, request_id(), b"")
+    session, member, renewed_s = await join_briefly(lab, alice, lab.name("renewed"))
     for _ in range(5):
-        await lab.pass_time(lab.ttl_s * 0.4)
-        before_s = lab.now_s()
-        try:
-            await alice.renew(session)
-        except SessionGone:
-            if before_s - renewed_s > lab.ttl_s * 0.9:
-                raise Inconclusive from None
-            raise
-        renewed_s = before_s
-    roster = await alice.roster(group)
-    if lab.now_s() - renewed_s > lab.ttl_s * 0.9:
-        raise Inconclusive
-    expect(is_in(member, roster), "a session that is renewed in time stays alive, with its members")
+        renewed_s = await _renew_after(lab, 0.4, alice, session, renewed_s)
+    with before_expiry(lab, renewed_s, session.lag):
+        roster = await alice.roster(member.group)
+        expect(is_in(member, roster), "a session that is renewed in time stays alive, with its members")
 
 
 async def check_a_session_never_ends_early(lab: Lab) -> None:
@@ -137,14 +126,8 @@ async def check_release_delay_is_waited_after_silence(lab: Lab) -> None:
 
 async def _check_end_of_silence(lab: Lab, *, release_delay: float, early: bool) -> None:
     alice, bob = await lab.client(), await lab.client()
-    session = await lab.session(alice, lab.ttl_s, release_delay=release_delay)
-    opened_s = lab.now_s()
-    member = await alice.join(session, lab.name("silent"), request_id(), b"")
-    await lab.pass_time(lab.ttl_s / 3)
-    if lab.now_s() - opened_s >= lab.ttl_s:
-        raise Inconclusive
-    renewed_s = lab.now_s()
-    await alice.renew(session)
+    session, member, opened_s = await join_briefly(lab, alice, lab.name("silent"), release_delay)
+    renewed_s = await _renew_after(lab, 1 / 3, alice, session, opened_s)
     lasts_s = session.ttl + release_delay
     _, gone_s = await ended_between(lab, bob, member, lasts_s + lab.late_s)
     if early:
@@ -158,14 +141,14 @@ async def check_the_holders_ttl_decides(lab: Lab) -> None:
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("patient")
     await lab.join(alice, group)
-    session = await lab.session(bob, lab.ttl_s)
-    hasty = await bob.join(session, group, request_id(), b"")
-    renewed_s = lab.now_s()
+    session, hasty, renewed_s = await join_briefly(lab, bob, group)
     for _ in range(5):
-        renewed_s = await _renew_half_way(lab, bob, session, renewed_s)
+        renewed_s = await _renew_after(lab, 0.5, bob, session, renewed_s)
         sentence = "a silent holder is replaced after its own ttl, not after the challenger's shorter one"
-        expect(isinstance(await bob.claim(hasty), Waiting), sentence)
-    brief = await lab.join(alice, lab.name("brief"), ttl=lab.ttl_s)
+        with before_expiry(lab, renewed_s, session.lag):
+            answer = await bob.claim(hasty)
+        expect(isinstance(answer, Waiting), sentence)
+    _, brief, _ = await join_briefly(lab, alice, lab.name("brief"))
     await lab.join(bob, brief.group)
     await ended_between(lab, bob, brief, lab.ttl_s + lab.late_s)
 
@@ -173,11 +156,10 @@ async def check_the_holders_ttl_decides(lab: Lab) -> None:
 async def check_a_newcomer_ends_nobody_early(lab: Lab) -> None:
     """P17: a client that sees a session for the first time waits for its whole TTL, however old the session looks."""
     alice = await lab.client()
-    session, group = await lab.session(alice, lab.ttl_s), lab.name("old")
-    renewed_s = lab.now_s()
-    member = await alice.join(session, group, request_id(), b"")
+    group = lab.name("old")
+    session, member, renewed_s = await join_briefly(lab, alice, group)
     for _ in range(5):
-        renewed_s = await _renew_half_way(lab, alice, session, renewed_s)
+        renewed_s = await _renew_after(lab, 0.5, alice, session, renewed_s)
     bob = await lab.client()
     await lab.join(bob, group)
     _, gone_s = await ended_between(lab, bob, member, lab.ttl_s + lab.late_s)
@@ -186,13 +168,12 @@ async def check_a_newcomer_ends_nobody_early(lab: Lab) -> None:
     expect(gone_s - renewed_s >= least_s, f"{sentence}; it was over after {gone_s - renewed_s:.3f} s")
 
 
-async def _renew_half_way(lab: Lab, engine: Engine, session: Session, renewed_s: float) -> float:
-    """Wait until half a TTL after `renewed_s`, and renew. Returns the time from which the new TTL counts."""
-    await lab.pass_time(lab.ttl_s * 0.5)
+async def _renew_after(lab: Lab, ttls: float, engine: Engine, session: Session, renewed_s: float) -> float:
+    """Renew a fraction of the TTL after `renewed_s`. Returns the time from which the new TTL counts."""
+    await lab.pass_time(max(0.0, renewed_s + lab.ttl_s * ttls - lab.now_s()))
     before_s = lab.now_s()
-    if before_s - renewed_s > lab.ttl_s * 0.9:
-        raise Inconclusive
-    await engine.renew(session)
+    with before_expiry(lab, renewed_s, session.lag):
+        await engine.renew(session)
     return before_s
 
 
@@ -201,7 +182,7 @@ async def check_a_session_that_is_over_stays_over(lab: Lab) -> None:
     alice = await lab.client()
     ended, silent = await lab.session(alice), await lab.session(alice, lab.ttl_s)
     await alice.end_session(ended.ref)
-    await lab.pass_time(lab.ttl_s + lab.late_s)
+    await pass_expiry(lab)
     for session, why in ((ended, "end_session"), (silent, "expiry")):
         for _ in range(2):
             async with expect_raises(SessionGone, f"renew raises SessionGone after {why}"):
@@ -281,12 +262,11 @@ async def check_close_ends_no_session(lab: Lab) -> None:
 async def check_a_killed_clients_session_ends(lab: Lab) -> None:
     """A killed client's session ends at its TTL, or earlier if the engine proves the death. Other clients go on."""
     alice, bob = await lab.client(), await lab.client()
-    session: Session = await lab.session(alice, lab.ttl_s)
     group = lab.name("killed")
-    await alice.join(session, group, request_id(), b"")
+    session, _, _ = await join_briefly(lab, alice, group)
     heir = await lab.join(bob, group)
     await lab.kill(alice)
-    await lab.pass_time(lab.ttl_s + lab.late_s)
+    await pass_expiry(lab)
     await lab.until_first(bob, heir)
     expect(not await bob.end_session(session.ref), "a killed client's session ends by its TTL at the latest")
 
