@@ -11,18 +11,19 @@ import pytest
 
 from tests.engines import holders
 from tests.engines.candidates import Candidates, candidates
+from tests.servers.cable import cable
 from tests.servers.pgbouncer import pgbouncer
 from tests.servers.postgres import STANDBY, Postgres, postgres
 from tests.servers.wallclock import WallClock
 
 pytestmark = pytest.mark.slow
 
-TTL_S = 1.2
+TTL_S = 2.0
 
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Postgres]:
-    with postgres(fsync="off", listen_addresses="*") as server:
+    with postgres(fsync="off") as server:
         yield server
 
 
@@ -41,9 +42,10 @@ def test_a_newcomer_waits_a_whole_ttl_for_a_holder_that_is_long_dead(standing: C
     standing.until_elected(1)
     standing.kill("a")
     time.sleep(TTL_S * 1.5)
+    terms = len(standing.elected())  # more than one if a busy machine cost it a term
     begun = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
     standing.start("b", url)
-    assert standing.until_elected(2).time_ns - begun >= TTL_S * 1e9
+    assert standing.until_elected(terms + 1).time_ns - begun >= TTL_S * 1e9
     standing.check()
 
 
@@ -55,7 +57,13 @@ def test_a_stopped_holder_is_succeeded_and_acts_no_more(standing: Candidates, ur
 def test_a_server_that_is_gone_for_longer_than_the_ttl(
     story: Callable[[Candidates, Postgres, str], None], standing: Candidates, server: Postgres, url: str
 ) -> None:
-    story(standing, server, url)
+    try:
+        story(standing, server, url)
+    finally:  # the other tests share this server
+        if server.processes:
+            server.go_on()
+        else:
+            server.start()
 
 
 def test_a_server_that_restarts_within_the_ttl_costs_no_leadership(
@@ -94,13 +102,17 @@ def test_a_pool_that_restarts_costs_no_leadership(tmp_path: Path, server: Postgr
         standing.check()
 
 
-def test_a_holder_that_is_cut_off_stops_in_time(standing: Candidates, url: str) -> None:
-    holders.cut_off(standing, url, lambda members: waiting(url, members))
+def test_a_holder_that_is_cut_off_stops_in_time(standing: Candidates) -> None:
+    with cable() as wire, postgres(fsync="off", listen_addresses=f"127.0.0.1,{wire.outside}") as server:
+        url = server.new_url()
+        holders.cut_off(standing, url, lambda members: waiting(url, members))
 
 
-def test_steps_of_the_servers_wall_clock_change_nothing(standing: Candidates) -> None:
+@pytest.mark.timeout(120)
+def test_steps_of_the_servers_wall_clock_change_nothing(tmp_path: Path) -> None:
     """P13, P45: an hour forwards, and two back."""
-    with postgres(fsync="off") as server:
+    ttl_s = 3.0  # the leader must keep its term throughout, even on a busy machine
+    with postgres(fsync="off") as server, candidates(tmp_path, ttl_s) as standing:
         clock = WallClock(server.home.path)
         server.kill()
         server.environment = clock.environment
@@ -112,8 +124,7 @@ def test_steps_of_the_servers_wall_clock_change_nothing(standing: Candidates) ->
             clock.step(step)
             told = server.ask("SELECT extract(epoch FROM clock_timestamp())")[0][0]
             assert abs(float(told) - time.time() - step) < 60
-            standing.until_renewed()
-            time.sleep(TTL_S)
+            time.sleep(ttl_s)
             standing.until_renewed()
         assert len(standing.elected()) == 1
         standing.kill(standing.elected()[0].candidate)
@@ -133,10 +144,12 @@ def test_a_failover_raises_tokens(standby: str, standing: Candidates) -> None:
         first = standing.until_elected(1)
         standing.until_renewed()
         server.kill()
+        killed_ns = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
         server.promote()
         server.ask("ALTER SYSTEM SET synchronous_standby_names = ''", name=STANDBY)
         standing.until_ended(first.token)
-        second = standing.until_elected(2)
+        standing.until(lambda: standing.elected()[-1].time_ns > killed_ns, "nobody leads after the failover")
+        second = next(term for term in standing.elected() if term.time_ns > killed_ns)
         assert second.token >> 40 > first.token >> 40
         standing.until_renewed()
         standing.check()

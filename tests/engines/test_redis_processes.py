@@ -12,16 +12,17 @@ import pytest
 
 from tests.engines import holders
 from tests.engines.candidates import Candidates, candidates
+from tests.servers.cable import cable
 from tests.servers.redis import REPLICA, Redis, redis
 
 pytestmark = pytest.mark.slow
 
-TTL_S = 1.0
+TTL_S = 2.0
 
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Redis]:
-    with redis(tmp_path_factory.mktemp("redis"), "--bind", "0.0.0.0", "--protected-mode", "no") as server:
+    with redis(tmp_path_factory.mktemp("redis")) as server:
         yield server
 
 
@@ -51,11 +52,22 @@ def test_a_stopped_holder_is_succeeded_and_acts_no_more(standing: Candidates, ur
 def test_a_server_that_is_gone_for_longer_than_the_ttl(
     story: Callable[[Candidates, Redis, str], None], standing: Candidates, server: Redis, url: str
 ) -> None:
-    story(standing, server, url)
+    try:
+        story(standing, server, url)
+    finally:  # the other tests share this server
+        if server.processes:
+            server.go_on()
+        else:
+            server.start()
 
 
-def test_a_holder_that_is_cut_off_stops_in_time(standing: Candidates, server: Redis, url: str) -> None:
-    holders.cut_off(standing, url, lambda members: stand(server, url, members))
+def test_a_holder_that_is_cut_off_stops_in_time(standing: Candidates, tmp_path: Path) -> None:
+    with (
+        cable() as wire,
+        redis(tmp_path, "--bind", "127.0.0.1", wire.outside, "--protected-mode", "no") as server,
+    ):
+        url = server.new_url()
+        holders.cut_off(standing, url, lambda members: stand(server, url, members))
 
 
 def test_a_running_candidate_leads_again_after_the_server_forgot_everything(tmp_path: Path) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import ssl
-import subprocess
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -18,6 +17,7 @@ from tests.net.ports import free_addresses
 from tests.servers.ensemble import Ensemble
 from tests.servers.etcd import VERSION_NEWEST, Etcd, etcd
 from tests.servers.packages import chosen, conda, go_source
+from tests.servers.process import ServerProcess
 
 VERSION: Final = "1.37"
 SOURCE: Final = Path(__file__).parent / "apiserver"
@@ -71,7 +71,7 @@ class ApiServers(Ensemble):
         options = self._options(stores, *self.clients[name])
         command = [str(self._program), *(f"--{option}={value}" for option, value in options.items())]
         with self._said(name).open("wb") as said, (self._directory / f"{name}.log").open("ab") as log:
-            self.processes[name] = subprocess.Popen(command, stdout=said, stderr=log)
+            self.processes[name] = ServerProcess(command, stdout=said, stderr=log)
 
     def leader(self) -> str | None:
         """They are all alike: the first of them, when all of them listen and one is ready."""

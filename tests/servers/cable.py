@@ -8,8 +8,12 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from ipaddress import IPv4Network
 
 import pytest
+
+from tests.servers import janitor
+from tests.servers.process import LINKS
 
 
 def _run(*command: str) -> None:
@@ -26,8 +30,13 @@ class Cable:
         net = f"10.{192 + number // 256 % 64}.{number % 256}"
         self.outside, self._inside = f"{net}.1", f"{net}.2"
         self.command = ["ip", "netns", "exec", self._space]
+        self._network = IPv4Network(f"{net}.0/30")
+        self._removals = (("ip", "netns", "del", self._space), ("ip", "link", "del", self._outer))
+        self._cancels = list[janitor.Cancel]()
 
     def make(self) -> None:
+        LINKS.add(self._network)
+        self._cancels = [janitor.run_at_exit(*command) for command in self._removals]
         inner = self._outer.replace("o", "i")
         _run("ip", "netns", "add", self._space)
         _run("ip", "link", "add", self._outer, "type", "veth", "peer", "name", inner)
@@ -46,18 +55,32 @@ class Cable:
         _run("ip", "link", "set", self._outer, "up")
 
     def remove(self) -> None:
-        subprocess.run(("ip", "netns", "del", self._space), capture_output=True, check=False)
-        subprocess.run(("ip", "link", "del", self._outer), capture_output=True, check=False)
+        for command in self._removals:
+            subprocess.run(command, capture_output=True, check=False)
+        for cancel in self._cancels:
+            cancel()
+        LINKS.discard(self._network)
+
+
+_current = list[Cable]()
 
 
 @contextmanager
 def cable() -> Iterator[Cable]:
-    """Skips the test where this user may not make one."""
+    """Create a cable, or skip the test if this user can't.
+
+    A nested call yields the same cable, so a test can bind a server to it before a scenario uses it.
+    """
+    if _current:
+        yield _current[0]
+        return
     if os.geteuid() != 0 or shutil.which("ip") is None:
         pytest.skip("network namespaces need root and iproute2")
     made = Cable()
+    _current.append(made)
     try:
         made.make()
         yield made
     finally:
+        _current.clear()
         made.remove()

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import signal
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, Self
+
+from tests.servers.process import ServerProcess
 
 LOOK_EVERY_S: Final = 0.05
 
@@ -17,7 +18,7 @@ class Ensemble:
 
     def __init__(self, clients: dict[str, tuple[str, int]]) -> None:
         self.clients = clients  # where each member is asked
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}  # of those that run
+        self.processes: dict[str, ServerProcess] = {}  # of those that run
 
     def start(self, name: str) -> None:
         raise NotImplementedError
@@ -37,12 +38,18 @@ class Ensemble:
                 if time.monotonic() > end:
                     raise TimeoutError(f"{name} has not joined {type(self).__name__}")
                 time.sleep(LOOK_EVERY_S)
+        self.check_listeners()
+
+    def check_listeners(self) -> None:
+        for process in tuple(self.processes.values()):
+            process.check_listeners()
 
     def wait(self) -> str:
         """The leader, once there is one."""
         end = time.monotonic() + self.start_timeout_s
         while time.monotonic() < end:
             if (leader := self.leader()) is not None:
+                self.check_listeners()
                 return leader
             time.sleep(LOOK_EVERY_S)
         raise TimeoutError(f"{type(self).__name__} has no leader")

@@ -16,6 +16,7 @@ from incumbent.net.tls import TlsFiles
 from tests.net.ports import free_addresses
 from tests.servers.ensemble import Ensemble
 from tests.servers.packages import FetchFailed, chosen, debian, go
+from tests.servers.process import ServerProcess
 from tests.servers.spaces import Spaces
 
 VERSION_NEWEST: Final = "3.7.5"
@@ -75,7 +76,7 @@ class Etcd(Ensemble):
             tls = ["--cert-file", str(self._tls.certificate), "--key-file", str(self._tls.key)]
             tls += ["--trusted-ca-file", str(self._tls.ca), "--client-cert-auth"]
         with (self._directory / f"{name}.log").open("ab") as log:
-            self.processes[name] = subprocess.Popen(
+            self.processes[name] = ServerProcess(
                 [
                     *(self._spaces.inside(name) if self._spaces is not None else ()), str(self._program), "--name", name, "--data-dir", str(self._directory / name),
                     "--listen-client-urls", client, "--advertise-client-urls", client,

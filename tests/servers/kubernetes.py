@@ -22,6 +22,7 @@ from typing import Final
 from incumbent.testing.kubernetes import Fault, Harm, KubernetesFake
 from tests.servers.apiservers import ApiServers, api_servers
 from tests.servers.packages import chosen
+from tests.servers.process import ServerProcess
 
 ROOT = Path(__file__).parents[2]
 FAKE: Final = "fake"
@@ -39,7 +40,7 @@ class FakeApiServer:
     def __init__(self, directory: Path, host: str) -> None:
         self.config = directory / "kubeconfig"
         command = [sys.executable, "-m", "tests.servers.kubernetes", str(self.config), host]
-        self.process = subprocess.Popen(
+        self.process = ServerProcess(
             command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
 
@@ -78,6 +79,7 @@ def fake_api_server(directory: Path, *, host: str = "127.0.0.1") -> Iterator[Fak
     server = FakeApiServer(directory, host)
     try:
         server.wait()
+        server.process.check_listeners()
         yield server
     finally:
         server.close()

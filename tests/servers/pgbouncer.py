@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import signal
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,7 +13,8 @@ import psycopg
 from tests.net.ports import free_addresses
 from tests.servers.packages import debian, libraries
 from tests.servers.postgres import PRIMARY, START_TIMEOUT_S, USER, Postgres
-from tests.servers.unprivileged import Home
+from tests.servers.process import ServerProcess
+from tests.servers.unprivileged import Home, reachable
 
 PACKAGES: Final = ("pgbouncer", "libc-ares2", "libevent-2.1-7", "libssl3")
 
@@ -24,9 +24,9 @@ class PgBouncer:
 
     def __init__(self, host: str, port: int, pool_size: int) -> None:
         self.address = free_addresses("pool")["pool"]
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: ServerProcess | None = None
+        self._tree = reachable(debian(*PACKAGES))
         self.home = Home("pgbouncer")
-        self._tree = debian(*PACKAGES)
         self._settings = self.home.write(
             "pgbouncer.ini",
             f"""
@@ -60,12 +60,13 @@ class PgBouncer:
         while True:
             try:
                 psycopg.connect(self.url, connect_timeout=5).close()
-                return
+                break
             except psycopg.OperationalError as error:
                 if time.monotonic() > end or self.process.poll() is not None:
                     said = (self.home.path / "log").read_text()[-2000:]
                     raise TimeoutError(f"PgBouncer does not start: {said}") from error
                 time.sleep(0.05)
+        self.process.check_listeners()
 
     def kill(self) -> None:
         if self.process is not None:

@@ -6,9 +6,10 @@ INCUMBENT_TEST_POSTGRES selects it: 15 (Debian's), or a version on conda-forge, 
 from __future__ import annotations
 
 import os
+import pwd
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
@@ -17,9 +18,10 @@ from typing import Any, Final
 import psycopg
 
 from tests.net.ports import free_addresses
-from tests.servers import family
+from tests.servers import family, janitor
 from tests.servers.packages import NotAvailable, chosen, conda, debian, has_debian_packages, libraries
-from tests.servers.unprivileged import NOBODY, Home
+from tests.servers.process import LINKS, ServerProcess
+from tests.servers.unprivileged import NOBODY, Home, reachable
 
 PACKAGES: Final = (
     *("postgresql-15", "postgresql-client-15", "libpq5", "libssl3", "libicu72", "libxml2", "libldap-2.5-0"),
@@ -54,15 +56,20 @@ class Postgres:
     """Servers by name, `primary` and `standby`; each keeps its port and its directory. Any password will do."""
 
     def __init__(self, **settings: str) -> None:
+        try:
+            pwd.getpwuid(os.geteuid() or NOBODY)
+        except KeyError:
+            raise NotAvailable("PostgreSQL needs a non-root user that is listed in /etc/passwd") from None
         self.addresses = free_addresses(PRIMARY, STANDBY)
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
-        self.home = Home("postgres")
+        self.processes: dict[str, ServerProcess] = {}
         self.environment: dict[str, str] = {}  # of what is started from now on: a changed clock, for instance
         self.settings = {**SETTINGS, **settings}
         self._mounted = ""
+        self._cancel_unmount: janitor.Cancel = lambda: None
         self.version = VERSION
-        self._programs, library = _programs(self.version)
+        self._programs, library = _programs(self.version, reachable)
         self._libraries = {"LD_LIBRARY_PATH": library}
+        self.home = Home("postgres")
 
     def make(self) -> None:
         """The primary's directory, empty."""
@@ -70,9 +77,9 @@ class Postgres:
             "initdb", "--pgdata", str(self.data(PRIMARY)), "--username", USER, "--auth", "trust",
             "--encoding", "UTF8", "--locale", "C", "--no-sync",
         )  # fmt: skip
-        # For clients in network namespaces of this host, where the server listens beyond loopback.
+        # initdb trusts only loopback. Add the clients in the test's own network namespaces.
         rules = self.data(PRIMARY) / "pg_hba.conf"
-        rules.write_text(rules.read_text() + "host all all samenet trust\n")
+        rules.write_text(rules.read_text() + "".join(f"host all all {link} trust\n" for link in LINKS))
 
     def make_on_a_small_disk(self, size_mb: int) -> None:
         """`make`, on a file system of its own. Raises NotAvailable where this process may not mount one."""
@@ -85,6 +92,7 @@ class Postgres:
         if mounted.returncode:
             raise NotAvailable("no file system can be mounted here")
         self._mounted = data
+        self._cancel_unmount = janitor.run_at_exit("umount", "--lazy", data)
         self.make()
 
     def start(self, name: str = PRIMARY) -> None:
@@ -117,11 +125,12 @@ class Postgres:
         while True:
             try:
                 self.ask("SELECT 1", name=name)
-                return
+                break
             except psycopg.OperationalError:
                 if time.monotonic() > end or self.processes[name].poll() is not None:
                     raise TimeoutError(f"PostgreSQL does not start: {self.log(name)}") from None
                 time.sleep(0.05)
+        self.processes[name].check_listeners()
 
     def add_standby(self, *, synchronous: bool, name: str = STANDBY, of: str = PRIMARY) -> None:
         """A copy that follows the primary `of`. Synchronous: a commit waits until both have it on disk. What was at the place of
@@ -179,15 +188,12 @@ class Postgres:
 
     def kill(self, name: str = PRIMARY) -> None:
         """SIGKILL to all of its processes at one moment."""
-        process = self.processes.pop(name)
-        family.kill(process.pid)
-        process.wait()
+        self.processes.pop(name).kill_family()
 
     def shut_down(self, name: str = PRIMARY) -> None:
         """In order: what is committed is in the data files."""
-        process = self.processes.pop(name)
         self.run("pg_ctl", "stop", "--pgdata", str(self.data(name)), "--mode", "fast")
-        process.wait()
+        self.processes.pop(name).wait()
 
     def stop(self, name: str = PRIMARY) -> None:
         """SIGSTOP to all of its processes."""
@@ -201,6 +207,7 @@ class Postgres:
             self.kill(name)
         if self._mounted:
             subprocess.run(["umount", "--lazy", self._mounted], check=True)
+            self._cancel_unmount()
         self.home.remove()
 
     def _copy(self, of: str, name: str) -> None:
@@ -233,12 +240,12 @@ class Postgres:
         return str(self._programs / name)
 
 
-def _programs(version: str) -> tuple[Path, str]:
-    """The folder of them, and where their libraries are."""
+def _programs(version: str, place: Callable[[Path], Path] = Path) -> tuple[Path, str]:
+    """The directory of the programs, and their LD_LIBRARY_PATH. `place` may substitute a copy of the installation."""
     if version == DEBIAN:
-        tree = debian(*PACKAGES)
+        tree = place(debian(*PACKAGES))
         return tree / "usr" / "lib" / "postgresql" / DEBIAN / "bin", libraries(tree)
-    return conda("postgresql", version), ""
+    return place(conda("postgresql", version).parent) / "bin", ""
 
 
 @contextmanager

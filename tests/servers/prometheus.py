@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
@@ -13,6 +12,7 @@ from urllib.parse import urlencode
 
 from tests.net.ports import free_addresses
 from tests.servers.packages import debian
+from tests.servers.process import ServerProcess
 
 START_S_MAX = 60.0
 
@@ -52,13 +52,14 @@ def prometheus(directory: Path, targets: list[tuple[str, int]]) -> Iterator[Call
 
     log = directory / "prometheus.log"
     command = [program(), *(f"--{flag}={value}" for flag, value in flags.items())]
-    with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as server:
+    with log.open("w") as output, ServerProcess(command, stdout=output, stderr=output) as server:
         try:
             deadline = time.monotonic() + START_S_MAX
             while not is_ready():
                 assert server.poll() is None, log.read_text()
                 assert time.monotonic() < deadline, log.read_text()
                 time.sleep(0.1)
+            server.check_listeners()
             yield query
         finally:
             server.kill()

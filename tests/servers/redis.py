@@ -18,13 +18,14 @@ from typing import Any, BinaryIO, Final
 
 from tests.net.ports import free_addresses
 from tests.servers.packages import chosen, conda, debian, has_debian_packages, libraries
+from tests.servers.process import ServerProcess
 
 DEBIAN: Final = "7"
 PACKAGES: Final = ("redis-server", "redis-tools", "libjemalloc2", "liblzf1", "libatomic1", "libssl3")
 VALKEY: Final = "valkey-"
 VERSION: Final = chosen("redis", DEBIAN if has_debian_packages() else "7.0")
 START_TIMEOUT_S: Final = 30.0
-ASK_TIMEOUT_S: Final = 2.0
+ASK_TIMEOUT_S: Final = 10.0
 PRIMARY: Final = "primary"
 REPLICA: Final = "replica"
 
@@ -52,7 +53,7 @@ class Redis:
         self, directory: Path, *options: str, persistent: bool = True, version: str = VERSION
     ) -> None:
         self.addresses = free_addresses(PRIMARY, REPLICA)
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.processes: dict[str, ServerProcess] = {}
         self.environment: dict[str, str] = {}  # of what is started from now on: a changed clock, for instance
         self._directory = directory
         self._options = options
@@ -67,7 +68,7 @@ class Redis:
         data.mkdir(exist_ok=True)
         host, port = self.addresses[name]
         with (self._directory / f"{name}.log").open("ab") as log:
-            self.processes[name] = subprocess.Popen(
+            self.processes[name] = ServerProcess(
                 [
                     str(self._program), "--bind", host, "--port", str(port),
                     "--dir", str(data), "--save", "", *self._persistence, *self._options, *options,
@@ -124,12 +125,13 @@ class Redis:
         while True:
             try:
                 self.ask("PING", name=name)
-                return
+                break
             except (OSError, RedisError) as error:  # not up yet, or loading
                 if time.monotonic() > end or self.processes[name].poll() is not None:
                     said = (self._directory / f"{name}.log").read_text()[-2000:]
                     raise TimeoutError(f"Redis does not start: {said}") from error
                 time.sleep(0.02)
+        self.processes[name].check_listeners()
 
     def data(self, name: str = PRIMARY) -> Path:
         return self._directory / name

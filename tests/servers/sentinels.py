@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -10,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.net.ports import free_addresses
+from tests.servers.process import ServerProcess
 from tests.servers.redis import PRIMARY, REPLICA, Redis, RedisError, program, redis
 
 NAME: Final = "jobs"
@@ -39,7 +39,7 @@ def start_sentinel(server: Redis, name: str) -> None:
         f"sentinel down-after-milliseconds {NAME} 600000\nsentinel failover-timeout {NAME} 10000\n"
     )
     with config.with_suffix(".log").open("ab") as log:
-        server.processes[name] = subprocess.Popen(
+        server.processes[name] = ServerProcess(
             [binary, config, "--sentinel"], stdout=log, stderr=log, env={"LD_LIBRARY_PATH": libraries}
         )
     server.wait(name)

@@ -10,8 +10,12 @@ import shutil
 import subprocess
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from ipaddress import IPv4Network
 from itertools import count
 from typing import Final
+
+from tests.servers import janitor
+from tests.servers.process import LINKS
 
 NUMBERS = count()
 OUTSIDE: Final = "outside"
@@ -53,8 +57,12 @@ class Spaces:
         self._net = f"10.{200 + number % 50}.{number // 50 % 250}"
         self.addresses = {name: f"{self._net}.{10 + at}" for at, name in enumerate(names)}
         self.outside = f"{self._net}.1"
+        self._network = IPv4Network(f"{self._net}.0/24")
+        self._cancels = list[janitor.Cancel]()
 
     def make(self) -> None:
+        LINKS.add(self._network)
+        self._cancels = [janitor.run_at_exit(*command) for command in self._removals()]
         bridge = f"{self._prefix}br"
         run("ip", "link", "add", bridge, "type", "bridge")
         run("ip", "addr", "add", f"{self.outside}/24", "dev", bridge)
@@ -74,10 +82,17 @@ class Spaces:
                 run("ip", "-n", space, *command)
 
     def close(self) -> None:
+        for command in self._removals():
+            subprocess.run(command, capture_output=True, check=False)
+        for cancel in self._cancels:
+            cancel()
+        LINKS.discard(self._network)
+
+    def _removals(self) -> Iterator[tuple[str, ...]]:
         for name in self.addresses:
-            subprocess.run(("ip", "netns", "del", self._space(name)), capture_output=True, check=False)
-            subprocess.run(("ip", "link", "del", self._outer(name)), capture_output=True, check=False)
-        subprocess.run(("ip", "link", "del", f"{self._prefix}br"), capture_output=True, check=False)
+            yield "ip", "netns", "del", self._space(name)
+            yield "ip", "link", "del", self._outer(name)
+        yield "ip", "link", "del", f"{self._prefix}br"
 
     def inside(self, name: str) -> tuple[str, ...]:
         """What stands before a command that is to run there."""

@@ -4,11 +4,18 @@ from __future__ import annotations
 
 import os
 import shutil
+import stat
 import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Final
+
+from tests.servers import janitor
+from tests.servers.packages import NotAvailable
+from tests.servers.process import ServerProcess
 
 NOBODY: Final = 65534
 """The user and the group without rights, on every Linux."""
@@ -19,10 +26,22 @@ class Home:
 
     def __init__(self, name: str) -> None:
         self.path = Path(tempfile.mkdtemp(prefix=f"incumbent-{name}-"))
+        self._cancel_removal = janitor.run_at_exit("rm", "-rf", self.path)
         self._user: int | None = None
         if os.geteuid() == 0:
             self._user = NOBODY
-            os.chown(self.path, NOBODY, NOBODY)
+            try:
+                os.chown(self.path, NOBODY, NOBODY)
+            except OSError as error:
+                self.remove()
+                raise NotAvailable(
+                    f"{name} can't run as root, and there is no other user: {error}"
+                ) from error
+            if not _is_open(self.path.parent):
+                self.remove()
+                raise NotAvailable(
+                    f"{name} can't run as root: set TMPDIR to a directory that all users can enter"
+                )
 
     def write(self, name: str, text: str) -> Path:
         """A file that the server may read, and others may not."""
@@ -45,11 +64,9 @@ class Home:
             error.add_note(done.stdout.decode(errors="replace")[-2000:])
             raise error
 
-    def start(
-        self, command: Sequence[str], environment: Mapping[str, str], log: str
-    ) -> subprocess.Popen[bytes]:
+    def start(self, command: Sequence[str], environment: Mapping[str, str], log: str) -> ServerProcess:
         with (self.path / log).open("ab") as file:
-            return subprocess.Popen(
+            return ServerProcess(
                 command, cwd=self.path, env=self._environment(environment), stdin=subprocess.DEVNULL,
                 stdout=file, stderr=file, user=self._user, group=self._user,
                 extra_groups=None if self._user is None else [],
@@ -57,6 +74,34 @@ class Home:
 
     def remove(self) -> None:
         shutil.rmtree(self.path, ignore_errors=True)
+        self._cancel_removal()
 
     def _environment(self, added: Mapping[str, str]) -> dict[str, str]:
         return {"PATH": os.environ.get("PATH", ""), "HOME": str(self.path), "LC_ALL": "C", **added}
+
+
+@cache
+def reachable(tree: Path) -> Path:
+    """`tree`, or a copy of it if the server's user can't enter it, as under /root. The copy is removed at exit."""
+    if os.geteuid() != 0 or _is_open(tree):
+        return tree
+    copy = Home("programs").path / tree.name
+    shutil.copytree(tree, copy, symlinks=True, copy_function=_link_or_copy)
+    for directory, _, _ in os.walk(copy):
+        Path(directory).chmod(0o755)
+    return copy
+
+
+def _is_open(directory: Path) -> bool:
+    """Whether every user can enter the directory."""
+    paths = {directory, *directory.parents, *directory.resolve().parents}
+    return all(path.stat().st_mode & stat.S_IXOTH for path in paths)
+
+
+def _link_or_copy(source: str, target: str) -> None:
+    if Path(source).stat().st_mode & stat.S_IROTH:
+        with suppress(OSError):  # the copy may be on another file system
+            os.link(source, target)
+            return
+    shutil.copyfile(source, target)
+    Path(target).chmod(0o755)

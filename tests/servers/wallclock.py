@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import shutil
-import subprocess
 from pathlib import Path
 from typing import Final
+
+from tests.servers.compiler import build_library
 
 SOURCE: Final = Path(__file__).with_suffix(".c")
 
@@ -16,8 +16,7 @@ class WallClock:
     def __init__(self, directory: Path) -> None:
         library = directory / "wallclock.so"
         self._file = directory / "wallclock"
-        compiler = shutil.which("cc") or shutil.which("gcc") or "cc"
-        subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", library, SOURCE, "-ldl"], check=True)
+        build_library(SOURCE, library)
         self._file.write_bytes(bytes(8))
         for path in (library, self._file):
             path.chmod(0o755)

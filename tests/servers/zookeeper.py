@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import re
 import socket
-import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -18,6 +17,7 @@ from typing import Final
 from tests.net.ports import free_addresses
 from tests.servers.ensemble import Ensemble
 from tests.servers.packages import chosen, debian, maven, tool
+from tests.servers.process import ServerProcess
 
 DEBIAN_VERSION: Final = "3.8.0"
 """Only for a single server. In an ensemble its CommitProcessor can miss a wake-up, and the request then waits for
@@ -99,7 +99,14 @@ class ZooKeeper(Ensemble):
         self._directory = directory
         self.options = DEFAULTS | dict(option.split("=", 1) for option in options)
         self._within = within or {}
-        self._command = [*_java(), *jvm, "-cp", ":".join(map(str, _jars(VERSION))), MAIN]
+        self._command = [
+            *_java(),
+            *jvm,
+            *contained(directory),
+            "-cp",
+            ":".join(map(str, _jars(VERSION))),
+            MAIN,
+        ]
 
     @property
     def hosts(self) -> str:
@@ -124,7 +131,7 @@ class ZooKeeper(Ensemble):
         configuration = self._directory / f"{name}.cfg"
         configuration.write_text("\n".join(lines) + "\n")
         with (self._directory / f"{name}.log").open("ab") as log:
-            self.processes[name] = subprocess.Popen(
+            self.processes[name] = ServerProcess(
                 [*self._within.get(name, ()), *self._command, str(configuration)],
                 stdout=log, stderr=log, env={**os.environ, **self.environment},
             )  # fmt: skip
@@ -147,6 +154,11 @@ class ZooKeeper(Ensemble):
         return found[1] if found else None
 
     def serves(self, name: str) -> bool:
+        if port := self.options.get("secureClientPort"):  # it can open seconds after the plain port
+            try:
+                socket.create_connection((self.clients[name][0], int(port)), ASK_TIMEOUT_S).close()
+            except OSError:
+                return False
         return self.mode(name) is not None
 
     def leader(self) -> str | None:
@@ -163,6 +175,11 @@ def zookeeper(directory: Path, members: int = 3, *options: str) -> Iterator[ZooK
     server = ZooKeeper(directory, members, *options)
     with server.running():
         yield server
+
+
+def contained(directory: Path) -> tuple[str, ...]:
+    """Options that keep a JVM from leaving files outside `directory` when it is killed."""
+    return "-XX:-UsePerfData", f"-Djava.io.tmpdir={directory}"
 
 
 def _on(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -12,18 +11,16 @@ from typing import Any
 
 import pytest
 
+from tests.servers.compiler import build_library
+
 SOURCE = Path(__file__).with_name("faults.c")
 ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture(scope="module")
 def library(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    compiler = shutil.which("cc") or shutil.which("gcc")
-    if compiler is None:
-        pytest.skip("no C compiler, so no faults can be made below Python: install gcc to run this")
     made = tmp_path_factory.mktemp("faults") / "faults.so"
-    command = [compiler, "-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o", str(made), str(SOURCE), "-ldl"]
-    subprocess.run(command, check=True)
+    build_library(SOURCE, made, "-Wall", "-Werror")
     return made
 
 
