@@ -6,7 +6,6 @@ import asyncio
 import os
 import re
 import signal
-import subprocess
 import sys
 import urllib.request
 from collections.abc import AsyncIterator, Sequence
@@ -15,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.net.ports import free_port
+from tests.servers.process import ServerProcess
 from tests.servers.spaces import Spaces
 
 from incumbent.errors import EngineUnavailable, IncumbentError
@@ -47,7 +47,7 @@ class Nodes:
             else {name: (host, PORT) for name, host in network.addresses.items()}
         )
         self.http = {name: ("127.0.0.1", free_port()) for name in names}
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.processes: dict[str, ServerProcess] = {}
         self._directory = directory
         self._options = options if network is None else (*options, "--insecure")
         self._network = network
@@ -67,7 +67,7 @@ class Nodes:
         if self._network is not None:
             command[:0] = self._network.inside(name)
         with (self._directory / f"{name}.log").open("ab") as log:
-            self.processes[name] = subprocess.Popen(command, stderr=log, start_new_session=True)
+            self.processes[name] = ServerProcess(command, stderr=log, start_new_session=True)
 
     def metric(self, name: str, metric: str) -> float:
         """One figure of a node's, as a scraper gets it."""
@@ -114,6 +114,8 @@ class Nodes:
                 except EngineUnavailable:
                     await asyncio.sleep(0.05)
         await client.close()
+        for process in self.processes.values():
+            process.check_listeners()
 
     def operator(self) -> Operator:
         deadline = asyncio.get_running_loop().time() + ASK_TIMEOUT_S

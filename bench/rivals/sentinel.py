@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -12,6 +11,7 @@ from typing import Any, Final
 
 from bench.report import case
 from tests.net.ports import free_addresses
+from tests.servers.process import ServerProcess
 from tests.servers.redis import PRIMARY, REPLICA, Redis, RedisError, program, redis
 
 DOWN_AFTER_MS: Final = 1000
@@ -73,9 +73,11 @@ def sentinels(directory: Path) -> Iterator[SentinelFailover]:
                 command = [str(binary), str(config), "--sentinel"]
                 with (directory / f"{name}.log").open("ab") as log:
                     processes.append(
-                        subprocess.Popen(command, stdout=log, stderr=log, env={"LD_LIBRARY_PATH": libraries})
+                        ServerProcess(command, stdout=log, stderr=log, env={"LD_LIBRARY_PATH": libraries})
                     )
             time.sleep(5)  # they greet each other every 2 s, and ask for replicas every 10 s
+            for process in processes:
+                process.check_listeners()
             yield SentinelFailover(server)
         finally:
             for process in processes:

@@ -15,6 +15,9 @@ from typing import Final
 
 from incumbent.ids import DEFAULT_PROTOCOL
 from tests.net.ports import free_addresses
+from tests.servers import janitor
+from tests.servers.compiler import build_library
+from tests.servers.process import ServerProcess
 from tests.servers.spaces import hosts_for, run
 
 NAMES: Final = "abc"
@@ -29,7 +32,8 @@ class Hosts:
         self._spaces = hosts_for(NAMES)
         self._directory = directory
         self._library = directory / "faults.so"
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.processes: dict[str, ServerProcess] = {}
+        self._cancels = list[janitor.Cancel]()
         self.addresses = {name: (host, PORT) for name, host in self._spaces.addresses.items()}
         self.impossible: tuple[str, ...] = ()  # the faults that cannot be injected
         if not self._spaces.separate:
@@ -39,14 +43,14 @@ class Hosts:
     # --- making and unmaking ---------------------------------------------------------------------------------------
 
     def make(self) -> None:
-        compiler = shutil.which("cc") or shutil.which("gcc") or "cc"
-        run(compiler, "-shared", "-fPIC", "-O1", "-o", str(self._library), str(FAULTS), "-ldl")
+        build_library(FAULTS, self._library)
         self._spaces.make()
         for name in NAMES:
             disk = self.disk(name)
             disk.mkdir()
             if self._spaces.separate:
                 run("mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "none", str(disk))
+                self._cancels.append(janitor.run_at_exit("umount", "--lazy", disk))
             self._clock(name).write_bytes(bytes(8))
 
     def close(self) -> None:
@@ -55,6 +59,8 @@ class Hosts:
         self._spaces.close()
         for name in NAMES:
             subprocess.run(("umount", str(self.disk(name))), capture_output=True, check=False)
+        for cancel in self._cancels:
+            cancel()
 
     # --- processes -------------------------------------------------------------------------------------------------
 
@@ -72,7 +78,7 @@ class Hosts:
             "--peers", peers, "--snapshot-entries", "2000", "--protocol", self._protocol,
         ]  # fmt: skip
         with self.log(name).open("ab") as log:
-            self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
+            self.processes[name] = ServerProcess(command, stdout=log, stderr=log, env=environment)
 
     def log(self, name: str) -> Path:
         return self._directory / f"{name}.log"

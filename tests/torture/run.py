@@ -51,7 +51,7 @@ class Torture:
 
     # --- faults ----------------------------------------------------------------------------------------------------
 
-    async def faults_until(self, end_s: float) -> None:
+    async def faults_until(self, end_s: float, at_least: int = 0) -> None:
         kinds: dict[str, Callable[[str], Awaitable[None]]] = {
             "kill": self._kill, "kill_leader": self._kill_leader, "kill_all": self._kill_all, "stop": self._stop,
             "stop_leader": self._stop_leader, "isolate": self._isolate, "one_way": self._one_way,
@@ -60,7 +60,7 @@ class Torture:
         }  # fmt: skip
         kinds = {kind: inject for kind, inject in kinds.items() if kind not in self.hosts.impossible}
         weights = [1 if kind == "kill_all" else 3 for kind in kinds]
-        while time.monotonic() < end_s:
+        while time.monotonic() < end_s or self.faults.total() < at_least:
             (kind,) = self.random.choices(list(kinds), weights)
             name = self.random.choice(NAMES)
             sys.stderr.write(f"{time.strftime('%H:%M:%S')} {kind} {name}\n")
@@ -155,12 +155,14 @@ class Torture:
 
 @asynccontextmanager
 async def cluster(hosts: Hosts) -> AsyncIterator[ClusterClient]:
-    hosts.make()
     client = ClusterClient(hosts.addresses, "torture")
     try:
+        hosts.make()
         for name in NAMES:
             hosts.start(name)
         await client.read(Range(b"k"), timeout=HEALED_TIMEOUT_S)
+        for process in hosts.processes.values():
+            process.check_listeners()
         yield client
     finally:
         await client.close()
@@ -168,7 +170,7 @@ async def cluster(hosts: Hosts) -> AsyncIterator[ClusterClient]:
 
 
 async def torture(
-    directory: Path, seconds: float, seed: int, protocol: str = DEFAULT_PROTOCOL
+    directory: Path, seconds: float, seed: int, protocol: str = DEFAULT_PROTOCOL, faults_min: int = 0
 ) -> dict[str, Any]:
     """Cause faults for this long, heal the cluster, read everything once more, and check the history."""
     hosts = Hosts(directory, protocol)
@@ -184,7 +186,7 @@ async def torture(
         candidates = [asyncio.create_task(stand(n, run.url, terms)) for n in range(CANDIDATES)]
         began = time.monotonic()
         progress.note("available", election=ELECTION, process="candidates")
-        await run.faults_until(began + seconds)
+        await run.faults_until(began + seconds, faults_min)
         progress.note("unavailable", election=ELECTION, process="candidates")
         run._start_those_that_ended()
         await client.read(Range(b"k"), timeout=HEALED_TIMEOUT_S)

@@ -17,6 +17,8 @@ from typing import Any, Final
 from bench.nodes import free_port
 from bench.report import case
 from tests.servers.packages import maven, wheel
+from tests.servers.process import HAS_PROC, ServerProcess
+from tests.servers.zookeeper import contained
 
 CLIENT_VERSION: Final = "2.16.1"
 CLUSTER_ID: Final = "MkU3OEVBNTcwNTJENDM2Qg"
@@ -48,7 +50,7 @@ IMPATIENT: Final = {
 
 class KafkaNode:
     def __init__(self, jars: Path, directory: Path, settings: str) -> None:
-        self._java = ("java", "-cp", f"{jars}/*")
+        self._java = ("java", *contained(directory), "-cp", f"{jars}/*")
         self._directory = directory
         self._settings = directory / "server.properties"
         directory.mkdir()
@@ -60,7 +62,16 @@ class KafkaNode:
     def start(self) -> None:
         with (self._directory / "log").open("ab") as log:
             command = (*self._java, "-Xmx1g", "kafka.Kafka", str(self._settings))
-            self._process = subprocess.Popen(command, stdout=log, stderr=log)
+            self._process = ServerProcess(command, stdout=log, stderr=log)
+
+    def check_listeners(self) -> None:
+        """Wait until the controller's and the broker's ports are open, and check all of the node's addresses."""
+        deadline = time.monotonic() + SETTLED_TIMEOUT_S
+        while HAS_PROC and len(self._process.listeners()) < 2:
+            if self._process.poll() is not None or time.monotonic() > deadline:
+                raise TimeoutError(f"Kafka did not start: {(self._directory / 'log').read_text()[-2000:]}")
+            time.sleep(0.1)
+        self._process.check_listeners()
 
     def kill(self) -> None:
         self._process.kill()
@@ -86,6 +97,8 @@ def kafka(session_ms: int) -> Iterator[tuple[dict[int, KafkaNode], str]]:
                     node=node, voters=voters, port=port, controller=controller, directory=own
                 )
                 nodes[node] = KafkaNode(jars, own, settings + quicker)
+            for one in nodes.values():
+                one.check_listeners()
             yield nodes, ",".join(f"127.0.0.1:{port}" for port, _ in ports.values())
         finally:
             for one in nodes.values():

@@ -18,6 +18,7 @@ from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder
 from incumbent.errors import IncumbentError
 from incumbent.leadership.campaign.candidate import BehindAnother
 from tests.lines import complete_lines
+from tests.servers.compiler import compiler
 from tests.servers.spaces import OUTSIDE, apart
 from tests.torture.engines.candidate import Candidate
 from tests.torture.engines.faults import CANDIDATES, Fault, Kind, Verb, Whom, plan
@@ -49,14 +50,17 @@ class Run:
     _busy: set[str] = field(default_factory=set)
     _asking: asyncio.Lock = field(default_factory=asyncio.Lock)
 
-    async def faults_until(self, end_s: float, faults: Iterator[Fault]) -> None:
-        """Returns when all that was begun is undone. What could not be done or undone is raised, and ends the run."""
+    async def faults_until(self, end_s: float, faults: Iterator[Fault], at_least: int = 0) -> None:
+        """Inject faults until `end_s`, or until `at_least` have had their turn if that takes longer.
+
+        Returns when all of them are undone. An error in injecting or undoing one ends the run.
+        """
         async with asyncio.TaskGroup() as tasks:
             running = set[asyncio.Task[None]]()
-            for fault in faults:
+            for number, fault in enumerate(faults):
                 while len(running) >= AT_ONCE_MAX:
                     _, running = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
-                if time.monotonic() >= end_s:
+                if time.monotonic() >= end_s and number >= at_least:
                     break
                 await self.look_for_ended()
                 victims = await self._victims(fault)
@@ -187,8 +191,9 @@ def _one_of(names: Sequence[str], chance: float) -> str:
     return names[int(chance * len(names))]
 
 
-async def run(engine: str, directory: Path, seconds: float, seed: int) -> dict[str, Any]:
+async def run(engine: str, directory: Path, seconds: float, seed: int, faults_min: int = 0) -> dict[str, Any]:
     """Cause faults for this long, heal everything, wait for a leader, and check the history."""
+    compiler()  # without one, skip before any server starts
     setting = SETTINGS[engine]
     servers = directory / "servers"
     servers.mkdir()
@@ -208,7 +213,8 @@ async def run(engine: str, directory: Path, seconds: float, seed: int) -> dict[s
         for name in NAMES:
             progress.note("available", election=ELECTION, process=name)
         began = time.monotonic()
-        await torment.faults_until(began + seconds, plan(seed, setting.kinds, TTL_S, setting.steps_s))
+        faults = plan(seed, setting.kinds, TTL_S, setting.steps_s)
+        await torment.faults_until(began + seconds, faults, faults_min)
         await torment.look_for_ended()
         progress.note("outage")
         await torment.ask(world.wait)

@@ -30,7 +30,7 @@ else:
 def test_a_slice_of_torture_is_survived(engine: str, tmp_path: Path, seed: int) -> None:
     """P10, P11, P30: leaderships do not overlap, tokens rise, the sink takes no lower one, and in the end each candidate leads. The
     seed says which faults there were."""
-    summary = asyncio.run(run(engine, tmp_path, SECONDS, seed))
+    summary = asyncio.run(run(engine, tmp_path, SECONDS, seed, faults_min=3))
     assert summary["clean"], f"{replay(engine, seed, SECONDS)}\n{json.dumps(summary, indent=2)}"
     assert summary["faults_total"] > 0
     assert summary["accepted"] > 0

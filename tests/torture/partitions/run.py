@@ -7,7 +7,6 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 import time
@@ -23,6 +22,7 @@ from incumbent.demo.message_log.broker import TTL_S
 from incumbent.demo.message_log.judge import judge
 from incumbent.demo.message_log.load import LAST_READ_S_MAX, Load
 from incumbent.recipes.partition_logs import PartitionClient
+from tests.servers.process import ServerProcess
 from tests.servers.spaces import apart
 from tests.torture.engines.ensembles import MEMBERS
 from tests.torture.engines.faults import Verb
@@ -60,7 +60,7 @@ class Brokers:
             str(self.ttl_s),
         ]  # fmt: skip
         with (self.directory / f"{name}.log").open("ab") as log:
-            self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
+            self.processes[name] = ServerProcess(command, stdout=log, stderr=log)
 
     def kill(self, name):
         process = self.processes.pop(name)
@@ -264,6 +264,8 @@ async def run(engine, directory, seconds, seed, *, ttl_s=TTL_S, kinds=data_fault
                 brokers.start(name)
             async with PartitionClient("message-log", brokers.addresses.values()) as client:
                 await until_calm(client)
+                for process in brokers.processes.values():
+                    process.check_listeners()
                 load = Load(client, histories, seed, pause_s=PAUSE_S)
                 load.start()
                 torment = Run(world, brokers, load, seed, progress_s)

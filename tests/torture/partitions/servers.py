@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -11,6 +10,7 @@ from contextlib import contextmanager
 from incumbent.errors import IncumbentError
 from incumbent.voter.client.operator import Operator
 from tests.servers.ensemble import Ensemble as Servers
+from tests.servers.process import ServerProcess
 from tests.torture.engines import ensembles
 from tests.torture.engines.ensembles import MEMBERS
 
@@ -28,7 +28,7 @@ class OwnCluster(Servers):
     def start(self, name):
         peers = ",".join(f"{node}={host}:{port}" for node, (host, port) in self.clients.items())
         with (self._directory / f"{name}.log").open("ab") as log:
-            self.processes[name] = subprocess.Popen(
+            self.processes[name] = ServerProcess(
                 [
                     *self._spaces.inside(name), sys.executable, "-m", "incumbent", "serve", "--insecure",
                     "--cluster", "torture", "--node", name, "--data-dir", str(self._directory / name), "--peers", peers,
