@@ -458,16 +458,14 @@ def test_nothing_acknowledged_is_lost_by_a_kill(real: Real) -> None:
     """P51: the process is killed at random moments; after each restart everything it had acknowledged is there."""
     random = Random(os.urandom(8))  # the kernel's timing cannot be replayed, so neither is this
     for _ in range(8):
-        writer = subprocess.Popen(
-            [sys.executable, "-c", WRITER, str(real.directory)], stdout=subprocess.PIPE, text=True
-        )
-        assert writer.stdout is not None
-        acknowledged = [writer.stdout.readline()]
-        acknowledged += [writer.stdout.readline() for _ in range(random.randrange(1, 60))]
-        writer.send_signal(signal.SIGKILL)
-        acknowledged += writer.stdout.read().split()
-        writer.wait()
-        writer.stdout.close()
+        command = [sys.executable, "-c", WRITER, str(real.directory)]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as writer:
+            assert writer.stdout is not None
+            try:
+                acknowledged = [writer.stdout.readline() for _ in range(random.randrange(2, 61))]
+            finally:
+                writer.send_signal(signal.SIGKILL)
+            acknowledged += writer.stdout.read().split()
         saved = real.saved()
         last = int(acknowledged[-1])
         assert max(saved.entries) >= last

@@ -8,6 +8,8 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -38,11 +40,18 @@ def test_one_boot_has_one_id(monkeypatch: pytest.MonkeyPatch) -> None:
         boot_id()
 
 
+class PausableClock:
+    paused_ns: int | None = None
+
+    def now_ns(self) -> int:
+        return self.paused_ns or BoottimeClock().now_ns()
+
+
 class Alarm:
     """Deadlines on the real clock, and what they called, in order."""
 
     def __init__(self) -> None:
-        self.clock = BoottimeClock()
+        self.clock = PausableClock()
         self.deadlines = Deadlines(self.clock)
         self.called: queue.Queue[tuple[str, int]] = queue.Queue()
 
@@ -51,14 +60,24 @@ class Alarm:
         self.deadlines.set(key, at, lambda: self.called.put((key, self.clock.now_ns())))
         return at
 
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """No deadline falls due within the block, however long it takes on a busy machine."""
+        self.clock.paused_ns = self.clock.now_ns()
+        yield
+        self.clock.paused_ns = None
+
 
 @pytest.fixture
-def alarm() -> Alarm:
-    return Alarm()
+def alarm() -> Iterator[Alarm]:
+    alarm = Alarm()
+    yield alarm
+    alarm.deadlines.close()
 
 
 def test_callbacks_come_in_order_and_never_early(alarm: Alarm) -> None:
-    late, soon = alarm.set("late", 20), alarm.set("soon", 10)
+    with alarm.paused():
+        late, soon = alarm.set("late", 20), alarm.set("soon", 10)
     first, second = alarm.called.get(timeout=5), alarm.called.get(timeout=5)
     assert [first[0], second[0]] == ["soon", "late"]
     assert first[1] >= soon
@@ -73,16 +92,18 @@ def test_a_past_deadline_is_called_at_once(alarm: Alarm) -> None:
 
 
 def test_a_moved_deadline_counts_and_the_old_one_does_not(alarm: Alarm) -> None:
-    alarm.set("a", 5)
-    moved = alarm.set("a", 25)
+    with alarm.paused():
+        alarm.set("a", 5)
+        moved = alarm.set("a", 25)
     assert alarm.called.get(timeout=5)[1] >= moved
     assert alarm.called.empty()
     alarm.deadlines.close()
 
 
 def test_a_cleared_deadline_is_not_called(alarm: Alarm) -> None:
-    alarm.set("cleared", 10)
-    alarm.deadlines.clear("cleared")
+    with alarm.paused():
+        alarm.set("cleared", 10)
+        alarm.deadlines.clear("cleared")
     alarm.set("kept", 20)
     assert alarm.called.get(timeout=5)[0] == "kept"
     assert alarm.called.empty()

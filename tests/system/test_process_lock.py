@@ -146,7 +146,12 @@ def test_processes_that_race_never_hold_it_together(path: Path, tmp_path: Path) 
     """Each has it many times, and dies with it in the end: the others get past that."""
     command = [sys.executable, "-c", RACE, str(path), str(tmp_path / "mark")]
     racing = [subprocess.Popen(command) for _ in range(4)]
-    assert [process.wait() for process in racing] == [-signal.SIGKILL] * len(racing)
+    try:
+        assert [process.wait() for process in racing] == [-signal.SIGKILL] * len(racing)
+    finally:
+        for process in racing:
+            process.kill()
+            process.wait()
 
 
 @pytest.mark.slow
