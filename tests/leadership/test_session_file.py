@@ -405,7 +405,8 @@ def of_another_user(path: Path) -> None:
         (truncated, "truncated"),
         (empty, "truncated"),
         (too_long, "longer"),
-        (too_deep, "recursion"),
+        # The wording of the RecursionError depends on the version of Python.
+        pytest.param(too_deep, "cannot be read", id="too_deep-recursion"),
         (of_another_release, "version 2"),
         (of_another_shape, "release_delay"),
         (readable_by_others, "0600"),
