@@ -64,6 +64,7 @@ async def python(*arguments, **options):
             await asyncio.wait_for(process.communicate(), WAIT_S)
         except TimeoutError:
             process.kill()
+            await process.wait()
             raise
 
 

@@ -69,6 +69,8 @@ def test_an_installed_release_works(environment: Path, tmp_path: Path) -> None:
         stdout=subprocess.PIPE,
         text=True,
     ) as running:
-        assert running.stdout
-        assert running.stdout.readline().startswith("leading with token ")
-        running.kill()
+        try:
+            assert running.stdout
+            assert running.stdout.readline().startswith("leading with token ")
+        finally:
+            running.kill()

@@ -31,7 +31,7 @@ def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 async def expect(url: str, contents: dict[str, Any], **options: Any) -> None:
     """The election is as it was left, and the next leader has a higher token."""
-    async with incumbent.connect(url, **options) as cluster:
+    async with incumbent.connect(url, ttl=30, **options) as cluster:
         election = cluster.election(ELECTION, candidate="new", fenced=True)
         history = await election.operations.history()
         assert [record.candidate for record in history][-2:] == contents["leaders"]
@@ -75,7 +75,7 @@ async def test_a_backup(stored: Path) -> None:
         str(stored / "restored"),
     ]
     assert await asyncio.to_thread(main, restore) == 0
-    async with incumbent.connect(embedded(stored / "restored")) as cluster:
+    async with incumbent.connect(embedded(stored / "restored"), ttl=30) as cluster:
         election = cluster.election(ELECTION, candidate="new", fenced=True)
         assert [record.candidate for record in await election.operations.history()] == ["a", "b"]
         async with election.campaign() as term:

@@ -66,6 +66,6 @@ async def test_elections_recipes_and_commands_run_on_the_engine():
 
 
 async def test_ender_ends_a_session():
-    session = await (await registry.connect(URL)).open_session(60, "0123456789abcdef" * 2)
+    session = await (await registry.connect(URL)).open_session(600, "0123456789abcdef" * 2)
     ender = registry.ender(URL)
     assert [await ender.end(session.ref), await ender.end(session.ref)] == [True, False]

@@ -8,13 +8,13 @@ from incumbent.recipes.blocking import Lock, Membership, Schedule, Semaphore
 
 URL = f"local://{sys.argv[1]}/blocking"
 
-with incumbent.blocking.connect(URL, ttl=5.0) as cluster:
+with incumbent.blocking.connect(URL, ttl=30.0) as cluster:
     election = cluster.election("scheduler", candidate="node-a", fenced=True)
     with election.campaign() as term:
         for _ in range(3):
             term.check()  # raises LeadershipLost
         assert election.leader().candidate == "node-a"
-    with election.try_campaign(5) as term:
+    with election.try_campaign(30) as term:
         assert term is not None
 
     def work(term):

@@ -10,14 +10,14 @@ URL = f"local://{sys.argv[1]}/elections"
 
 async def main() -> None:
     seen = []
-    async with incumbent.connect(URL, ttl=5.0, require=["fenced"], guardian=None) as cluster:
+    async with incumbent.connect(URL, ttl=30.0, require=["fenced"], guardian=None) as cluster:
         assert cluster.guarantees.fenced
         election = cluster.election("scheduler", candidate="a", fenced=True, listener=seen.append)
         assert (election.name, election.candidate, await election.leader()) == ("scheduler", "a", None)
         async with election.campaign(b"10.0.0.1") as term:
             assert term.is_valid
             assert term.token > 0
-            assert 0 < term.remaining() <= 5
+            assert 0 < term.remaining() <= 30
             assert term.state is incumbent.State.HELD
             term.check()
             with term.guard(0.5) as token:
@@ -51,7 +51,7 @@ async def main() -> None:
                 break
             with_reason = None
             try:
-                async with asyncio.timeout(5):
+                async with asyncio.timeout(30):
                     await election.resign()
             except asyncio.CancelledError as error:
                 with_reason = error

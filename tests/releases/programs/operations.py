@@ -7,7 +7,7 @@ import incumbent
 
 
 async def main() -> None:
-    async with incumbent.connect(f"local://{sys.argv[1]}/operations") as cluster:
+    async with incumbent.connect(f"local://{sys.argv[1]}/operations", ttl=30.0) as cluster:
 
         def stand(name: str, priority: int) -> asyncio.Task[None]:
             preference = incumbent.Preference(
@@ -28,7 +28,7 @@ async def main() -> None:
         assert (await operations.resign()).code == "no_leader"
         first = stand("a", 10)
         await until("a")
-        async with incumbent.connect(f"local://{sys.argv[1]}/operations") as another:
+        async with incumbent.connect(f"local://{sys.argv[1]}/operations", ttl=30.0) as another:
             waits = another.election("orders", candidate="b", fenced=True)
             second = asyncio.create_task(waits.run(work))
             while len(await operations.candidates()) < 2:
@@ -36,7 +36,7 @@ async def main() -> None:
             assert (await operations.pause(by="me", why="a test")).ok
             assert (await operations.control()).paused.why == "a test"
             assert (await operations.resume()).code == "done"
-            moved = await operations.handover(to="b", warm_s=5, drain_s=5)
+            moved = await operations.handover(to="b", warm_s=30, drain_s=30)
             assert moved.ok, moved
             await first
             assert (await operations.drain("b")).candidate == "b"

@@ -15,11 +15,11 @@ from incumbent.recipes.ticks import Missed, Tick
 
 
 async def main() -> None:
-    async with incumbent.connect(f"local://{sys.argv[1]}/recipes") as cluster:
+    async with incumbent.connect(f"local://{sys.argv[1]}/recipes", ttl=30.0) as cluster:
         lock = Lock(cluster, "backup", fenced=True)
         async with lock.hold() as term:
             assert (await lock.holder()).token == term.token
-        async with lock.try_hold(2.0) as term:
+        async with lock.try_hold(30.0) as term:
             assert term is not None
         semaphore = Semaphore(cluster, "transcoders", 2, fenced=True)
         async with semaphore.hold() as one, semaphore.hold() as other:

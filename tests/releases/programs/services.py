@@ -38,6 +38,21 @@ async def answer(scope, _receive, send):
     await send({"type": "http.response.body", "body": b""})
 
 
+def status(url):
+    try:
+        with urlopen(url) as response:
+            return response.status
+    except HTTPError as error:
+        with error:
+            return error.code
+
+
+async def until_status(url, expected):
+    async with asyncio.timeout(30):
+        while await asyncio.to_thread(status, url) != expected:
+            await asyncio.sleep(0.05)
+
+
 async def main():
     sent = []
 
@@ -55,17 +70,12 @@ async def main():
     board = Board()
     with StatusServer(pages(board), ("127.0.0.1", int(sys.argv[2]))):
         where = f"http://127.0.0.1:{sys.argv[2]}"
-        async with incumbent.connect(f"local://{sys.argv[1]}/services") as cluster:
+        async with incumbent.connect(f"local://{sys.argv[1]}/services", ttl=30.0) as cluster:
             async with cluster.election("scheduler", listener=board).campaign():
-                await asyncio.sleep(0.2)
+                await until_status(f"{where}/leader", 200)
                 for page in ("livez", "leader", "leader/scheduler", "metrics"):
-                    assert (await asyncio.to_thread(urlopen, f"{where}/{page}")).status == 200
-        await asyncio.sleep(0.2)
-        try:
-            await asyncio.to_thread(urlopen, f"{where}/leader")
-        except HTTPError as error:
-            assert error.code == 503
-            error.close()
+                    assert await asyncio.to_thread(status, f"{where}/{page}") == 200
+        await until_status(f"{where}/leader", 503)
 
 
 asyncio.run(main())
