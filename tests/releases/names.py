@@ -27,29 +27,36 @@ PUBLIC_MODULES = (
     ".engines.reference", ".engines.trips", ".engines.wakeups", ".recipes.partition_logs", ".recipes.standby",
     ".recipes.ticks",
 )  # fmt: skip
-"""Every name in these is public. Other modules contribute the names that the docs and examples import."""
+"""Every name in these is public. Other modules contribute the names that the API reference lists, and those
+that the docs and examples import."""
 PRIVATE_CONSTRUCTORS = {
     "incumbent:Cluster", "incumbent:Election", "incumbent:Term", "incumbent.blocking:Cluster",
     "incumbent.blocking:Election", "incumbent.leadership.term:Term", "incumbent.fencing.files:Draft",
     "incumbent.recipes.partition_logs:LedPartition", "incumbent.recipes.semaphore:Slot", "incumbent.testing:Lab",
+    "incumbent:Campaign", "incumbent:Guard", "incumbent:Operations", "incumbent.blocking:Operations",
+    "incumbent.contrib.prometheus:ElectionCollector", "incumbent.recipes:LedPartition", "incumbent.recipes:Slot",
 }  # fmt: skip
 INTERNAL_MEMBERS = re.compile(
     r"recipes\.blocking:\w+\.(portal|recipe|inner)$|:LedPartition\.(commit|finish|leader|service)$"
+    r"|blocking:Operations\.(portal|inner)$|board:HOLDING$"
 )
 """Never documented, although they have no underscore."""
 SPECIAL_METHODS = {"__enter__", "__aenter__", "__iter__", "__aiter__", "__call__", "__bool__", "__len__"}
 IMPORT = re.compile(r"^\s*from (incumbent[\w.]*) import (\([^)]*\)|[\w, ]+)", re.MULTILINE)
+DIRECTIVE = re.compile(r"^\.\. auto(module|class|function):: ([\w.]+).*((?:\n   :.*)*)", re.MULTILINE)
 INSTANCE_ATTRIBUTE = object()
 
 
 def record(tree: str, known: Iterable[str]) -> dict[str, Any]:
     """Describe the public names of `tree`, and those in `known` that it has, each with its members."""
-    found = {}
-    for name in {*known, *_exported(Path(tree)), *_documented(Path(tree))}:
+    found, reference = {}, dict(_reference(Path(tree)))
+    listed = {resolve(name): members for name, members in reference.items() if members is not None}
+    for name in {*known, *reference, *_exported(Path(tree)), *_documented(Path(tree))}:
         if (description := describe(name)) is not None:
             found[name] = description
             if description["kind"] == "class":
-                found |= {f"{name}.{each}": describe(f"{name}.{each}") for each in _members(resolve(name))}
+                members = listed.get(resolve(name), _members(resolve(name)))
+                found |= {f"{name}.{each}": describe(f"{name}.{each}") for each in members}
     return {name: each for name, each in found.items() if not INTERNAL_MEMBERS.search(name)}
 
 
@@ -200,10 +207,30 @@ def _exported(tree: Path) -> Iterator[str]:
     for name in (f"incumbent{suffix}" for suffix in PUBLIC_MODULES):
         path = tree.joinpath("src", *name.split("."))
         if path.is_dir() or path.with_suffix(".py").exists():
-            module = import_module(name)
-            exported = getattr(module, "__all__", None) or _defined(ast.parse(inspect.getsource(module)))
-            yield from (f"{name}:{each}" for each in exported if each[0] != "_" and each != "logger")
+            yield from (f"{name}:{each}" for each in _exports(name))
     yield "incumbent:__version__"
+
+
+def _exports(name: str) -> list[str]:
+    module = import_module(name)
+    exported = getattr(module, "__all__", None) or _defined(ast.parse(inspect.getsource(module)))
+    return [each for each in exported if each[0] != "_" and each != "logger"]
+
+
+def _reference(tree: Path) -> Iterator[tuple[str, list[str] | None]]:
+    """The names in the API reference. A class comes with its members if the reference shows only some."""
+    for path in tree.glob("docs/api/*.rst"):
+        module = ""
+        for kind, target, text in DIRECTIVE.findall(path.read_text()):
+            options = {key: re.findall(r"\w+", value) for key, value in re.findall(r":([\w-]+):(.*)", text)}
+            members = options.get("members")
+            if kind != "module":
+                yield f"{module}:{target}", None if members == [] or kind == "function" else members or []
+                continue
+            module = target
+            if members is not None:
+                shown = {*(members or _exports(module))} - {*options.get("exclude-members", ())}
+                yield from ((f"{module}:{each}", None) for each in shown)
 
 
 def _defined(module: ast.Module) -> Iterator[str]:

@@ -88,11 +88,14 @@ class Facts(dict):
             self[f"{label} GET {path}"] = [status, content_type]
             if content_type == "application/json":
                 self.shape(f"{label} GET {path} returns ", json.loads(body))
-            for name, kind in re.findall(r"^# TYPE (\w+) (\w+)$", body, re.MULTILINE):
-                self[f"{label} metric {name}"] = kind
-            for name, labels in re.findall(r"^(\w+)\{(.*)\}", body, re.MULTILINE):
-                if not name.endswith(("refused_total", "dropped_total")):  # no samples in a quiet run
-                    self[f"{label} metric {name} labels"] = sorted(re.findall(r'(\w+)="', labels))
+            self.metrics(label, body)
+
+    def metrics(self, label, body):
+        for name, kind in re.findall(r"^# TYPE (\w+) (\w+)$", body, re.MULTILINE):
+            self[f"{label} metric {name}"] = kind
+        for name, labels in re.findall(r"^(\w+)\{(.*)\}", body, re.MULTILINE):
+            if not name.endswith(("refused_total", "dropped_total")):  # no samples in a quiet run
+                self[f"{label} metric {name} labels"] = sorted(re.findall(r'(\w+)="', labels))
 
 
 async def elections(directory):
@@ -123,7 +126,9 @@ async def elections(directory):
 
     async with AsyncExitStack() as stack:
         stack.enter_context(StatusServer(pages(board), ("127.0.0.1", int(http.partition(":")[2]))))
-        election = (await stack.enter_async_context(incumbent.connect(url, guardian=False))).election("jobs")
+        election = (await stack.enter_async_context(incumbent.connect(url, ttl=30, guardian=False))).election(
+            "jobs"
+        )
         for verb in ("leader", "status", "resign", "why"):
             await run(f"{verb} (no leader)")
         await run("evict (unknown)", "a")

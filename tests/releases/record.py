@@ -16,9 +16,8 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.releases import names, systems, workloads
+from tests.releases import formats, inspection, names, outputs, systems, workloads
 from tests.releases.interface import interface
-from tests.releases.outputs import SCENARIOS
 from tests.releases.processes import free_address, python, worker
 from tests.releases.stores import STORES, first_release
 from tests.releases.trees import RECORDED, ROOT, as_tuple, env_of, extract
@@ -57,6 +56,8 @@ async def record_store(name, target, directory, tree):
         expected = await call(workloads.write_state, url)
         if name in ("postgresql", "redis"):
             await call(workloads.raise_fence, url, workloads.FENCE_TOKEN)
+        if (await call(outputs.command, "prune", "--help"))[0] == 0:  # since 0.3.0
+            expected["removed"] = await call(formats.use_names, url)
     save_data(target, directory, expected)
 
 
@@ -79,9 +80,9 @@ async def record_replicas(start, write, target, directory, tree):
     save_data(target, directory, expected)
 
 
-async def record_call(function, argument, target, directory, tree):
+async def record_call(function, arguments, target, directory, tree):
     async with worker(env_of(tree)) as call:
-        expected = await call(function, directory / "data", argument)
+        expected = await call(function, directory / "data", *arguments)
     save_data(target, directory, expected)
 
 
@@ -91,17 +92,20 @@ PARTS = [  # file, first release that has it, recorder
     ("interface.json", "0.1.0", partial(record_facts, interface)),
     *(
         (f"output-{each.__name__}.json", first, partial(record_facts, each))
-        for each, first in SCENARIOS.items()
+        for each, first in (outputs.SCENARIOS | inspection.SCENARIOS).items()
     ),
     ("files.tar.gz", "0.1.0", record_files),
     *((f"{name}.tar.xz", first_release(name), partial(record_store, name)) for name in STORES),
     ("large-disk.tar.xz", "0.1.0", record_large_disk),
     ("standby.tar.xz", "0.2.0", partial(record_replicas, systems.start_standby, systems.send)),
     ("partition-logs.tar.xz", "0.2.0", partial(record_replicas, systems.start_broker, systems.append)),
-    ("cache.tar.xz", "0.2.0", partial(record_call, systems.serve_all_keys, "a")),
-    ("apscheduler.tar.xz", "0.2.0", partial(record_call, systems.run_apscheduler, ["old"])),
-    ("celery.tar.xz", "0.2.0", partial(record_call, systems.run_celery, ["old"])),
-    ("endpoint-slice.tar.xz", "0.2.0", partial(record_call, systems.publish_endpoint, ENDPOINT_SLICE)),
+    ("cache.tar.xz", "0.2.0", partial(record_call, systems.serve_all_keys, ["a"])),
+    ("apscheduler.tar.xz", "0.2.0", partial(record_call, systems.run_apscheduler, [["old"]])),
+    ("celery.tar.xz", "0.2.0", partial(record_call, systems.run_celery, [["old"]])),
+    ("endpoint-slice.tar.xz", "0.2.0", partial(record_call, systems.publish_endpoint, [ENDPOINT_SLICE])),
+    ("runs.tar.xz", "0.3.0", partial(record_call, formats.write_runs, [])),
+    ("truncated-log.tar.xz", "0.3.0", partial(record_call, formats.write_truncated_log, [])),
+    ("standby-rejections.tar.xz", "0.3.0", partial(record_call, formats.write_rejections, [])),
 ]
 
 

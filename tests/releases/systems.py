@@ -46,12 +46,16 @@ class Text:
 
 
 async def start_standby(directory, node, address):
+    await serve_standby(directory, node, address, Text(), 5)
+
+
+async def serve_standby(directory, node, address, machine, snapshot_every):
     cluster = await held.enter_async_context(connect(engine(directory)))
     running[node] = standby = Standby(
-        cluster, "text", node=node, listen=address, directory=Path(directory, node), machine=Text(),
-        minimum=2, snapshot_every=5,
+        cluster, "text", node=node, listen=address, directory=Path(directory, node), machine=machine,
+        minimum=2, snapshot_every=snapshot_every, patience=WAIT_S,
     )  # fmt: skip
-    await held.enter_async_context(background(standby.serve()))
+    return await held.enter_async_context(background(standby.serve()))
 
 
 def is_active(node):
@@ -88,9 +92,9 @@ class Topic:
 
 async def start_broker(directory, node, address):
     cluster = await held.enter_async_context(connect(engine(directory)))
-    broker = PartitionLogs(
+    running[node] = broker = PartitionLogs(
         cluster, "topic", node=node, listen=address, directory=Path(directory, node), partitions=PARTITIONS,
-        replicas=2, minimum=2,
+        replicas=2, minimum=2, patience=WAIT_S,
     )  # fmt: skip
     await held.enter_async_context(background(broker.serve(Topic)))
 
@@ -144,7 +148,7 @@ async def run_apscheduler(directory, jobs):
     from incumbent.contrib.apscheduler import BackgroundScheduler
 
     ran = []
-    scheduler = BackgroundScheduler(engine(directory), "apscheduler", ttl=10, fenced=True, timezone="UTC")
+    scheduler = BackgroundScheduler(engine(directory), "apscheduler", ttl=30, fenced=True, timezone="UTC")
     for day, job in enumerate(jobs, 1):
         due = datetime(2020, 1, day, tzinfo=UTC)
         scheduler.add_job(ran.append, "date", [job], id=job, run_date=due, misfire_grace_time=None)
@@ -175,7 +179,7 @@ async def _run_beat(directory, tasks, **settings):
     app.conf.update(
         incumbent_url=engine(directory),
         incumbent_scheduler="celery.beat:Scheduler",
-        incumbent_ttl=10,
+        incumbent_ttl=30,
         beat_schedule={task: entry | {"task": task} for task in tasks},
         result_expires=None,
         **settings,

@@ -11,9 +11,11 @@ import pytest
 from incumbent.engines import local
 from incumbent.node import limits
 from incumbent.server import terms
-from tests.releases import outputs
+from tests.releases import inspection, outputs
 from tests.releases.interface import differences, interface
 from tests.releases.trees import RECORDED, ROOT, releases
+
+SCENARIOS = outputs.SCENARIOS | inspection.SCENARIOS
 
 
 def breaks(name, current, since="0.1.0"):
@@ -21,6 +23,7 @@ def breaks(name, current, since="0.1.0"):
     return sorted({difference for facts in recorded for difference in differences(facts, current)})
 
 
+@pytest.mark.slow
 async def test_flags_settings_and_url_options_are_unchanged(tmp_path):
     assert breaks("interface", await interface(tmp_path)) == []
 
@@ -29,15 +32,13 @@ async def test_flags_settings_and_url_options_are_unchanged(tmp_path):
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize(
     "scenario",
-    [
-        pytest.param(each, marks=[pytest.mark.long] if each is outputs.tools else [])
-        for each in outputs.SCENARIOS
-    ],
+    [pytest.param(each, marks=[pytest.mark.long] if each is outputs.tools else []) for each in SCENARIOS],
 )
 async def test_exit_codes_json_and_endpoints_are_unchanged(scenario, tmp_path):
-    assert breaks(f"output-{scenario.__name__}", await scenario(tmp_path), outputs.SCENARIOS[scenario]) == []
+    assert breaks(f"output-{scenario.__name__}", await scenario(tmp_path), SCENARIOS[scenario]) == []
 
 
+@pytest.mark.slow
 async def test_removed_option_and_changed_default_are_detected(tmp_path, monkeypatch):
     monkeypatch.setattr(local, "OPTIONS", set(local.OPTIONS) - {"busy_timeout"})
     monkeypatch.setattr(limits, "Limits", partial(limits.Limits, sessions_max=5))

@@ -7,7 +7,7 @@ import pytest
 from incumbent.leadership.pruning import PruneOptions, prune
 from incumbent.system.clock import wall_ms
 from tests.releases import workloads
-from tests.releases.processes import worker
+from tests.releases.processes import background, worker
 from tests.releases.stores import STORES
 from tests.releases.trees import released_env, releases, unpack
 
@@ -24,6 +24,7 @@ async def pruned(cluster, **options):
 @pytest.mark.parametrize("version", releases())
 async def test_stored_data_is_listed_and_pruned(store, version, tmp_path):
     expected = unpack(version, store, tmp_path)
+    expected.pop("removed", None)
     async with STORES[store](tmp_path) as url, workloads.connect(url) as cluster:
         found = {one.name: one for one in await cluster.elections()}
         kept = {
@@ -37,7 +38,9 @@ async def test_stored_data_is_listed_and_pruned(store, version, tmp_path):
         assert {name: found[name].kind for name in kept} == kept
         assert found["paused"].paused.why == "upgrade"
         assert found["schedule/report"].jobs[0].last_run_ms == round(expected["last tick"] * 1000)
-        assert await pruned(cluster) >= {"semaphore/workers/0"}
+        if version not in releases("0.3.0"):  # later releases keep no history of a slot
+            assert "semaphore/workers/0" in found
+        assert await pruned(cluster) >= found.keys() - kept.keys()
         assert {one.name for one in await cluster.elections()} == set(kept)
         assert await workloads.read_state(url) == expected
         assert await pruned(cluster, include_settings=True, include_data=True) == set(kept)
@@ -58,9 +61,8 @@ async def test_tokens_rise_while_two_releases_campaign_and_one_prunes(version, t
                     tokens.append(await old(workloads.lead_once, url, "old"))
 
             assert await pruned(cluster) == {workloads.ELECTION}
-            leading = asyncio.create_task(lead())
-            while not leading.done():
-                await pruned(cluster)
-                await asyncio.sleep(0.005)
-            await leading
+            async with background(lead()) as leading:
+                while not leading.done():
+                    await pruned(cluster)
+                    await asyncio.sleep(0.005)
     assert tokens == sorted(set(tokens))

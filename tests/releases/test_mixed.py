@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import json
 from contextlib import AsyncExitStack
+from functools import partial
 
 import pytest
 
 from incumbent.recipes.standby import StandbyClient
-from tests.releases import systems, workloads
+from tests.releases import formats, systems, workloads
 from tests.releases.outputs import TIMEOUT, command
-from tests.releases.processes import free_address, until, voter, worker
+from tests.releases.processes import WAIT_S, free_address, until, voter, worker
 from tests.releases.stores import STORES, first_release, protocol_flags
 from tests.releases.trees import released_env, releases
+from tests.servers.etcd import etcd
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
 
 
 @pytest.mark.parametrize("store", [store for store in STORES if store not in ("paxos", "zab")])
-async def test_candidates_of_all_releases_share_an_election(store, tmp_path):
+async def test_all_releases_share_an_election_a_lock_and_a_semaphore(store, tmp_path):
     envs = {version: released_env(version) for version in releases()} | {"current": None}
     async with STORES[store](tmp_path) as url, AsyncExitStack() as stack:
         calls = {name: await stack.enter_async_context(worker(env)) for name, env in envs.items()}
@@ -32,6 +34,88 @@ async def test_candidates_of_all_releases_share_an_election(store, tmp_path):
             next_token = await calls[successor](workloads.wait_for_term)
             assert next_token > token
             leader, token = successor, next_token
+        for kind, queue in (("lock", "lock/shared"), ("semaphore", "semaphore/shared/queue")):
+            tokens = await take_turns(url, calls, kind, queue)
+            assert tokens == sorted(set(tokens))
+
+
+async def take_turns(url, calls, kind, queue):
+    """Each earlier release waits for the current one and the reverse, and unused names are pruned."""
+    tokens, current, prefix = [], calls["current"], f"{kind}/"
+    async with workloads.connect(url) as cluster:
+
+        async def is_waiting():
+            """The holder of a lock stays in its queue, and that of a semaphore's slot leaves it."""
+            members = (await cluster.engine.roster(queue)).members
+            return len(members) == (2 if kind == "lock" else 1)
+
+        async def is_idle():
+            return kind == "lock" or not (await cluster.engine.roster(queue)).members
+
+        for version in releases():
+            pruner = calls[version] if version in releases("0.3.0") else current
+            await current(workloads.start_holding, kind)
+            tokens.append(await until(partial(current, workloads.held_token)))
+            for holder, waiter in ((current, calls[version]), (calls[version], current)):
+                await until(is_idle)
+                await waiter(workloads.start_holding, kind)
+                await until(is_waiting)
+                if waiter is current:
+                    assert queue in await pruner(formats.prune, url, prefix)
+                assert await waiter(workloads.held_token) is None
+                await holder(workloads.stop_holding)
+                tokens.append(await until(partial(waiter, workloads.held_token)))
+            await current(workloads.stop_holding)
+            await pruner(formats.prune_all, url, prefix)
+            await calls[version](workloads.start_holding, kind)
+            tokens.append(await until(partial(calls[version], workloads.held_token)))
+            await calls[version](workloads.stop_holding)
+            await current(formats.prune_all, url, prefix)
+    return tokens
+
+
+@pytest.mark.parametrize("version", releases("0.3.0"))
+async def test_postgresql_session_of_another_release_is_seen_alive_and_ended(version, tmp_path):
+    async with STORES["postgresql"](tmp_path) as url, worker(released_env(version)) as old:
+        reference, token = await old(formats.lead_in_session, url, workloads.ELECTION)
+        async with workloads.connect(url) as cluster:
+            (member,) = (await cluster.engine.roster(workloads.ELECTION)).members
+            assert member.expires_in is None  # only the session's row shows that it was renewed recently
+            assert await cluster.engine.end_session(bytes.fromhex(reference))
+            assert not (await cluster.engine.roster(workloads.ELECTION)).members
+        assert await workloads.lead_once(url, "new") > token
+
+
+@pytest.mark.parametrize("version", releases("0.3.0"))
+async def test_etcd_keys_that_another_release_moved_to_a_new_lease_are_removed(version, tmp_path):
+    with etcd(tmp_path, 1) as server:
+        ((node, (host, port)),) = server.clients.items()
+        url = f"etcd://{host}:{port}?timeout={WAIT_S}"
+
+        def leases():
+            found = server.ask(node, "/v3/kv/range", key="AA==", range_end="AA==")["kvs"]
+            return {each["lease"] for each in found if "lease" in each}
+
+        async with worker(released_env(version)) as old:
+            sessions = {
+                group: await old(formats.lead_in_session, url, group) for group in ("evicted", "ended")
+            }
+            before = leases()
+            server.kill(node)
+            server.start(node)  # in a new Raft term
+            server.wait()
+            await old(formats.renew_sessions)
+            assert len(leases() - before) == len(sessions)
+            async with workloads.connect(url) as cluster:
+                engine = cluster.engine
+                (member,) = (await engine.roster("evicted")).members
+                assert await engine.remove("evicted", member.id, member.order)
+                assert (await engine.roster("ended")).token == sessions["ended"][1]
+                assert await engine.end_session(bytes.fromhex(sessions["ended"][0]))
+                for group, (_, token) in sessions.items():
+                    assert not (await engine.roster(group)).members
+                    async with cluster.election(group, fenced=True).campaign() as term:
+                        assert term.token > token
 
 
 @pytest.mark.parametrize(

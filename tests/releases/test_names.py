@@ -6,14 +6,16 @@ import json
 import subprocess
 import sys
 from enum import StrEnum
+from types import SimpleNamespace
 
 import pytest
+from packaging.version import Version
 
 import incumbent
 from incumbent import errors
 from incumbent.engines import api, inputs
 from tests.releases.names import breaks
-from tests.releases.trees import RECORDED, as_tuple, released_env, released_tree, releases
+from tests.releases.trees import RECORDED, released_env, released_tree, releases
 
 
 def recorded(version, prefix=""):
@@ -21,14 +23,23 @@ def recorded(version, prefix=""):
     return {name: description for name, description in names.items() if name.startswith(prefix)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", releases())
 def test_released_names_are_unchanged(version):
     assert breaks(recorded(version)) == []
 
 
 def test_version_is_not_older_than_the_last_release():
-    assert releases()[:2] == ["0.1.0", "0.2.0"]
-    assert as_tuple(incumbent.__version__) >= as_tuple(releases()[-1])
+    assert releases()[:3] == ["0.1.0", "0.2.0", "0.3.0"]
+    assert Version(incumbent.__version__) >= Version(releases()[-1])
+
+
+@pytest.mark.parametrize("name", ["ListingEngine", "AnnouncingEngine"])
+def test_engine_with_the_released_methods_implements_an_optional_protocol(name):
+    """A further method would turn the feature off for existing engines, since `isinstance` detects it."""
+    methods = {each.rpartition(".")[2]: print for each in recorded("0.3.0", f"{api.__name__}:{name}.")}
+    assert methods
+    assert isinstance(SimpleNamespace(**methods), getattr(api, name))
 
 
 @pytest.mark.slow

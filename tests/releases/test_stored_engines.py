@@ -6,7 +6,7 @@ import pytest
 
 from incumbent.errors import InvalidInput, Overloaded
 from incumbent.recipes.semaphore import Semaphore
-from tests.releases import workloads
+from tests.releases import formats, workloads
 from tests.releases.processes import free_address
 from tests.releases.stores import STORES, first_release
 from tests.releases.trees import releases, unpack
@@ -20,7 +20,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 async def test_stored_data_is_read_and_extended(store, version, tmp_path):
     expected = unpack(version, store, tmp_path)
     assert [candidate for _, candidate, _ in expected["history"]] == ["a", "b"]
+    removed = expected.pop("removed") if version in releases("0.3.0") else {}
     async with STORES[store](tmp_path) as url:
+        if removed:  # first, so that nothing else has raised the engine's counters
+            tokens = await formats.use_names(url)
+            assert [kind for kind, token in removed.items() if tokens[kind] <= token] == []
         assert await workloads.read_state(url) == expected
         token = await workloads.lead_once(url, "new")
         assert token > expected["history"][-1][0]

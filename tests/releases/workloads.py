@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from contextlib import ExitStack, aclosing, suppress
+from contextlib import AsyncExitStack, ExitStack, aclosing, suppress
 from types import SimpleNamespace
 
 import incumbent
 from incumbent.engines.api import CELL_BYTES_MIN, CellWrite
+from incumbent.recipes.lock import Lock
 from incumbent.recipes.ring import Ring
 from incumbent.recipes.schedule import Schedule
 from incumbent.recipes.semaphore import Semaphore
@@ -20,7 +21,9 @@ KEYS = [b"key %d" % number for number in range(32)]
 FENCE_TOKEN = (1 << 62) + 1
 BULK_BATCHES = 25
 """Of 4 MiB each, which is the largest request of 0.1.0. The sum exceeds the default `stored_bytes_max`."""
-own = SimpleNamespace(election=None, term=None)  # the candidate of this worker
+own = SimpleNamespace(
+    cluster=None, election=None, term=None, holding=None, token=None
+)  # the candidate of this worker
 
 
 def connect(url):
@@ -36,8 +39,8 @@ async def lead_once(url, candidate):
 
 async def keep_campaigning(url, candidate):
     """In a worker: lead until a handover is requested, then queue again."""
-    cluster = await held.enter_async_context(connect(url))
-    own.election = cluster.election(ELECTION, candidate=candidate, fenced=True)
+    own.cluster = await held.enter_async_context(connect(url))
+    own.election = own.cluster.election(ELECTION, candidate=candidate, fenced=True)
 
     async def campaign():
         while True:
@@ -67,6 +70,31 @@ async def wait_for_term():
 async def hand_over(successor):
     outcome = await own.election.operations.handover(to=successor, warm_s=30, drain_s=30)
     assert outcome.ok, outcome
+
+
+async def start_holding(kind):
+    """After `keep_campaigning`: wait in the background for a lock, or for a semaphore's only slot."""
+
+    async def hold():
+        if kind == "lock":
+            async with Lock(own.cluster, "shared", fenced=True).hold() as term:
+                own.token = term.token
+                await asyncio.Event().wait()
+        async with Semaphore(own.cluster, "shared", 1, fenced=True).hold() as slot:
+            own.token = slot.term.token
+            await asyncio.Event().wait()
+
+    own.holding = await held.enter_async_context(AsyncExitStack())
+    await own.holding.enter_async_context(background(hold()))
+
+
+def held_token():
+    return own.token
+
+
+async def stop_holding():
+    await own.holding.aclose()
+    own.token = None
 
 
 async def next_tick(cluster):
