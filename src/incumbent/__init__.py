@@ -60,7 +60,7 @@ if TYPE_CHECKING:
     from incumbent.leadership.term import Guard, Term
     from incumbent.net.tls import TlsFiles
 
-__version__ = "0.3.0"
+__version__ = "0.4.0.dev0"
 
 _moved.install()
 
