@@ -30,7 +30,7 @@ def beat(url: str, sent: list[str], every: timedelta = timedelta(hours=1)):
         beat_schedule={"report": {"task": "report", "schedule": every}},
         incumbent_scheduler="celery.beat:Scheduler",
         incumbent_url=url,
-        incumbent_ttl=1,
+        incumbent_ttl=30,
     )
     scheduler = Scheduler(app)
     scheduler.send_task = lambda name, *_, **__: sent.append(name)

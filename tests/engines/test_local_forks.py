@@ -12,32 +12,34 @@ from tests.engines.programs import run
 
 DAEMON = """
 import os, sys, time, incumbent
-before = incumbent.blocking.connect(sys.argv[1], ttl=1.0)
+before = incumbent.blocking.connect(sys.argv[1], ttl=30.0)
 before.__enter__().election("e").leader()
 if os.fork():
     os._exit(0)  # as a daemon's first process does
-with incumbent.blocking.connect(sys.argv[1], ttl=1.0) as cluster, cluster.election("e").campaign() as term:
+with incumbent.blocking.connect(sys.argv[1], ttl=4.0) as cluster, cluster.election("e").campaign() as term:
     print("leads", flush=True)
     sys.stdin.readline()
-    time.sleep(1.2)  # renewed meanwhile
+    deadline_ns = term._term_state.deadline_ns
+    while term.is_valid and term._term_state.deadline_ns == deadline_ns:  # until the next renewal
+        time.sleep(0.01)
     print("valid", term.is_valid, term.reason, flush=True)
     os._exit(0)
 """
 FORKED_IN_C = """
 import ctypes, os, sys, incumbent
-before = incumbent.blocking.connect(sys.argv[1], ttl=1.0)
+before = incumbent.blocking.connect(sys.argv[1], ttl=30.0)
 before.__enter__().election("e").leader()
 if ctypes.PyDLL(None).fork():
     os._exit(os.waitstatus_to_exitcode(os.wait()[1]))
 try:
-    incumbent.blocking.connect(sys.argv[1], ttl=1.0).__enter__()
+    incumbent.blocking.connect(sys.argv[1], ttl=30.0).__enter__()
 except incumbent.errors.Unsupported as error:
     print("refused:", error, flush=True)
 os._exit(0)
 """
 FORKS_UNDER_LOAD = """
 import os, sys, threading, incumbent
-with incumbent.blocking.connect(sys.argv[1], ttl=2.0) as cluster, cluster.election("e").campaign() as term:
+with incumbent.blocking.connect(sys.argv[1], ttl=30.0) as cluster, cluster.election("e").campaign() as term:
     for _ in range(30):
         if os.fork() == 0:
             os._exit(0)

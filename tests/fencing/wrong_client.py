@@ -20,11 +20,13 @@ from typing import Any
 import incumbent
 from incumbent.demo.election.recorder import Recorder, TermRecorder
 from incumbent.errors import EngineUnavailable, LeadershipLost, StaleToken
-from tests.fencing.sinks import ELECTION, Places, Write, opened
+from tests.fencing.sinks import ELECTION, WAIT_S, Places, Write, opened
 
 TTL_S = 0.5
+"""For the clients that must lose their lease by expiry."""
+TTL_LONG_S = 60.0
+"""For the successor, and for the client that is killed."""
 POLL_S = 0.005
-TRIES_MAX = 200
 LATE_WRITES = 3
 
 
@@ -55,7 +57,8 @@ class Client:
             thread.join()
 
     def _write(self, kind: str, token: int, text: str, meanwhile: Any) -> None:
-        for _ in range(TRIES_MAX):
+        end_s = time.monotonic() + WAIT_S
+        while time.monotonic() < end_s:
             try:
                 self._sinks[kind](token, text, meanwhile)
             except EngineUnavailable:  # somebody is inside: certainly not done
@@ -151,14 +154,16 @@ MODES = {f.__name__: f for f in (right, sleeps, blocks, swallows, stopped, forks
 
 async def main(mode: str, places: Places) -> None:
     recorder = Recorder(Path(places.directory) / f"{mode}.history")
+    ttl_s = TTL_LONG_S if mode in ("right", "forks") else TTL_S
     with ExitStack() as stack:
-        async with incumbent.connect(f"local://{places.directory}/engine", ttl=TTL_S) as cluster:
+        async with incumbent.connect(f"local://{places.directory}/engine", ttl=ttl_s) as cluster:
             listener = TermRecorder(recorder)
             election = cluster.election(ELECTION, candidate=mode, fenced=True, listener=listener)
             with suppress(LeadershipLost):
                 async with election.campaign() as term:
                     say(elected=term.token)
-                    sinks = await asyncio.to_thread(stack.enter_context, opened(places))
+                    # No await before the first write, because an early expiry would cancel it.
+                    sinks = stack.enter_context(opened(places))
                     await MODES[mode](Client(places, sinks), term)
 
 

@@ -18,7 +18,7 @@ from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
 from tests.leadership.test_real_time import run_script
 
-TTL_S = 3.0
+TTL_S = 30.0
 PATIENCE_S = 10.0
 
 
@@ -337,7 +337,7 @@ FORKED = """
 
     read, write = os.pipe()
     try:
-        with incumbent.blocking.connect(f"local://{sys.argv[1]}", ttl=0.6) as cluster:
+        with incumbent.blocking.connect(f"local://{sys.argv[1]}", ttl=30) as cluster:
             election = cluster.election("e")
             with election.campaign() as term:
                 child = os.fork()

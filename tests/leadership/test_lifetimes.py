@@ -52,11 +52,13 @@ OVER_THE_END = """
 import sys, threading, time, incumbent
 main, leads = threading.main_thread(), threading.Event()
 def lead():
-    cluster = incumbent.blocking.connect(sys.argv[1], ttl=1.0)
+    cluster = incumbent.blocking.connect(sys.argv[1], ttl=4.0)
     with cluster.election("e").campaign() as term:
         leads.set()
         main.join()
-        time.sleep(1.5)
+        deadline_ns = term._term_state.deadline_ns
+        while term.is_valid and term._term_state.deadline_ns == deadline_ns:  # until the next renewal
+            time.sleep(0.01)
         print("valid", term.is_valid, term.reason, flush=True)
 threading.Thread(target=lead).start()
 leads.wait()
@@ -66,7 +68,7 @@ import sys, threading, time, incumbent
 main = threading.main_thread()
 def lead():
     main.join()
-    with incumbent.blocking.connect(sys.argv[1], ttl=1.0) as cluster:
+    with incumbent.blocking.connect(sys.argv[1], ttl=30.0) as cluster:
         with cluster.election("e").campaign() as term:
             print("valid", term.is_valid)
     try:

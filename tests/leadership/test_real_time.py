@@ -208,8 +208,8 @@ STOPPED = """
         async with incumbent.connect(f"local://{sys.argv[1]}", ttl=float(sys.argv[2])) as cluster:
             try:
                 async with cluster.election("e").campaign() as term:
-                    print("leading", flush=True)
                     last = now()
+                    print("leading", flush=True)
                     while True:
                         before = now()
                         if before - last > float(sys.argv[2]):  # the first instructions after the stop
@@ -230,8 +230,8 @@ def test_a_process_that_was_stopped_past_its_ttl_knows_at_its_first_look(tmp_pat
         assert process.stdout is not None
         try:
             assert process.stdout.readline() == "leading\n"
-            time.sleep(0.1)
             os.kill(process.pid, signal.SIGSTOP)
+            os.waitid(os.P_PID, process.pid, os.WSTOPPED)
             time.sleep(2 * TTL_S)
             os.kill(process.pid, signal.SIGCONT)
             said = process.communicate(timeout=20)[0].splitlines()
@@ -261,7 +261,9 @@ FORKED = """
                         os.write(write, json.dumps(seen).encode())
                         raise InTheChild  # runs through both `async with`
                     status = os.waitpid(child, 0)[1]
-                    await asyncio.sleep(2 * float(sys.argv[2]))
+                    deadline_ns = term._term_state.deadline_ns
+                    while term._term_state.deadline_ns == deadline_ns:  # until the parent has renewed
+                        await asyncio.sleep(0.01)
                     print(json.dumps({"child": json.loads(os.read(read, 1000)), "status": status,
                                       "valid": term.is_valid,
                                       "leader": (await election.leader()).token == term.token}))
@@ -274,8 +276,9 @@ FORKED = """
 
 @pytest.mark.slow
 def test_a_forked_child_never_leads_and_harms_nobody(tmp_path: Path) -> None:
-    """P75: also when it leaves the parent's blocks. The parent leads on."""
-    with run_script(FORKED, str(tmp_path / "x"), str(TTL_S)) as process:
+    """P75: also when it leaves the parent's blocks. The parent still leads and renews."""
+    ttl_s = 4.0  # the test waits for one renewal, not for the TTL
+    with run_script(FORKED, str(tmp_path / "x"), str(ttl_s)) as process:
         try:
             said = process.communicate(timeout=20)[0]
         finally:
