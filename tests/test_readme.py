@@ -7,6 +7,8 @@ import re
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
@@ -36,27 +38,27 @@ def test_the_first_screen(tmp_path: Path) -> None:
     assert "$ incumbent status local://$HOME/election scheduler\n" in shown
     command = [sys.executable, "-u", program.save(tmp_path)]
 
-    def start() -> subprocess.Popen[str]:
-        return subprocess.Popen(
-            command, stdout=subprocess.PIPE, text=True, env=os.environ | {"HOME": str(tmp_path)}
-        )
+    @contextmanager
+    def start() -> Iterator[subprocess.Popen[str]]:
+        environment = os.environ | {"HOME": str(tmp_path)}
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
 
     with start() as one:
         lines = [first_line(one.stdout)]
         with start() as other:
-            try:
-                status = ""
-                while len(status.splitlines()) < 3:
-                    asked = [*STATUS, f"local://{tmp_path}/election", "scheduler"]
-                    status = subprocess.run(asked, capture_output=True, text=True, check=True).stdout
-                assert shape(status) in shown
-                one.kill()
-                began_s = time.monotonic()
-                lines.append(first_line(other.stdout))
-                assert 0.9 < time.monotonic() - began_s < 4, "a second later, and not a TTL"
-            finally:
-                one.kill()
-                other.kill()
+            status = ""
+            while len(status.splitlines()) < 3:
+                asked = [*STATUS, f"local://{tmp_path}/election", "scheduler"]
+                status = subprocess.run(asked, capture_output=True, text=True, check=True).stdout
+            assert shape(status) in shown
+            began_s = time.monotonic()
+            one.kill()
+            lines.append(first_line(other.stdout))
+            assert 0.9 < time.monotonic() - began_s < 4, "a second later, and not a TTL"
     assert {shape(line) for line in lines} == {"leading with token TOKEN\n"}
     assert "leading with token TOKEN\n" in shown
     assert int(lines[0].split()[-1]) < int(lines[1].split()[-1])

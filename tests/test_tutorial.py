@@ -51,8 +51,8 @@ def test_the_tutorial(tmp_path: Path) -> None:
         bob = run("bob")
         wait_for(tmp_path, 2)
         assert re.sub(r"\d{10,}", "TOKEN", status(tmp_path)) in PRINTED
-        alice.process.kill()
         began_s = time.monotonic()
+        alice.process.kill()
         tokens.append(bob.line())
         assert 0.9 < time.monotonic() - began_s < 4, "the safety distance, and not the TTL"
         alice = run("alice")

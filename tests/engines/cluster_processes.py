@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -58,7 +58,8 @@ class Process:
         self._process.wait()
         for pipe in (self._process.stdin, self._process.stdout):
             assert pipe
-            pipe.close()
+            with suppress(BrokenPipeError):
+                pipe.close()
 
 
 class Trio:
@@ -101,6 +102,8 @@ async def trio(path: Path) -> AsyncIterator[Trio]:
             assert process.answer() == "connected"
         yield three
     finally:
-        await three.outside.close()
-        for process in three.processes.values():
-            process.end()
+        try:
+            await three.outside.close()
+        finally:
+            for process in three.processes.values():
+                process.end()

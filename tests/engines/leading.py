@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from typing import Any
 
 import pytest
@@ -77,19 +77,23 @@ async def ended_by_the_guardian(engine: Engine, url: str) -> None:
     """At once, from a process that has only the reference; who watches is woken."""
     session, claimed = await lead(engine)
     guardian = registry.ender(url)
-    await guardian.prepare(session.ref)
-    await engine.claim(claimed.member)  # to prepare touches nothing
-    async with opened(url) as other:
-        watch = other.watch("g", (await other.roster("g")).cursor)
-        waiting = asyncio.ensure_future(anext(watch))
-        await asyncio.sleep(0.1)
-        assert await guardian.end(session.ref) is True
-        async with asyncio.timeout(5):
-            await waiting
-        await watch.aclose()
-    assert await guardian.end(session.ref) is False
-    with pytest.raises(MemberGone):
-        await engine.claim(claimed.member)
-    with pytest.raises(InvalidInput):
-        await guardian.end(b"garbage")
-    await guardian.close()
+    try:
+        await guardian.prepare(session.ref)
+        await engine.claim(claimed.member)  # preparing changes nothing
+        async with (
+            opened(url) as other,
+            aclosing(other.watch("g", (await other.roster("g")).cursor)) as watch,
+            asyncio.TaskGroup() as tasks,
+        ):
+            waiting = tasks.create_task(anext(watch))
+            await asyncio.sleep(0.1)
+            assert await guardian.end(session.ref) is True
+            async with asyncio.timeout(5):
+                await waiting
+        assert await guardian.end(session.ref) is False
+        with pytest.raises(MemberGone):
+            await engine.claim(claimed.member)
+        with pytest.raises(InvalidInput):
+            await guardian.end(b"garbage")
+    finally:
+        await guardian.close()

@@ -71,7 +71,13 @@ async def run_race(directory: Path, processes: int, terms: int) -> list[int]:
     racing = [
         await asyncio.create_subprocess_exec(sys.executable, *arguments, cwd=ROOT) for _ in range(processes)
     ]
-    codes = [await process.wait() for process in racing]
+    try:
+        codes = [await process.wait() for process in racing]
+    finally:
+        for process in racing:
+            if process.returncode is None:
+                process.kill()
+                await process.wait()
     assert codes == [-signal.SIGKILL] * processes
     return [int(line) for line in (marks / "journal").read_text().split()]
 
@@ -88,7 +94,11 @@ class Process:
             text=True,
         )
         assert self._process.stdout is not None
-        said = json.loads(self._process.stdout.readline())
+        try:
+            said = json.loads(self._process.stdout.readline())
+        except BaseException:
+            self.__exit__()
+            raise
         self.ref = bytes.fromhex(said["ref"])
         self.token: int | None = said["token"]
         self.pid = self._process.pid

@@ -12,6 +12,7 @@ import pytest
 from incumbent.engines.cluster import connect
 from incumbent.engines.cluster.ender import make_ender
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, WatchLost
+from tests.closing import CloseLater
 from tests.engines.cluster_processes import trio
 from tests.net.ports import free_addresses
 
@@ -23,7 +24,7 @@ TTL_S = 600.0
 @pytest.mark.parametrize("number", [signal.SIGSTOP, signal.SIGKILL])
 @pytest.mark.parametrize("holder_is", ["leader", "follower"])
 async def test_a_session_is_ended_from_another_process(
-    tmp_path: Path, number: signal.Signals, holder_is: str
+    tmp_path: Path, number: signal.Signals, holder_is: str, close_later: CloseLater
 ) -> None:
     """Also when the holder's process is the cluster's leader, so that another has to be elected first."""
     async with trio(tmp_path) as three:
@@ -34,7 +35,7 @@ async def test_a_session_is_ended_from_another_process(
         held = holder.ask("hold", "g", TTL_S, 0.0, "")
         assert held["token"] == (await three.roster("g")).token
         ref = bytes.fromhex(held["ref"])
-        ender = make_ender()
+        ender = close_later(make_ender())
         await ender.prepare(ref)
         holder.send_signal(number)
         async with asyncio.timeout(20):
@@ -44,11 +45,11 @@ async def test_a_session_is_ended_from_another_process(
         await ender.close()
 
 
-async def test_an_ender_that_was_never_prepared_ends_too(tmp_path: Path) -> None:
+async def test_an_ender_that_was_never_prepared_ends_too(tmp_path: Path, close_later: CloseLater) -> None:
     async with trio(tmp_path) as three:
         holder = three.leader()
         ref = bytes.fromhex(holder.ask("hold", "g", TTL_S, 0.0, "")["ref"])
-        ender = make_ender()
+        ender = close_later(make_ender())
         assert await ender.end(ref) is True
         await ender.close()
         await ender.close()
@@ -56,11 +57,11 @@ async def test_an_ender_that_was_never_prepared_ends_too(tmp_path: Path) -> None
             await ender.end(b"incumbent-local/1/x")
 
 
-async def test_an_ender_without_a_quorum_goes_on_asking(tmp_path: Path) -> None:
+async def test_an_ender_without_a_quorum_goes_on_asking(tmp_path: Path, close_later: CloseLater) -> None:
     async with trio(tmp_path) as three:
         holder = three.leader()
         ref = bytes.fromhex(holder.ask("hold", "g", TTL_S, 0.0, "")["ref"])
-        ender = make_ender()
+        ender = close_later(make_ender())
         stopped = list(three.processes.values())[:2]
         for process in stopped:
             process.send_signal(signal.SIGSTOP)
@@ -88,12 +89,12 @@ async def test_guardian_ends_a_killed_holders_session(tmp_path: Path) -> None:
         assert held["helper"]
 
 
-async def test_a_closed_engine_has_stopped_its_voter(tmp_path: Path) -> None:
+async def test_a_closed_engine_has_stopped_its_voter(tmp_path: Path, close_later: CloseLater) -> None:
     """One voter is a cluster too."""
     ((host, port),) = free_addresses("a").values()
     url = f"cluster://{tmp_path}/a?cluster=app&node=a&peers=a@{host}:{port}"
     async with asyncio.timeout(20):
-        engine = await connect(url)
+        engine = close_later(await connect(url))
         session = await engine.open_session(TTL_S, "request")
         member = await engine.join(session, "g", "r", b"")
         watch = engine.watch("g", (await engine.roster("g")).cursor)
@@ -107,7 +108,7 @@ async def test_a_closed_engine_has_stopped_its_voter(tmp_path: Path) -> None:
             await waiting
         with pytest.raises(EngineUnavailable):
             await engine.renew(session)
-        again = await connect(url)
+        again = close_later(await connect(url))
         assert [entry.order for entry in (await again.roster("g")).members] == [member.revision]
         await again.close()
 

@@ -10,17 +10,22 @@ from incumbent.consensus.api import MembershipChange
 from incumbent.engines.api import Claimed
 from incumbent.engines.cluster import connect
 from incumbent.node.api import RequestDone
+from tests.closing import CloseLater
 from tests.voter.cluster import PATIENT, cluster
 
 pytestmark = pytest.mark.slow
 
 
-async def test_tokens_rise_over_snapshots_and_changes_of_leaders_and_members(tmp_path: Path) -> None:
+async def test_tokens_rise_over_snapshots_and_changes_of_leaders_and_members(
+    tmp_path: Path, close_later: CloseLater
+) -> None:
     """P30: The tokens of an election only rise, whatever restarts or changes."""
     async with cluster(tmp_path, "a", "b", "c", timing=PATIENT) as three:
         await three.leader()
-        engine = await connect(
-            "cluster://" + ",".join(f"{host}:{port}" for host, port in three.addresses.values())
+        engine = close_later(
+            await connect(
+                "cluster://" + ",".join(f"{host}:{port}" for host, port in three.addresses.values())
+            )
         )
         tokens: list[int] = []
 

@@ -19,6 +19,7 @@ from incumbent.engines.etcd.engine import EtcdEngine
 from incumbent.engines.etcd.login import Login
 from incumbent.engines.etcd.settings import EtcdSettings
 from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, SessionGone, WatchLost
+from tests.closing import CloseLater
 from tests.engines.etcd_engines import (
     PATIENCE_S,
     enable_logins,
@@ -122,7 +123,7 @@ async def test_a_user_with_few_rights_lists_and_watches_its_own_groups(
 
 
 async def test_a_password_file_is_read_for_every_login(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
 ) -> None:
     monkeypatch.setattr(gateway, "ATTEMPT_S", 30.0)
     monkeypatch.setattr(gateway, "ATTEMPT_S_MAX", 30.0)
@@ -143,7 +144,7 @@ async def test_a_password_file_is_read_for_every_login(
                     await call
             file.write_text("second\n")
             await engine.renew(session)
-            ender = registry.ender("etcd")
+            ender = close_later(registry.ender("etcd"))
             assert await ender.end(session.ref)
             await ender.close()
 
@@ -237,7 +238,9 @@ async def test_a_login_goes_on_when_nobody_waits() -> None:
     await login.close()
 
 
-async def test_a_token_that_runs_out_ends_nothing(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_token_that_runs_out_ends_nothing(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, close_later: CloseLater
+) -> None:
     """P48: tokens are taken back all the time. A term is held over that, who waits is woken, and no password is said."""
     with serving(tmp_path, 1, "--auth-token-ttl", "1", "--bcrypt-cost", "4") as service:
         enable_logins(service, "hush")
@@ -257,7 +260,7 @@ async def test_a_token_that_runs_out_ends_nothing(tmp_path: Path, caplog: pytest
         async with engine_on(url) as engine:
             (session, _), (lasting, _) = await joined(engine, name()), await joined(engine, name())
             token = engine._gateway.login._token
-            ender = registry.ender("etcd")
+            ender = close_later(registry.ender("etcd"))
             await ender.prepare(session.ref)
             await asyncio.sleep(2.5)  # nobody uses the tokens, so they run out
             assert await ender.end(session.ref)
@@ -297,7 +300,7 @@ async def _lead_for(
         return term.token
 
 
-async def test_tls_both_ways(tmp_path: Path) -> None:
+async def test_tls_both_ways(tmp_path: Path, close_later: CloseLater) -> None:
     authority = Authority(tmp_path / "ca")
     server, client = authority.issue("127.0.0.1"), authority.issue("client")
     (tmp_path / "etcd").mkdir()
@@ -306,7 +309,7 @@ async def test_tls_both_ways(tmp_path: Path) -> None:
         async with engine_on(service.url(path=f"/t{files}")) as engine:
             session, member = await joined(engine, "g")
             await first(engine, member)
-            ender = registry.ender("etcd")
+            ender = close_later(registry.ender("etcd"))
             await ender.prepare(session.ref)
             assert await ender.end(session.ref)
             await ender.close()

@@ -20,6 +20,7 @@ from incumbent.engines.etcd.engine import EtcdEngine
 from incumbent.engines.etcd.layout import lease_of
 from incumbent.engines.etcd.leases import MOVE_KEYS_MAX, MOVES_MAX
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, SessionGone
+from tests.closing import CloseLater
 from tests.engines.etcd_engines import PATIENCE_S, enable_logins, engine_on, first, joined, name, text
 from tests.engines.etcd_process import Candidates
 from tests.engines.etcd_service import EtcdService, serving
@@ -280,13 +281,13 @@ async def test_an_interrupted_move(
 @pytest.mark.parametrize("by", ["itself", "another client", "the guardian"])
 @pytest.mark.parametrize("revoked", [False, True])
 async def test_a_moved_session_can_be_ended(
-    service: EtcdService, engine: EtcdEngine, by: str, *, revoked: bool
+    service: EtcdService, engine: EtcdEngine, by: str, close_later: CloseLater, *, revoked: bool
 ) -> None:
     session, member = await moved(service, engine)
     both = lease_of(member.id), await lease_under(engine, member)
     if revoked:
         await revoke(engine, both[0])
-    ender = make_ender()
+    ender = close_later(make_ender())
     async with engine_on(service.url(path="/t")) as other:
         end = {"itself": engine.end_session, "another client": other.end_session, "the guardian": ender.end}[
             by

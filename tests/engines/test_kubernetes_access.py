@@ -28,6 +28,7 @@ from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown
 from incumbent.net.http import HttpClient, parse_retry_after
 from incumbent.net.tls import TlsFiles
 from incumbent.testing.kubernetes import KubernetesFake
+from tests.closing import CloseLater
 from tests.net.certificates import Authority
 
 YAML = """
@@ -178,7 +179,7 @@ def test_a_pod_uses_its_service_account(tmp_path: Path, monkeypatch: pytest.Monk
         access.token(afresh=True)
 
 
-async def test_tls_and_a_client_certificate(tmp_path: Path) -> None:
+async def test_tls_and_a_client_certificate(tmp_path: Path, close_later: CloseLater) -> None:
     authority = Authority(tmp_path / "ca")
     served, ours = authority.issue("127.0.0.1"), authority.issue("client")
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=str(authority.file))
@@ -191,7 +192,7 @@ async def test_tls_and_a_client_certificate(tmp_path: Path) -> None:
         }
         ca = {"certificate-authority": str(authority.file)}
         file = place(tmp_path, config(user, server=fake.url, **ca)).kubeconfig
-        engine = await connect(f"kubernetes://default?kubeconfig={file}")
+        engine = close_later(await connect(f"kubernetes://default?kubeconfig={file}"))
         assert (await engine.roster("e")).members == ()
         await engine.close()
         stranger = Authority(tmp_path / "other")
@@ -227,7 +228,7 @@ def root_without_key_identifiers(path: Path) -> tuple[Path, TlsFiles]:
 
 
 async def test_the_clusters_own_authority_is_trusted_as_it_is(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
 ) -> None:
     """Since Python 3.13 a default context asks for key identifiers, which such roots lack. Here every Python asks."""
     made = ssl.create_default_context
@@ -243,12 +244,12 @@ async def test_the_clusters_own_authority_is_trusted_as_it_is(
     monkeypatch.setattr(ssl, "create_default_context", strict)
     async with KubernetesFake(tls=tls) as fake:
         file = fake.kubeconfig(tmp_path / "config", ca_file=authority)
-        engine = await connect(f"kubernetes://default?kubeconfig={file}")
+        engine = close_later(await connect(f"kubernetes://default?kubeconfig={file}"))
         await engine.close()
 
 
 async def test_certificates_that_are_rotated_are_read_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
 ) -> None:
     """The authority's, and ours. What is half-written is not taken, and the next look finds the rest."""
     monkeypatch.setattr(credentials, "READ_AGAIN_S", 0.0)
@@ -266,8 +267,8 @@ async def test_certificates_that_are_rotated_are_read_again(
     user = {"client-certificate": str(ours.certificate), "client-key": str(ours.key)}
     async with KubernetesFake(token="", tls=serving(before)) as fake:
         text = config(user, server=fake.url, **{"certificate-authority": str(ca)})
-        engine = await connect(
-            f"kubernetes://default?kubeconfig={place(tmp_path, text).kubeconfig}&timeout=2"
+        engine = close_later(
+            await connect(f"kubernetes://default?kubeconfig={place(tmp_path, text).kubeconfig}&timeout=2")
         )
         await fake.stop()
         fake._tls = serving(after)
@@ -361,8 +362,8 @@ async def test_an_answer_that_is_none_leaves_the_outcome_unknown(reply: bytes) -
         assert len(asked) == 1
 
 
-async def test_who_does_not_listen_was_certainly_not_asked() -> None:
-    client = HttpClient("127.0.0.1", 1, None)
+async def test_who_does_not_listen_was_certainly_not_asked(close_later: CloseLater) -> None:
+    client = close_later(HttpClient("127.0.0.1", 1, None))
     with pytest.raises(EngineUnavailable):
         await client.request("PUT", "/x", {}, b"", timeout=5)
     await client.close()

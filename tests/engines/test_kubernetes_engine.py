@@ -24,6 +24,7 @@ from incumbent.errors import (
 )
 from incumbent.ids import split_token
 from incumbent.testing.kubernetes import Fault, Harm
+from tests.closing import CloseLater
 from tests.engines.kubernetes_lab import (
     TTL_S,
     KubernetesLab,
@@ -385,11 +386,11 @@ def test_names_are_dns_names_and_never_shared() -> None:
         assert names.session_of_member(group + "x", member) is None
 
 
-async def test_the_ender_ends_what_the_engine_opened(lab: KubernetesLab) -> None:
+async def test_the_ender_ends_what_the_engine_opened(lab: KubernetesLab, close_later: CloseLater) -> None:
     engine, other = await lab.engine(), await lab.engine()
     session, lead = await leading(engine)
     _, heir = await joined(other)
-    ender = make_ender()
+    ender = close_later(make_ender())
     await ender.prepare(session.ref)
     if lab.is_fake:
         lab.api.faults.append(Fault(Harm.DROP_REPLY, "update"))

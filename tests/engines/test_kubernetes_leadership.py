@@ -16,6 +16,7 @@ from incumbent.engines.kubernetes.access import open_access
 from incumbent.engines.kubernetes.client import ApiServer, Conflict, Leases
 from incumbent.engines.kubernetes.settings import KubernetesSettings
 from incumbent.testing.kubernetes import KubernetesFake
+from tests.closing import CloseLater
 from tests.engines.kubernetes_api import RealApi, api_server
 
 pytestmark = pytest.mark.slow
@@ -99,9 +100,11 @@ async def test_an_observer_sees_leaders_that_led_and_says_when_it_does_not_know(
     assert [leader.token for leader in led] == sorted({leader.token for leader in led})
 
 
-async def test_a_deleted_lease_ends_the_term_at_once(cluster: incumbent.Cluster, kubeconfig: str) -> None:
+async def test_a_deleted_lease_ends_the_term_at_once(
+    cluster: incumbent.Cluster, kubeconfig: str, close_later: CloseLater
+) -> None:
     """P49: by the watch, long before the TTL is over."""
-    server = ApiServer(open_access(KubernetesSettings(kubeconfig, "", "default")))
+    server = close_later(ApiServer(open_access(KubernetesSettings(kubeconfig, "", "default"))))
     leases = server.until(asyncio.get_running_loop().time() + PATIENCE_S)
     async with asyncio.timeout(PATIENCE_S):
         with pytest.raises(LeadershipLost) as caught:
@@ -114,9 +117,11 @@ async def test_a_deleted_lease_ends_the_term_at_once(cluster: incumbent.Cluster,
     await server.close()
 
 
-async def test_a_foreign_takeover_by_force_ends_the_term(cluster: incumbent.Cluster, kubeconfig: str) -> None:
+async def test_a_foreign_takeover_by_force_ends_the_term(
+    cluster: incumbent.Cluster, kubeconfig: str, close_later: CloseLater
+) -> None:
     """P18: an authoritative "not yours" ends it at once, and the session with its other elections lives on."""
-    server = ApiServer(open_access(KubernetesSettings(kubeconfig, "", "default")))
+    server = close_later(ApiServer(open_access(KubernetesSettings(kubeconfig, "", "default"))))
     leases = server.until(asyncio.get_running_loop().time() + PATIENCE_S)
     async with asyncio.timeout(PATIENCE_S), cluster.election("other", fenced=True).campaign() as untouched:
         with pytest.raises(LeadershipLost):

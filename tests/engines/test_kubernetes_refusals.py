@@ -26,6 +26,7 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.testing.kubernetes import Fault, Harm
+from tests.closing import CloseLater
 from tests.engines.kubernetes_lab import KubernetesLab, claimed, joined, kubernetes_lab, leading
 
 PAGE = Path(__file__).parents[2] / "docs" / "engines" / "kubernetes.md"
@@ -105,9 +106,11 @@ async def test_a_right_that_is_gone_for_a_while_ends_nothing(lab: KubernetesLab)
     assert await claimed(engine, lead.member) == lead
 
 
-async def test_a_guardian_waits_for_a_right_that_is_gone_for_a_while(lab: KubernetesLab) -> None:
+async def test_a_guardian_waits_for_a_right_that_is_gone_for_a_while(
+    lab: KubernetesLab, close_later: CloseLater
+) -> None:
     """The session was opened with the same rights, so they were there."""
-    engine, ender = await lab.engine(), make_ender()
+    engine, ender = await lab.engine(), close_later(make_ender())
     session, _ = await leading(engine)
     lab.api.forbidden = set(VERBS)
     ending = asyncio.create_task(ender.end(session.ref))

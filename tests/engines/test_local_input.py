@@ -22,6 +22,7 @@ from incumbent.engines.local.schema import APPLICATION_ID
 from incumbent.engines.local.store import LocalStore
 from incumbent.errors import EngineError, EngineUnavailable, InvalidInput, StorageCorrupt, Unsupported
 from incumbent.system.mounts import refuse_network_file_system
+from tests.closing import CloseLater
 
 
 @pytest.mark.parametrize(
@@ -45,8 +46,10 @@ async def test_a_wrong_url_names_the_field_and_the_fix(url: str, says: str) -> N
     assert caught.value.fix
 
 
-async def test_connect_by_url(tmp_path: Path) -> None:
-    engine = await registry.connect(f"local://{tmp_path}/a%20b", busy_timeout=2, require=["fenced"])
+async def test_connect_by_url(tmp_path: Path, close_later: CloseLater) -> None:
+    engine = close_later(
+        await registry.connect(f"local://{tmp_path}/a%20b", busy_timeout=2, require=["fenced"])
+    )
     await engine.close()
     assert (tmp_path / "a b" / "incumbent.db").exists()
 
@@ -86,8 +89,8 @@ async def test_another_format_is_refused(tmp_path: Path) -> None:
         await connect(f"local://{tmp_path}")
 
 
-async def test_a_damaged_database_is_refused(tmp_path: Path) -> None:
-    engine = await connect(f"local://{tmp_path}")
+async def test_a_damaged_database_is_refused(tmp_path: Path, close_later: CloseLater) -> None:
+    engine = close_later(await connect(f"local://{tmp_path}"))
     for n in range(20):
         await engine.write_cells("g", [CellWrite(f"c{n}", secrets.token_bytes(4096), None)], None)
     await engine.close()
@@ -119,11 +122,13 @@ async def test_nobody_is_told_to_lock_others_out(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may give a directory away")
-async def test_a_candidate_that_is_root_does_not_depend_on_another_user(tmp_path: Path) -> None:
+async def test_a_candidate_that_is_root_does_not_depend_on_another_user(
+    tmp_path: Path, close_later: CloseLater
+) -> None:
     """An operator who is root changes the elections of any service all the same."""
     await (await connect(f"local://{tmp_path}")).close()
     os.chown(tmp_path, 1234, 1234)
-    engine = await connect(f"local://{tmp_path}")
+    engine = close_later(await connect(f"local://{tmp_path}"))
     await engine.write_cells("g", [CellWrite("c", b"v", None)], None)
     with pytest.raises(InvalidInput, match="run this process as that user"):
         await engine.open_session(5.0, "id")
@@ -187,9 +192,11 @@ async def test_without_a_boot_id_it_is_refused(tmp_path: Path, monkeypatch: pyte
     assert not (tmp_path / "engine").exists()
 
 
-async def test_wall_clock_steps_change_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_wall_clock_steps_change_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
+) -> None:
     """P9: Steps of the wall clock change nothing."""
-    engine = await LocalEngine.open(tmp_path)
+    engine = close_later(await LocalEngine.open(tmp_path))
     session = await engine.open_session(60.0, "r")
     member = await engine.join(session, "g", "r", b"")
     wall = time.time
@@ -201,8 +208,8 @@ async def test_wall_clock_steps_change_nothing(tmp_path: Path, monkeypatch: pyte
     await engine.close()
 
 
-async def test_a_retried_open_with_another_ttl_is_refused(tmp_path: Path) -> None:
-    engine = await LocalEngine.open(tmp_path)
+async def test_a_retried_open_with_another_ttl_is_refused(tmp_path: Path, close_later: CloseLater) -> None:
+    engine = close_later(await LocalEngine.open(tmp_path))
     await engine.open_session(60.0, "r")
     with pytest.raises(InvalidInput, match="another ttl"):
         await engine.open_session(61.0, "r")
@@ -210,10 +217,10 @@ async def test_a_retried_open_with_another_ttl_is_refused(tmp_path: Path) -> Non
 
 
 async def test_a_disk_error_is_never_taken_for_something_else(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
 ) -> None:
     """The directory is full: certainly not done, and it is said so."""
-    engine = await LocalEngine.open(tmp_path)
+    engine = close_later(await LocalEngine.open(tmp_path))
     assert engine._store is not None
 
     def shrink() -> None:
@@ -230,9 +237,9 @@ async def test_a_disk_error_is_never_taken_for_something_else(
         await engine.roster("g")
 
 
-async def test_what_is_acknowledged_is_on_the_disk(tmp_path: Path) -> None:
+async def test_what_is_acknowledged_is_on_the_disk(tmp_path: Path, close_later: CloseLater) -> None:
     """P30: a join gives a token out, so it is synced (2 = FULL); a renewal means nothing after a power cut (1)."""
-    engine = await LocalEngine.open(tmp_path)
+    engine = close_later(await LocalEngine.open(tmp_path))
     seen: list[int] = []
 
     def synced_by(act: Callable[[LocalStore], object]) -> Callable[[LocalStore], None]:

@@ -25,6 +25,7 @@ from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.store import LocalStore
 from incumbent.engines.registry import ender
 from incumbent.errors import EngineUnavailable, InvalidInput, MemberGone, SessionGone, Unsupported, WatchLost
+from tests.closing import CloseLater
 from tests.engines.local_process import Process, run_race
 
 TTL_S = 30.0  # so long that nothing below can be the TTL's doing
@@ -125,11 +126,13 @@ async def test_a_stopped_holder_is_not_taken_for_dead(engine: LocalEngine, direc
 
 
 @pytest.mark.slow
-async def test_end_session_from_another_process_wakes_who_waits(engine: LocalEngine, directory: Path) -> None:
+async def test_end_session_from_another_process_wakes_who_waits(
+    engine: LocalEngine, directory: Path, close_later: CloseLater
+) -> None:
     with Process(directory, "g", TTL_S) as holder:
         _, heir = await member_of(engine)
         waiting = asyncio.create_task(until_first(engine, heir))
-        guardian = ender("local")
+        guardian = close_later(ender("local"))
         await guardian.prepare(holder.ref)
         assert not waiting.done()
         started = time.monotonic()
@@ -158,14 +161,14 @@ async def test_a_pid_alone_proves_nothing(engine: LocalEngine) -> None:
     assert HolderProcess(2**22 + 1, 1, me.namespace).is_dead(me.namespace)
 
 
-async def test_a_reboot_ends_every_session(directory: Path) -> None:
+async def test_a_reboot_ends_every_session(directory: Path, close_later: CloseLater) -> None:
     """P50: times of another boot mean nothing, and its processes are all dead."""
-    before = await LocalEngine.open(directory, boot=Boot("boot-1", "time:[1]"))
+    before = close_later(await LocalEngine.open(directory, boot=Boot("boot-1", "time:[1]")))
     session, member = await member_of(before)
     claimed = await before.claim(member)
     assert isinstance(claimed, Claimed)
     (cell,) = await before.write_cells("g", [CellWrite("c", b"kept", 0)], claimed)
-    after = await LocalEngine.open(directory, boot=Boot("boot-2", "time:[1]"))
+    after = close_later(await LocalEngine.open(directory, boot=Boot("boot-2", "time:[1]")))
     with pytest.raises(SessionGone):
         await before.renew(session)
     with pytest.raises(Unsupported, match="another boot"):
@@ -179,9 +182,9 @@ async def test_a_reboot_ends_every_session(directory: Path) -> None:
     await after.close()
 
 
-async def test_a_reboot_never_lowers_a_token(directory: Path) -> None:
+async def test_a_reboot_never_lowers_a_token(directory: Path, close_later: CloseLater) -> None:
     """P30: also when the disk lied, and commits that were acknowledged before the power cut are not there."""
-    before = await LocalEngine.open(directory, boot=Boot("boot-1", "time:[1]"))
+    before = close_later(await LocalEngine.open(directory, boot=Boot("boot-1", "time:[1]")))
     with closing(sqlite3.connect(directory / "incumbent.db", isolation_level=None)) as database:
         ((lost,),) = database.execute("SELECT revision FROM meta").fetchall()
         revisions = [(await member_of(before))[1].revision for _ in range(20)]
@@ -190,20 +193,22 @@ async def test_a_reboot_never_lowers_a_token(directory: Path) -> None:
     directory_module = "incumbent.engines.local.directory"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(f"{directory_module}._floors", {})  # nobody remembers
-        after = await LocalEngine.open(directory, boot=Boot("boot-2", "time:[1]"))
+        after = close_later(await LocalEngine.open(directory, boot=Boot("boot-2", "time:[1]")))
     _, heir = await member_of(after)
     assert heir.revision > max(revisions)
     await after.close()
 
 
-async def test_times_of_another_time_namespace_are_not_compared(directory: Path) -> None:
-    one = await LocalEngine.open(directory, boot=Boot("boot-1", "time:[1]"))
+async def test_times_of_another_time_namespace_are_not_compared(
+    directory: Path, close_later: CloseLater
+) -> None:
+    one = close_later(await LocalEngine.open(directory, boot=Boot("boot-1", "time:[1]")))
     session, _ = await member_of(one)
     with pytest.raises(Unsupported, match="time namespace"):
         await LocalEngine.open(directory, boot=Boot("boot-1", "time:[2]"))
     await one.renew(session)
     await one.end_session(session.ref)
-    two = await LocalEngine.open(directory, boot=Boot("boot-1", "time:[2]"))
+    two = close_later(await LocalEngine.open(directory, boot=Boot("boot-1", "time:[2]")))
     await member_of(two)
     with pytest.raises(Unsupported, match="time namespace"):
         await member_of(one)
@@ -254,7 +259,7 @@ async def test_a_deleted_directory_never_lowers_a_token(
 
 
 async def test_a_process_that_remembers_raises_a_younger_database(
-    engine: LocalEngine, directory: Path, monkeypatch: pytest.MonkeyPatch
+    engine: LocalEngine, directory: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
 ) -> None:
     """P32: made by a process that remembers nothing, under a clock that stepped back: its members have to join again,
     and the database keeps a note of it."""
@@ -264,7 +269,7 @@ async def test_a_process_that_remembers_raises_a_younger_database(
     delete_directory(directory)
     monkeypatch.setattr(time, "time_ns", lambda: 1_000_000)
     monkeypatch.setattr("incumbent.engines.local.directory._floors", floors := {})
-    stranger = await LocalEngine.open(directory)
+    stranger = close_later(await LocalEngine.open(directory))
     low, member = await member_of(stranger)
     assert (await stranger.roster("g")).token == member.revision < old.token
     floors[str(directory)] = old.token
@@ -325,11 +330,13 @@ async def test_a_watch_is_lost_with_its_directory(
         await waiting
 
 
-async def test_dead_mailboxes_are_swept(engine: LocalEngine, directory: Path) -> None:
+async def test_dead_mailboxes_are_swept(
+    engine: LocalEngine, directory: Path, close_later: CloseLater
+) -> None:
     wake = directory / "wake"
     with suppress(FileNotFoundError):
         (mine,) = wake.iterdir()
-    other = await LocalEngine.open(directory)
+    other = close_later(await LocalEngine.open(directory))
     (theirs,) = set(wake.iterdir()) - {mine}
     assert other._wakeup_socket is not None
     dead = wake / "1-dead"
@@ -353,8 +360,8 @@ async def test_what_a_dead_maker_left_is_swept(directory: Path) -> None:
     assert (left.exists(), busy.exists(), other.exists()) == (False, True, True)
 
 
-async def test_nothing_but_ours_is_left_behind(directory: Path) -> None:
-    engine = await LocalEngine.open(directory)
+async def test_nothing_but_ours_is_left_behind(directory: Path, close_later: CloseLater) -> None:
+    engine = close_later(await LocalEngine.open(directory))
     await member_of(engine)
     assert directory.stat().st_mode & 0o777 == 0o700
     assert all(path.stat().st_mode & 0o077 == 0 for path in directory.glob("*") if path.name != "wake")
@@ -383,8 +390,10 @@ async def test_a_forked_child_is_refused_and_harms_nothing(engine: LocalEngine) 
 
 
 @pytest.mark.slow
-async def test_a_lock_that_is_held_too_long_is_unavailable_and_nothing_is_done(directory: Path) -> None:
-    engine = await connect(f"local://{directory}?busy_timeout=0.05")
+async def test_a_lock_that_is_held_too_long_is_unavailable_and_nothing_is_done(
+    directory: Path, close_later: CloseLater
+) -> None:
+    engine = close_later(await connect(f"local://{directory}?busy_timeout=0.05"))
     session = await engine.open_session(TTL_S, secrets.token_hex(16))
     with closing(sqlite3.connect(directory / "incumbent.db", isolation_level=None)) as other:
         other.execute("BEGIN IMMEDIATE")
@@ -396,8 +405,10 @@ async def test_a_lock_that_is_held_too_long_is_unavailable_and_nothing_is_done(d
     await engine.close()
 
 
-async def test_a_reference_of_another_directory_is_refused(engine: LocalEngine, tmp_path: Path) -> None:
-    other = await LocalEngine.open(tmp_path / "other")
+async def test_a_reference_of_another_directory_is_refused(
+    engine: LocalEngine, tmp_path: Path, close_later: CloseLater
+) -> None:
+    other = close_later(await LocalEngine.open(tmp_path / "other"))
     session, _ = await member_of(other)
     with pytest.raises(InvalidInput, match="other"):
         await engine.end_session(session.ref)
@@ -405,12 +416,12 @@ async def test_a_reference_of_another_directory_is_refused(engine: LocalEngine, 
     await other.close()
 
 
-async def test_an_ender_makes_no_directory(tmp_path: Path) -> None:
-    engine = await LocalEngine.open(tmp_path / "gone")
+async def test_an_ender_makes_no_directory(tmp_path: Path, close_later: CloseLater) -> None:
+    engine = close_later(await LocalEngine.open(tmp_path / "gone"))
     session, _ = await member_of(engine)
     await engine.close()
     delete_directory(tmp_path / "gone")
-    guardian = make_ender()
+    guardian = close_later(make_ender())
     await guardian.prepare(session.ref)
     assert await guardian.end(session.ref) is False
     with pytest.raises(InvalidInput, match="ref"):
@@ -419,7 +430,9 @@ async def test_an_ender_makes_no_directory(tmp_path: Path) -> None:
     assert not (tmp_path / "gone").exists()
 
 
-async def test_open_waits_for_its_wakeup_socket(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_open_waits_for_its_wakeup_socket(
+    directory: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
+) -> None:
     """Python 3.13 returns the result of a thread that has already finished without running the event loop."""
     loop = asyncio.get_running_loop()
 
@@ -429,7 +442,7 @@ async def test_open_waits_for_its_wakeup_socket(directory: Path, monkeypatch: py
         return done
 
     monkeypatch.setattr(loop, "run_in_executor", run_at_once)
-    engine = await LocalEngine.open(directory)
+    engine = close_later(await LocalEngine.open(directory))
     taken = engine._wakeup_socket
     await engine.close()
     assert taken is not None

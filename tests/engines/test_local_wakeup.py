@@ -14,6 +14,7 @@ from incumbent.engines.api import CellWrite
 from incumbent.engines.local.engine import LocalEngine
 from incumbent.engines.local.store import GroupPeek, LocalStore
 from incumbent.engines.local.wakeups import GROUPS_MAX, WakeupSender, WakeupSocket, mark_of
+from tests.closing import CloseLater
 
 
 @pytest.fixture
@@ -51,10 +52,10 @@ def test_what_nobody_of_us_sent_says_nothing(
 
 
 async def test_who_is_told_of_its_group_is_woken_without_a_look(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
 ) -> None:
     """And nobody is woken for the groups of others, which every process is told of."""
-    one, two = await LocalEngine.open(tmp_path), await LocalEngine.open(tmp_path)
+    one, two = close_later(await LocalEngine.open(tmp_path)), close_later(await LocalEngine.open(tmp_path))
     session = await one.open_session(30.0, secrets.token_hex(16))
     member = await one.join(session, "g", "r", b"")
     looks: list[str] = []

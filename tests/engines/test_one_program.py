@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+from contextlib import closing
 from itertools import pairwise
 from pathlib import Path
 
@@ -59,8 +60,7 @@ def until_written(standing: Candidates, token: int) -> HistoryEvent:
 
 def written(database: Path) -> list[int]:
     """The tokens of all rows, in the order in which they were written, each once."""
-    connection = sqlite3.connect(database)
-    tokens = [token for (token,) in connection.execute("select token from jobs order by number")]
-    connection.close()
+    with closing(sqlite3.connect(database)) as connection:
+        tokens = [token for (token,) in connection.execute("select token from jobs order by number")]
     assert all(before <= after for before, after in pairwise(tokens))
     return sorted(set(tokens))

@@ -25,6 +25,7 @@ from incumbent.errors import (
     Overloaded,
     Unsupported,
 )
+from tests.closing import CloseLater
 from tests.engines.leading import lead, opened, until_reached
 from tests.servers.packages import NotAvailable
 from tests.servers.postgres import PRIMARY, STANDBY, Postgres, postgres
@@ -38,7 +39,9 @@ def server() -> Iterator[Postgres]:
         yield server
 
 
-async def test_a_silent_host_costs_its_share_of_the_time_and_once(server: Postgres) -> None:
+async def test_a_silent_host_costs_its_share_of_the_time_and_once(
+    server: Postgres, close_later: CloseLater
+) -> None:
     host, port = server.addresses[PRIMARY]
     with socket.create_server(("127.0.0.1", 0)) as silent:  # accepts, and never answers
         url = f"postgresql://postgres@127.0.0.1:{silent.getsockname()[1]},{host}:{port}/postgres?timeout=2"
@@ -52,7 +55,7 @@ async def test_a_silent_host_costs_its_share_of_the_time_and_once(server: Postgr
             await engine.read_cell("g", "c")
             with pytest.raises(BlockingIOError):  # the one that worked is asked first
                 silent.accept()
-            guardian = registry.ender(url)
+            guardian = close_later(registry.ender(url))
             assert await guardian.end(session.ref) is True
             await guardian.close()
 

@@ -34,6 +34,7 @@ from incumbent.errors import (
     Unsupported,
     WatchLost,
 )
+from tests.closing import CloseLater
 from tests.engines.leading import ended_by_the_guardian, incarnation_raised, lead, opened, until_reached
 from tests.servers.pgbouncer import pgbouncer
 from tests.servers.postgres import STANDBY, Postgres, postgres
@@ -416,7 +417,7 @@ async def test_passwords_are_not_shown(server: Postgres) -> None:
         assert "s3cret" not in repr(session) + repr(engine)
 
 
-async def test_tls_proves_who_the_server_is(tmp_path: Path) -> None:
+async def test_tls_proves_who_the_server_is(tmp_path: Path, close_later: CloseLater) -> None:
     """Through libpq's sslmode, also in the guardian's ender."""
     ours, other = trustme.CA(), trustme.CA()
     certificate = ours.issue_cert("127.0.0.1")
@@ -432,7 +433,7 @@ async def test_tls_proves_who_the_server_is(tmp_path: Path) -> None:
         async with opened(f"{url}/ours") as engine:
             assert server.ask("SELECT bool_or(ssl) FROM pg_stat_ssl") == [(True,)]
             session, _ = await lead(engine)
-            guardian = registry.ender("postgresql")
+            guardian = close_later(registry.ender("postgresql"))
             assert await guardian.end(session.ref) is True
             await guardian.close()
         with pytest.raises(EngineUnavailable, match="certificate"):

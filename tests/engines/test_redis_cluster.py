@@ -13,6 +13,7 @@ from incumbent.engines import registry
 from incumbent.engines.api import Waiting
 from incumbent.engines.reference import Reference
 from incumbent.errors import EngineUnavailable, MemberGone, OutcomeUnknown
+from tests.closing import CloseLater
 from tests.engines.leading import lead, opened, until_reached
 from tests.servers.rediscluster import RedisCluster, redis_cluster
 
@@ -27,12 +28,14 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RedisCluster]:
         yield cluster
 
 
-async def test_a_node_that_sends_us_elsewhere_is_obeyed(cluster: RedisCluster) -> None:
+async def test_a_node_that_sends_us_elsewhere_is_obeyed(
+    cluster: RedisCluster, close_later: CloseLater
+) -> None:
     """All keys of a namespace are in one slot, and its node is found."""
     async with opened(cluster.url("c")) as engine:
         session, claimed = await lead(engine)
         await engine.renew(session)
-        guardian = registry.ender("redis")
+        guardian = close_later(registry.ender("redis"))
         assert await guardian.end(session.ref) is True
         await guardian.close()
         with pytest.raises(MemberGone):

@@ -30,6 +30,7 @@ from incumbent.errors import (
     Unsupported,
     WatchLost,
 )
+from tests.closing import CloseLater
 from tests.engines.leading import ended_by_the_guardian, incarnation_raised, lead, opened, until_reached
 from tests.net.ports import free_addresses
 from tests.servers.redis import DEBIAN, REPLICA, Redis, redis
@@ -317,13 +318,15 @@ async def test_all_keys_share_a_slot(server: Redis, engine: RedisEngine) -> None
 # --- coming and going -------------------------------------------------------------------------------------------------
 
 
-async def test_fenced_is_refused_unless_the_caller_says_what_it_is_worth(server: Redis) -> None:
+async def test_fenced_is_refused_unless_the_caller_says_what_it_is_worth(
+    server: Redis, close_later: CloseLater
+) -> None:
     """P46: Redis: a failover that lost the key never gives a fence a lower token."""
     with pytest.raises(Unsupported, match="fenced"):
         await registry.connect(server.url(), require=["fenced"])
     with pytest.raises(Unsupported, match="linearizable"):
         await registry.connect(f"{server.url()}?accept=advisory", require=["linearizable"])
-    engine = await registry.connect(server.url(), require=["fenced"], accept="advisory")
+    engine = close_later(await registry.connect(server.url(), require=["fenced"], accept="advisory"))
     assert engine.guarantees.fenced
     await engine.close()
 
@@ -338,7 +341,7 @@ async def test_the_ender_imports_no_client_library() -> None:
     assert await process.wait() == 0
 
 
-async def test_passwords_open_the_door_and_are_not_shown(tmp_path: Path) -> None:
+async def test_passwords_open_the_door_and_are_not_shown(tmp_path: Path, close_later: CloseLater) -> None:
     with redis(tmp_path) as server:
         server.ask("ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all")
         host, port = server.addresses["primary"]
@@ -346,7 +349,7 @@ async def test_passwords_open_the_door_and_are_not_shown(tmp_path: Path) -> None
         async with opened(url) as engine:
             session, _ = await lead(engine)
             assert "s3cret" not in repr(session) + repr(engine._settings)
-            guardian = registry.ender("redis")
+            guardian = close_later(registry.ender("redis"))
             assert await guardian.end(session.ref)
             await guardian.close()
         with pytest.raises(NotAllowed) as refused:
@@ -382,7 +385,9 @@ async def test_the_doctor_names_what_is_wrong(tmp_path: Path) -> None:
         assert (await registry.examine(f"{server.url()}?accept=advisory")).findings == ()
 
 
-async def test_tls_proves_who_the_server_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_tls_proves_who_the_server_is(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
+) -> None:
     """`tls_ca` names the only authority: here the system trusts the server's as well."""
     ours, other = trustme.CA(), trustme.CA()
     server_certificate, client_certificate = ours.issue_cert("127.0.0.1"), ours.issue_cert("client")
@@ -409,7 +414,7 @@ async def test_tls_proves_who_the_server_is(tmp_path: Path, monkeypatch: pytest.
         url = f"redis://127.0.0.1:{port}/0?timeout=2&tls_certificate={paths['client']}&tls_key={paths['client_key']}"
         async with opened(f"{url}&tls_ca={paths['ca']}") as engine:
             session, _ = await lead(engine)
-            guardian = registry.ender("redis")
+            guardian = close_later(registry.ender("redis"))
             assert await guardian.end(session.ref) is True
             await guardian.close()
         async with opened(url.replace("redis://", "rediss://")) as engine:
@@ -418,7 +423,7 @@ async def test_tls_proves_who_the_server_is(tmp_path: Path, monkeypatch: pytest.
             await connect(f"{url}&tls_ca={paths['other']}")
         unverified = f"{url.replace('redis://', 'valkeys://')}&tls_ca={paths['other']}&tls_verify=0"
         async with opened(unverified) as engine:
-            guardian = registry.ender(unverified)
+            guardian = close_later(registry.ender(unverified))
             assert await guardian.end((await engine.open_session(60, "0123456789abcdef" * 2)).ref) is True
             await guardian.close()
         assert "redis-unverified" in {

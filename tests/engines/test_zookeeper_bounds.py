@@ -15,6 +15,8 @@ from incumbent.engines import registry
 from incumbent.engines.api import Engine
 from incumbent.engines.zookeeper import connect
 from incumbent.errors import EngineUnavailable, InvalidInput, SessionGone
+from tests.closing import CloseLater
+from tests.engines.leading import until_reached
 from tests.engines.zookeeper_balancer import balancer
 from tests.engines.zookeeper_service import PATIENT, service
 from tests.servers.zookeeper import ZooKeeper
@@ -26,13 +28,15 @@ SHORT_S = 0.5
 
 
 async def stands(engine: Engine) -> bool:
-    return bool((await engine.roster("e")).members)
+    """The server also limits the reader's own session, which can expire and must then be replaced."""
+    return bool((await until_reached(lambda: engine.roster("e"))).members)
 
 
-async def test_no_server_shortens_a_session(tmp_path: Path) -> None:
+async def test_no_server_shortens_a_session(tmp_path: Path, close_later: CloseLater) -> None:
     """P10: the holder counts on all of its TTL. A server cuts what attaches to its own bound, and the leader would count by that."""
     with service(tmp_path, 1) as running:
-        engine, other = await connect(running.url("e")), await connect(running.url("e"))
+        engine = close_later(await connect(running.url("e")))
+        other = close_later(await connect(running.url("e")))
         session = await engine.open_session(TTL_S, secrets.token_hex(16))
         await engine.join(session, "e", "r", b"")
         running.server.options["maxSessionTimeout"] = str(int(SHORT_S * 1000))
@@ -42,13 +46,15 @@ async def test_no_server_shortens_a_session(tmp_path: Path) -> None:
         await asyncio.sleep(3 * SHORT_S)
         assert await stands(other), "the session has the time that its holder counts on"
         with pytest.raises(InvalidInput, match="grants 500 ms"):
-            await engine.open_session(TTL_S, secrets.token_hex(16))
-        await engine.end_session(session.ref)
+            await until_reached(lambda: engine.open_session(TTL_S, secrets.token_hex(16)))
+        await until_reached(lambda: engine.end_session(session.ref))
         await engine.close()
         await other.close()
 
 
-async def test_a_holder_gives_up_a_session_that_was_shortened(tmp_path: Path) -> None:
+async def test_a_holder_gives_up_a_session_that_was_shortened(
+    tmp_path: Path, close_later: CloseLater
+) -> None:
     """P10: behind one address for several servers, what one of them grants says nothing of the next."""
     server = ZooKeeper(tmp_path, 3, *PATIENT)
     try:
@@ -58,7 +64,7 @@ async def test_a_holder_gives_up_a_session_that_was_shortened(tmp_path: Path) ->
         server.start("m2")
         await asyncio.to_thread(server.wait)
         async with balancer(server.clients["m0"]) as between:
-            engine = await connect(f"zookeeper://127.0.0.1:{between.port}/e")
+            engine = close_later(await connect(f"zookeeper://127.0.0.1:{between.port}/e"))
             session = await engine.open_session(TTL_S, secrets.token_hex(16))
             await engine.renew(session)
             between.server = server.clients["m2"]
@@ -85,10 +91,12 @@ def all_places_taken(address: tuple[str, int]) -> Iterator[None]:
         yield
 
 
-async def test_a_session_is_renewed_at_the_limit_of_connections(tmp_path: Path) -> None:
+async def test_a_session_is_renewed_at_the_limit_of_connections(
+    tmp_path: Path, close_later: CloseLater
+) -> None:
     """P18: a renewal takes the place of the one before it when there is no other."""
     with service(tmp_path, 1, "maxClientCnxns=6") as running:
-        engine = await connect(running.url("e"))
+        engine = close_later(await connect(running.url("e")))
         session = await engine.open_session(TTL_S, secrets.token_hex(16))
         with all_places_taken(running.server.clients["m0"]):
             for _ in range(3):

@@ -15,6 +15,7 @@ from incumbent.engines import registry
 from incumbent.engines.zookeeper import connect
 from incumbent.engines.zookeeper.ender import make_ender
 from incumbent.errors import EngineUnavailable, InvalidInput
+from tests.closing import CloseLater
 from tests.engines.frame_proxy import proxy_before
 from tests.engines.zookeeper_service import ZooKeeperService, service
 
@@ -37,16 +38,16 @@ def zookeepers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ZooKeeperSe
 
 
 @pytest.mark.slow
-async def test_nothing_is_sent_before_the_end(zookeepers: ZooKeeperService) -> None:
+async def test_nothing_is_sent_before_the_end(zookeepers: ZooKeeperService, close_later: CloseLater) -> None:
     """Attaching renews, so preparing must not attach."""
     path = secrets.token_hex(6)
     address = next(iter(zookeepers.server.clients.values()))
     async with proxy_before(address) as proxy:
-        engine = await connect(f"zookeeper://127.0.0.1:{proxy.port}/{path}")
+        engine = close_later(await connect(f"zookeeper://127.0.0.1:{proxy.port}/{path}"))
         session = await engine.open_session(TTL_S, "r")
         await engine.close()
         before = proxy.frames
-        ender = make_ender()
+        ender = close_later(make_ender())
         await ender.prepare(session.ref)
         await asyncio.sleep(0.2)
         assert proxy.frames == before
@@ -58,14 +59,16 @@ async def test_nothing_is_sent_before_the_end(zookeepers: ZooKeeperService) -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize("whom", ["leader", "follower"])
-async def test_a_server_that_hangs_is_passed_over(zookeepers: ZooKeeperService, whom: str) -> None:
+async def test_a_server_that_hangs_is_passed_over(
+    zookeepers: ZooKeeperService, whom: str, close_later: CloseLater
+) -> None:
     server = zookeepers.server
-    engine = await connect(zookeepers.url(secrets.token_hex(6)))
+    engine = close_later(await connect(zookeepers.url(secrets.token_hex(6))))
     session = await engine.open_session(TTL_S, "r")
     member = await engine.join(session, "g", "r", b"")
     leader = server.wait()
     victim = leader if whom == "leader" else next(name for name in server.processes if name != leader)
-    ender = make_ender()
+    ender = close_later(make_ender())
     await ender.prepare(session.ref)
     server.signal(victim, signal.SIGSTOP)
     ending = asyncio.create_task(ender.end(session.ref))
@@ -89,14 +92,16 @@ async def test_a_server_that_hangs_is_passed_over(zookeepers: ZooKeeperService, 
 
 
 @pytest.mark.slow
-async def test_an_ender_without_servers_goes_on_asking(zookeepers: ZooKeeperService) -> None:
-    engine = await connect(zookeepers.url(secrets.token_hex(6)))
+async def test_an_ender_without_servers_goes_on_asking(
+    zookeepers: ZooKeeperService, close_later: CloseLater
+) -> None:
+    engine = close_later(await connect(zookeepers.url(secrets.token_hex(6))))
     session = await engine.open_session(TTL_S, "r")
     await engine.close()
     server = zookeepers.server
     for name in list(server.processes):
         server.kill(name)
-    ender = make_ender()
+    ender = close_later(make_ender())
     with pytest.raises(EngineUnavailable):
         await ender.prepare(session.ref)
     ending = asyncio.create_task(ender.end(session.ref))

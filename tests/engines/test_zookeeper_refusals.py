@@ -17,6 +17,7 @@ from incumbent.engines.api import CellWrite, Claimed, Engine, Waiting
 from incumbent.engines.zookeeper import connect
 from incumbent.engines.zookeeper.ender import make_ender
 from incumbent.errors import NotAllowed, Overloaded, Unsupported
+from tests.closing import CloseLater
 from tests.engines.zookeeper_service import ZooKeeperService, service
 
 pytestmark = pytest.mark.slow
@@ -45,13 +46,15 @@ async def members_of(engine: Engine, group: str) -> int:
     return len((await engine.roster(group)).members)
 
 
-async def test_a_session_ends_where_a_login_is_demanded(strict: ZooKeeperService) -> None:
+async def test_a_session_ends_where_a_login_is_demanded(
+    strict: ZooKeeperService, close_later: CloseLater
+) -> None:
     """P39: at once, by its holder and by the guardian, and not after its TTL."""
     async with engine_at(strict, "ends") as engine:
         for by in ("engine", "ender"):
             session = await engine.open_session(TTL_S, secrets.token_hex(16))
             await engine.join(session, "e", "r", b"")
-            ender = make_ender()
+            ender = close_later(make_ender())
             async with asyncio.timeout(10):
                 if by == "ender":
                     await ender.prepare(session.ref)
@@ -119,10 +122,12 @@ async def test_who_leads_can_go_when_a_quota_is_used_up(strict: ZooKeeperService
         await engine.end_session(sessions[2].ref)
 
 
-async def test_local_sessions_are_refused_with_the_setting_that_mends_it(tmp_path: Path) -> None:
+async def test_local_sessions_are_refused_with_the_setting_that_mends_it(
+    tmp_path: Path, close_later: CloseLater
+) -> None:
     """P2: nobody can stand in one, so a campaign would wait for ever."""
     with service(tmp_path, 3, "localSessionsEnabled=true") as running:
-        engine = await connect(running.url("local"))
+        engine = close_later(await connect(running.url("local")))
         with pytest.raises(Unsupported, match="localSessionsUpgradingEnabled=true"):
             await engine.open_session(TTL_S, secrets.token_hex(16))
         await engine.close()

@@ -16,6 +16,7 @@ from incumbent.engines.zookeeper import connect
 from incumbent.errors import EngineError, IncarnationChanged, LeadershipLost
 from incumbent.ids import split_token
 from incumbent.leadership.rules.lease import Reason
+from tests.closing import CloseLater
 from tests.engines.zookeeper_service import ZooKeeperService, service
 
 pytestmark = pytest.mark.slow
@@ -43,7 +44,7 @@ async def back_up(running: ZooKeeperService, backup: Path) -> None:
 
 @pytest.mark.parametrize("what", ["restored", "emptied"])
 async def test_a_connected_client_does_not_lead_until_the_incarnation_is_raised(
-    tmp_path: Path, what: str
+    tmp_path: Path, what: str, close_later: CloseLater
 ) -> None:
     """P31: After a restore from an older backup no token is given out twice."""
     with service(tmp_path, 1) as running:
@@ -52,7 +53,7 @@ async def test_a_connected_client_does_not_lead_until_the_incarnation_is_raised(
         await (await connect(url)).close()
         if backup is not None:
             await back_up(running, backup)
-        engine = await connect(url)
+        engine = close_later(await connect(url))
         old = 0
         for turn in range(30):  # history that the backup lacks
             session = await engine.open_session(TTL_S, f"old-{turn}")
@@ -84,11 +85,11 @@ async def test_a_connected_client_does_not_lead_until_the_incarnation_is_raised(
         await engine.close()
 
 
-async def test_members_of_before_do_not_lead_again(tmp_path: Path) -> None:
+async def test_members_of_before_do_not_lead_again(tmp_path: Path, close_later: CloseLater) -> None:
     """P31: the ensemble has gone on since, past every zxid that this process saw, which has connected anew meanwhile."""
     with service(tmp_path, 1) as running:
         url = running.url("app")
-        engine = await connect(url)
+        engine = close_later(await connect(url))
         first, second = [await engine.open_session(30.0, name) for name in "ab"]
         old, answer = await engine.stand(first, "g", "r", b"")
         assert isinstance(answer, Claimed)
@@ -105,7 +106,7 @@ async def test_members_of_before_do_not_lead_again(tmp_path: Path) -> None:
             future.get(10)
         client.stop()
         client.close()
-        engine = await connect(url)
+        engine = close_later(await connect(url))
         with pytest.raises(IncarnationChanged):
             await engine.stand(first, "g", "r", b"")
         assert (await engine.roster("g")).token is None

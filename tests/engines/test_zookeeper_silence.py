@@ -13,6 +13,7 @@ import pytest
 
 from incumbent.engines.zookeeper import connect, session_requests
 from incumbent.engines.zookeeper.ender import make_ender
+from tests.closing import CloseLater
 from tests.engines.zookeeper_balancer import balancer
 from tests.engines.zookeeper_service import ZooKeeperService, service
 
@@ -39,12 +40,14 @@ def silent() -> Iterator[str]:
         yield "{}:{}".format(*server.getsockname())
 
 
-async def test_silent_servers_cost_a_share_of_the_time(zookeeper: ZooKeeperService) -> None:
+async def test_silent_servers_cost_a_share_of_the_time(
+    zookeeper: ZooKeeperService, close_later: CloseLater
+) -> None:
     """P18: two of three, whichever is asked first; and the one that answered is asked first from then on."""
     with silent() as one, silent() as other:
         url = zookeeper.url("silent").replace("//", f"//{one},{other},")
         began_s = time.monotonic()
-        engine = await connect(url)
+        engine = close_later(await connect(url))
         session = await engine.open_session(TTL_S, secrets.token_hex(16))
         assert time.monotonic() - began_s < 2 * 4 / 3 + 2 * 1.25 + 1.0
         began_s = time.monotonic()
@@ -60,12 +63,12 @@ async def test_silent_servers_cost_a_share_of_the_time(zookeeper: ZooKeeperServi
 
 
 async def test_a_connection_that_a_balancer_forgot_delays_no_resignation(
-    zookeeper: ZooKeeperService, monkeypatch: pytest.MonkeyPatch
+    zookeeper: ZooKeeperService, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
 ) -> None:
     """P41: a session with a long TTL may use its connection only after minutes."""
     monkeypatch.setattr(session_requests, "IDLE_S_MAX", 0.2)
     async with balancer(zookeeper.server.clients["m0"]) as between:
-        engine = await connect(f"zookeeper://127.0.0.1:{between.port}/forgotten")
+        engine = close_later(await connect(f"zookeeper://127.0.0.1:{between.port}/forgotten"))
         session = await engine.open_session(600.0, secrets.token_hex(16))
         member = await engine.join(session, "e", "r", b"")
         await asyncio.sleep(0.3)

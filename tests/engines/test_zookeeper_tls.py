@@ -18,6 +18,7 @@ from incumbent.engines import registry
 from incumbent.engines.api import CellWrite, Claimed
 from incumbent.engines.zookeeper.ender import make_ender
 from incumbent.errors import EngineUnavailable
+from tests.closing import CloseLater
 from tests.engines.zookeeper_service import PATIENT
 from tests.net.ports import free_addresses
 from tests.servers.zookeeper import zookeeper
@@ -27,7 +28,7 @@ pytestmark = pytest.mark.slow
 TTL_S = 30.0
 
 
-async def test_everything_works_over_tls(tmp_path: Path) -> None:
+async def test_everything_works_over_tls(tmp_path: Path, close_later: CloseLater) -> None:
     authority = trustme.CA()
     authority.cert_pem.write_to_path(str(tmp_path / "ca.pem"))
     mine = authority.issue_cert("client")
@@ -49,13 +50,13 @@ async def test_everything_works_over_tls(tmp_path: Path) -> None:
     files = f"tls_certificate={tmp_path / 'certificate.pem'}&tls_key={tmp_path / 'key.pem'}"
     url = f"zookeeper://app:geheim@{host}:{port}/tls?tls_ca={tmp_path / 'ca.pem'}"
     with zookeeper(tmp_path, 1, *PATIENT, *options):
-        engine = await registry.connect(f"{url}&{files}")
+        engine = close_later(await registry.connect(f"{url}&{files}"))
         session = await engine.open_session(TTL_S, secrets.token_hex(16))
         claimed = await engine.claim(await engine.join(session, "g", "r", b""))
         assert isinstance(claimed, Claimed)
         await engine.write_cells("g", [CellWrite("c", b"x" * 200_000, 0)], claimed)
         await engine.renew(session)
-        ender = make_ender()
+        ender = close_later(make_ender())
         await ender.prepare(session.ref)
         assert await ender.end(session.ref)
         await ender.close()

@@ -59,6 +59,7 @@ def test_the_release_delay_is_waited(site: Path, tmp_path: Path) -> None:
         process.start()
         process.watch(now)
         process.watch(later, 0.7)
+        wait_until(lambda: now.prepared and later.prepared, "prepared")
         killed_s = process.kill()
         wait_until(lambda: later.ended, "ended")
         assert later.ended_at_s - killed_s >= 0.7
@@ -222,6 +223,7 @@ def test_the_helper_gives_up_in_the_end(site: Path, tmp_path: Path, behaviour: d
         helper = process.start(end_timeout=0.5)
         process.watch(hopeless)
         process.watch(other)
+        wait_until(lambda: other.prepared, "prepared")
         process.kill()
         wait_until(lambda: other.ended, "ended")
         wait_until(lambda: not is_guardian(helper), "the helper has gone")

@@ -16,6 +16,7 @@ from incumbent.errors import InvalidInput, Overloaded, Unsupported
 from incumbent.guardian import helper as helper_module
 from incumbent.guardian import supervisor
 from incumbent.guardian.supervisor import Guardian
+from tests.closing import CloseLater
 from tests.guardian.harness import Order, install_recorder, is_guardian
 from tests.system.test_syscalls import remove_pidfd
 
@@ -54,15 +55,22 @@ async def test_a_helper_that_dies_at_once_is_told(monkeypatch: pytest.MonkeyPatc
 
 
 async def test_a_helper_that_says_nothing_is_killed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    pids = tmp_path / "pid"
+    spawn, started = helper_module.spawn_module, []
+
+    def spawn_and_record(*arguments, **options):
+        started.append(spawn(*arguments, **options))
+        return started[-1]
+
+    monkeypatch.setattr(helper_module, "spawn_module", spawn_and_record)
     silent = tmp_path / "python"
-    silent.write_text(f"#!/bin/sh\necho $$ > {pids}\nexec sleep 60\n")
+    silent.write_text("#!/bin/sh\nexec sleep 60\n")
     silent.chmod(0o700)
     monkeypatch.setattr(sys, "executable", str(silent))
     monkeypatch.setattr(helper_module, "START_TIMEOUT_S", 0.3)
     with pytest.raises(Unsupported, match="did not answer"):
         await Guardian.start()
-    assert not Path(f"/proc/{pids.read_text().strip()}").exists()
+    (process,) = started
+    assert not Path(f"/proc/{process.pid}").exists()
 
 
 @pytest.mark.parametrize("bound", [0.0, -1.0, float("nan"), float("inf")])
@@ -71,8 +79,8 @@ async def test_a_bound_that_is_none_is_refused(bound: float) -> None:
         await Guardian.start(end_timeout=bound)
 
 
-async def test_bad_arguments_are_refused(site: Path, tmp_path: Path) -> None:
-    guardian = await Guardian.start()
+async def test_bad_arguments_are_refused(site: Path, tmp_path: Path, close_later: CloseLater) -> None:
+    guardian = close_later(await Guardian.start())
     with pytest.raises(InvalidInput):
         await guardian.watch("recorder", b"", 0.0)
     with pytest.raises(InvalidInput):
@@ -85,9 +93,11 @@ async def test_bad_arguments_are_refused(site: Path, tmp_path: Path) -> None:
     await guardian.close()
 
 
-async def test_sessions_are_bounded(site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_sessions_are_bounded(
+    site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
+) -> None:
     monkeypatch.setattr(supervisor, "SESSIONS_MAX", 2)
-    guardian = await Guardian.start()
+    guardian = close_later(await Guardian.start())
     orders = [Order(tmp_path / f"{n}") for n in range(3)]
     for order in (*orders[:2], *orders[:2]):  # repeating an order changes nothing
         await guardian.watch("recorder", order.ref, 0.0)
@@ -98,8 +108,8 @@ async def test_sessions_are_bounded(site: Path, tmp_path: Path, monkeypatch: pyt
     await guardian.close()
 
 
-async def test_after_close_nothing_is_guarded(tmp_path: Path) -> None:
-    guardian = await Guardian.start()
+async def test_after_close_nothing_is_guarded(tmp_path: Path, close_later: CloseLater) -> None:
+    guardian = close_later(await Guardian.start())
     pid = guardian.helper_pid
     assert pid is not None
     await guardian.close()
@@ -111,9 +121,11 @@ async def test_after_close_nothing_is_guarded(tmp_path: Path) -> None:
         await guardian.watch("local", b"x", 0.0)
 
 
-async def test_a_stopped_helper_is_killed_on_close(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stopped_helper_is_killed_on_close(
+    monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
+) -> None:
     monkeypatch.setattr(helper_module, "QUIT_TIMEOUT_S", 0.2)
-    guardian = await Guardian.start()
+    guardian = close_later(await Guardian.start())
     pid = guardian.helper_pid
     assert pid is not None
     os.kill(pid, signal.SIGSTOP)
@@ -122,12 +134,16 @@ async def test_a_stopped_helper_is_killed_on_close(monkeypatch: pytest.MonkeyPat
 
 
 async def test_helpers_that_die_young_are_given_up(
-    site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    site: Path,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    close_later: CloseLater,
 ) -> None:
     """A lost helper is noticed, replaced a limited number of times, and logged. Callers that wait get an error."""
     monkeypatch.setattr(supervisor, "RESTARTS_MAX", 2)
     monkeypatch.setattr(supervisor, "RESTART_PAUSE_MIN_S", 0.01)
-    guardian = await Guardian.start()
+    guardian = close_later(await Guardian.start())
     seen = set[int]()
     async with asyncio.timeout(20):
         while not guardian._given_up:
@@ -148,11 +164,12 @@ async def test_helpers_that_die_young_are_given_up(
 
 async def test_a_helper_that_lived_long_starts_the_count_anew(
     monkeypatch: pytest.MonkeyPatch,
+    close_later: CloseLater,
 ) -> None:
     monkeypatch.setattr(supervisor, "RESTARTS_MAX", 1)
     monkeypatch.setattr(supervisor, "RESTART_PAUSE_MIN_S", 0.01)
     monkeypatch.setattr(supervisor, "LIVED_S", 0.0)
-    guardian = await Guardian.start()
+    guardian = close_later(await Guardian.start())
     seen = set[int]()
     async with asyncio.timeout(20):
         while len(seen) < 3:
@@ -167,10 +184,10 @@ async def test_a_helper_that_lived_long_starts_the_count_anew(
 
 
 async def test_who_waits_for_an_answer_gets_the_next_helpers(
-    site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
 ) -> None:
     monkeypatch.setattr(supervisor, "RESTART_PAUSE_MIN_S", 0.01)
-    guardian = await Guardian.start()
+    guardian = close_later(await Guardian.start())
     pid = guardian.helper_pid
     assert pid is not None
     os.kill(pid, signal.SIGSTOP)
@@ -184,13 +201,13 @@ async def test_who_waits_for_an_answer_gets_the_next_helpers(
 
 
 async def test_a_helper_that_never_answers_leaves_it_unknown(
-    site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
 ) -> None:
     from incumbent.errors import OutcomeUnknown
 
     monkeypatch.setattr(supervisor, "ANSWER_TIMEOUT_S", 0.1)
     monkeypatch.setattr(helper_module, "QUIT_TIMEOUT_S", 0.1)
-    guardian = await Guardian.start()
+    guardian = close_later(await Guardian.start())
     assert guardian.helper_pid is not None
     os.kill(guardian.helper_pid, signal.SIGSTOP)
     with pytest.raises(OutcomeUnknown):

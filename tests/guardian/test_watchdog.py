@@ -20,6 +20,7 @@ from incumbent.guardian.watchdog import ORDER, READY, RELEASED, Watchdog
 from incumbent.guardian.watchdog_client import WatchdogClient
 from incumbent.system.process import open_pidfd, process_start_ticks
 from incumbent.system.syscalls import pidfd_open
+from tests.closing import CloseLater
 
 NS = 1_000_000_000
 PATIENCE_S = 20.0
@@ -53,6 +54,16 @@ def watchdog_of(pid: int) -> Iterator[subprocess.Popen[bytes]]:
             process.kill()
 
 
+@contextmanager
+def stopped(pid: int) -> Iterator[None]:
+    """Stop a watchdog, so that it can't act on a short deadline if the test pauses before the next order."""
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
 def order(watchdog: subprocess.Popen[bytes], key: int, in_s: float | None) -> int:
     deadline_ns = RELEASED if in_s is None else now_ns() + round(in_s * NS)
     assert watchdog.stdin is not None
@@ -64,9 +75,10 @@ def test_it_kills_at_the_deadline_and_not_before() -> None:
     """P27: also a process that is stopped; and a deadline that was moved counts for no more."""
     with victim() as process, watchdog_of(process.pid) as watchdog:
         process.send_signal(signal.SIGSTOP)
-        order(watchdog, 1, 0.1)
-        deadline_ns = order(watchdog, 1, 0.4)
-        order(watchdog, 2, 30)
+        with stopped(watchdog.pid):
+            order(watchdog, 1, 0.1)
+            deadline_ns = order(watchdog, 1, 0.4)
+            order(watchdog, 2, 30)
         assert process.wait(PATIENCE_S) == -signal.SIGKILL
         assert now_ns() >= deadline_ns
         assert watchdog.wait(PATIENCE_S) == 0
@@ -75,8 +87,9 @@ def test_it_kills_at_the_deadline_and_not_before() -> None:
 def test_what_is_released_is_never_killed() -> None:
     """P27: and without a deadline it goes when its orders end, or with the other process."""
     with victim() as process, watchdog_of(process.pid) as watchdog:
-        order(watchdog, 1, 0.05)
-        order(watchdog, 1, None)
+        with stopped(watchdog.pid):
+            order(watchdog, 1, 0.05)
+            order(watchdog, 1, None)
         time.sleep(0.2)
         assert process.poll() is None
         assert watchdog.stdin is not None
@@ -193,12 +206,13 @@ async def until_there(client: WatchdogClient, *, but: int | None = None) -> int:
     return client.watchdog_pid
 
 
-async def test_a_leash_lets_go() -> None:
+async def test_a_leash_lets_go(close_later: CloseLater) -> None:
     """This test's own process is on it, and lives."""
-    client = await WatchdogClient.start()
-    client.hold(1, now_ns() + NS // 5)
-    client.hold(1, now_ns() + NS // 3)
-    client.release(1)
+    client = close_later(await WatchdogClient.start())
+    with stopped(await until_there(client)):
+        client.hold(1, now_ns() + NS // 5)
+        client.hold(1, now_ns() + NS // 3)
+        client.release(1)
     client.release(2)
     await asyncio.sleep(0.4)
     pid = client.watchdog_pid
@@ -212,12 +226,14 @@ async def test_a_leash_lets_go() -> None:
 async def test_a_watchdog_that_dies_is_replaced_and_told_everything(caplog: pytest.LogCaptureFixture) -> None:
     client = await WatchdogClient.start()
     client.hold(1, now_ns() + 60 * NS)
-    first = await until_there(client)
-    os.kill(first, signal.SIGKILL)
-    second = await until_there(client, but=first)
-    assert second != first
-    client.release(1)
-    await client.close()
+    try:
+        first = await until_there(client)
+        os.kill(first, signal.SIGKILL)
+        second = await until_there(client, but=first)
+        assert second != first
+    finally:
+        client.release(1)  # or the watchdog would kill the test runner a minute later
+        await client.close()
     assert "starting a new one" in caplog.text
 
 

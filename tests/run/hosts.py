@@ -95,6 +95,10 @@ class Hosts:
             below = list(descendants(process.pid)) if process.poll() is None else []
             process.kill()
             process.wait()
+            for pipe in (process.stdin, process.stdout, process.stderr):
+                if pipe is not None:
+                    with suppress(BrokenPipeError):
+                        pipe.close()
             until(lambda below=below: not any(map(is_alive, below)), "the tree is dead")
 
 

@@ -34,6 +34,7 @@ from incumbent.voter.client.operator import Operator
 from incumbent.voter.transport.access import AccessRule, AccessRules, ClientIdentity, parse_rules, read_secret
 from incumbent.voter.unused_rules import covered_by
 from incumbent.voter.voter import VoterConfig
+from tests.closing import CloseLater
 from tests.net.certificates import Authority
 from tests.voter.cluster import CLUSTER, Cluster
 
@@ -229,7 +230,7 @@ async def test_rules_without_tls_are_told_at_every_start(
 
 
 @pytest.mark.slow
-async def test_by_certificate_over_real_sockets(tmp_path: Path) -> None:
+async def test_by_certificate_over_real_sockets(tmp_path: Path, close_later: CloseLater) -> None:
     authority = Authority(tmp_path / "ca")
     one = Restricted(tmp_path, "a", "b", "c", tls=lambda node: authority.issue(voter_name(node, CLUSTER)))
     await one.start()
@@ -239,7 +240,7 @@ async def test_by_certificate_over_real_sockets(tmp_path: Path) -> None:
         def client(name: str) -> ClusterClient:
             return ClusterClient(one.addresses, CLUSTER, tls=Tls(authority.issue(name)))
 
-        stranger, app = client("app-2"), client("app-1")
+        stranger, app = close_later(client("app-2")), close_later(client("app-1"))
         await app.submit(ORDERS, timeout=TIMEOUT_S)
         await stranger.submit(FREE, timeout=TIMEOUT_S)
         with pytest.raises(NotAllowed):

@@ -36,6 +36,7 @@ from incumbent.voter.transport.frames import (
     Renew,
     Submit,
 )
+from tests.closing import CloseLater
 from tests.net.ports import free_addresses
 from tests.voter.cluster import Cluster, cluster
 
@@ -254,9 +255,9 @@ async def test_another_cluster_is_named() -> None:
             await client.submit(PUT, timeout=2)
 
 
-async def test_closing_ends_what_is_asked_as_unknown() -> None:
+async def test_closing_ends_what_is_asked_as_unknown(close_later: CloseLater) -> None:
     async with scripted(a=silence) as (addresses, voters):
-        client = ClusterClient(addresses, "app")
+        client = close_later(ClusterClient(addresses, "app"))
         asked = asyncio.create_task(client.submit(PUT, timeout=5))
         while not voters["a"].calls:
             await asyncio.sleep(0.001)

@@ -17,6 +17,7 @@ import incumbent
 from incumbent.engines.cluster import connect
 from incumbent.errors import Overloaded
 from incumbent.net.address import Address
+from tests.closing import CloseLater
 from tests.net.ports import free_addresses
 from tests.voter.processes import Processes, processes, until
 
@@ -104,7 +105,7 @@ async def lead_once(client: incumbent.Cluster) -> int:
         return term.token
 
 
-async def test_a_client_that_takes_all_it_can_get(tmp_path: Path) -> None:
+async def test_a_client_that_takes_all_it_can_get(tmp_path: Path, close_later: CloseLater) -> None:
     """Whoever leads goes on, and whoever waits is elected next. A newcomer hears why it has to wait."""
     with processes(tmp_path, "abc") as cluster:
         nodes = Node3(cluster, **{"sessions-max": "1000", "stored-bytes-max": str(16 << 20)})
@@ -115,7 +116,7 @@ async def test_a_client_that_takes_all_it_can_get(tmp_path: Path) -> None:
                 term = await leading.enter_async_context(first.election("jobs").campaign())
                 waiting = asyncio.create_task(lead_once(second))
                 stack.enter_context(crowd("greedy", *cluster.addresses.values()))
-                engine = await connect(nodes.url)
+                engine = close_later(await connect(nodes.url))
                 with pytest.raises(Overloaded, match="sessions_max"):
                     while True:
                         await engine.open_session(600.0, secrets.token_hex(16))

@@ -17,6 +17,7 @@ from incumbent.node.limits import Limits
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.client.operator import Operator
 from incumbent.voter.voter import VoterConfig
+from tests.closing import CloseLater
 from tests.net.certificates import Authority
 from tests.voter.cluster import CLUSTER, Cluster, until
 
@@ -68,7 +69,7 @@ async def test_they_agree_until_one_differs_and_that_one_stops(tmp_path: Path) -
 
 
 @pytest.mark.slow
-async def test_nobody_reports_for_another(tmp_path: Path) -> None:
+async def test_nobody_reports_for_another(tmp_path: Path, close_later: CloseLater) -> None:
     authority = Authority(tmp_path / "ca")
     one = Cluster(tmp_path, "a", tls=lambda node: authority.issue(voter_name(node, CLUSTER)))
     await one.start()
@@ -79,7 +80,7 @@ async def test_nobody_reports_for_another(tmp_path: Path) -> None:
             (voter_name("b", CLUSTER), False),
             (voter_name("a", CLUSTER), True),
         ):
-            client = ClusterClient(one.addresses, CLUSTER, tls=Tls(authority.issue(name)))
+            client = close_later(ClusterClient(one.addresses, CLUSTER, tls=Tls(authority.issue(name))))
             report = ReportDigest(NodeId(one.voters["a"].me), Index(5), b"x")
             if admitted:
                 await client.submit(report, timeout=TIMEOUT_S)

@@ -47,6 +47,7 @@ from incumbent.voter.transport.frames import (
     encode_frame,
 )
 from incumbent.voter.voter import Voter
+from tests.closing import CloseLater
 from tests.voter.cluster import CLUSTER, STEADY, Cluster, campaign_now, cluster, until
 
 TIMEOUT_S = 5.0
@@ -115,11 +116,11 @@ def url(*addresses: Address, query: str = "") -> str:
 
 @pytest.mark.slow
 @pytest.mark.timing
-async def test_one_address_of_three_is_enough(tmp_path: Path) -> None:
+async def test_one_address_of_three_is_enough(tmp_path: Path, close_later: CloseLater) -> None:
     """It tells where the others are; the reference that a guardian gets names them all."""
     async with cluster(tmp_path, "a", "b", "c") as three:
         await three.leader()
-        engine = await connect(url(("127.0.0.1", 1), three.addresses["b"]))
+        engine = close_later(await connect(url(("127.0.0.1", 1), three.addresses["b"])))
         session = await engine.open_session(5.0, "request")
         assert ClusterReference.from_bytes(session.ref).voters == three.addresses
         await engine.renew(session)
@@ -129,11 +130,11 @@ async def test_one_address_of_three_is_enough(tmp_path: Path) -> None:
         await engine.close()
 
 
-async def test_another_cluster_is_refused(tmp_path: Path) -> None:
+async def test_another_cluster_is_refused(tmp_path: Path, close_later: CloseLater) -> None:
     async with one_voter(tmp_path) as (_, address):
         with pytest.raises(IdentityMismatch):
             await connect(url(address, query="?cluster=another"))
-        engine = await connect(url(address, query=f"?cluster={CLUSTER}"))
+        engine = close_later(await connect(url(address, query=f"?cluster={CLUSTER}")))
         await engine.close()
 
 
@@ -144,12 +145,12 @@ async def test_nobody_there_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-async def test_a_read_at_any_node_is_linearizable(tmp_path: Path) -> None:
+async def test_a_read_at_any_node_is_linearizable(tmp_path: Path, close_later: CloseLater) -> None:
     """Whoever is asked first, the answer is the leader's."""
     async with cluster(tmp_path, "a", "b", "c", timing=STEADY) as three:
         await three.leader()
         for number, address in enumerate(three.addresses.values()):
-            client = ClusterClient({"first": address}, CLUSTER)
+            client = close_later(ClusterClient({"first": address}, CLUSTER))
             await client.submit(PutKey(b"k", b"%d" % number), timeout=TIMEOUT_S)
             found = await client.read(Range(b"k"), timeout=TIMEOUT_S)
             assert found.results[0].kvs[0].value == b"%d" % number
@@ -159,9 +160,9 @@ async def test_a_read_at_any_node_is_linearizable(tmp_path: Path) -> None:
 # --- watches over the wire -------------------------------------------------------------------------------------------
 
 
-async def test_a_watch_wakes_for_what_was_and_what_comes(tmp_path: Path) -> None:
+async def test_a_watch_wakes_for_what_was_and_what_comes(tmp_path: Path, close_later: CloseLater) -> None:
     async with one_voter(tmp_path) as (voter, address):
-        caller = await VoterConnection.dial("", address, LIMITS)
+        caller = close_later(await VoterConnection.dial("", address, LIMITS))
         done = await caller.ask(Submit(PutKey(b"k", b"1")))
         assert not isinstance(done, AnswerRefused)
         wakes = caller.watch(b"k", None, Revision(1))
@@ -193,10 +194,14 @@ async def test_a_watch_ends_with_its_voter_and_with_its_connection(tmp_path: Pat
             await waiting[1]
 
 
-async def test_a_watcher_that_lags_behind_the_history_reads_anew_and_goes_on(tmp_path: Path) -> None:
+async def test_a_watcher_that_lags_behind_the_history_reads_anew_and_goes_on(
+    tmp_path: Path, close_later: CloseLater
+) -> None:
     """P38, over the wire: what it would have to be told of is compacted, so its watch ends and says so."""
     async with cluster(tmp_path, "a", "b", "c", timing=STEADY, limits=Limits(history_changes=3)) as voters:
-        engine = await connect("cluster://" + ",".join(f"{h}:{p}" for h, p in voters.addresses.values()))
+        engine = close_later(
+            await connect("cluster://" + ",".join(f"{h}:{p}" for h, p in voters.addresses.values()))
+        )
         old = await engine.roster("g")
         for _ in range(5):
             await engine.write_cells("g", [CellWrite("c", b"v", None)], None)
@@ -329,10 +334,10 @@ async def test_clients_beyond_the_bound_are_told_and_a_place_comes_free(tmp_path
 
 
 @pytest.mark.slow
-async def test_ten_thousand_connections_disturb_nobody(tmp_path: Path) -> None:
+async def test_ten_thousand_connections_disturb_nobody(tmp_path: Path, close_later: CloseLater) -> None:
     """Most of them are closed; a client that works goes on, and afterwards there is room again."""
     async with one_voter(tmp_path, LIMITS) as (voter, address):
-        busy = ClusterClient({"a": address}, CLUSTER)
+        busy = close_later(ClusterClient({"a": address}, CLUSTER))
         await busy.submit(PutKey(b"k", b"v"), timeout=TIMEOUT_S)
         open_now: deque[socket.socket] = deque()
         for n in range(10_000):
@@ -358,11 +363,13 @@ async def test_ten_thousand_connections_disturb_nobody(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timing
-async def test_a_leader_that_is_gone_without_a_word_is_not_waited_for(tmp_path: Path) -> None:
+async def test_a_leader_that_is_gone_without_a_word_is_not_waited_for(
+    tmp_path: Path, close_later: CloseLater
+) -> None:
     """A second connection tells of the next leader; the command that was on its way has an unknown outcome, at once."""
     async with cluster(tmp_path, "a", "b", "c") as three:
         leader = await three.leader()
-        client = ClusterClient(three.addresses, CLUSTER)
+        client = close_later(ClusterClient(three.addresses, CLUSTER))
         await client.submit(PutKey(b"k", b"1"), timeout=TIMEOUT_S)
         await until(lambda: sum(client._open_caller(name) is not None for name in three.names) >= 2)
         voter = three.voters[leader]
@@ -382,12 +389,12 @@ async def test_a_leader_that_is_gone_without_a_word_is_not_waited_for(tmp_path: 
 @pytest.mark.slow
 @pytest.mark.parametrize("alive", [False, True])
 async def test_who_did_not_answer_a_probe_is_not_waited_for(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, alive: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater, *, alive: bool
 ) -> None:
     """As soon as another voter leads, a command to a silent leader ends as unknown. One that answers probes may still refuse it."""
     monkeypatch.setattr("incumbent.voter.client.client.SILENCE_GRACE_S", 0.3)
     async with one_voter(tmp_path) as (voter, address):
-        client = ClusterClient({"a": address}, CLUSTER)
+        client = close_later(ClusterClient({"a": address}, CLUSTER))
         await client.submit(PutKey(b"k", b"1"), timeout=TIMEOUT_S)
         if alive:
             monkeypatch.setattr(voter.driver, "call", lambda _request, _tell: None)
@@ -407,13 +414,13 @@ async def test_who_did_not_answer_a_probe_is_not_waited_for(
 @pytest.mark.slow
 @pytest.mark.parametrize("recently", [True, False])
 async def test_a_leader_that_announced_a_transfer_is_waited_for(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, recently: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater, *, recently: bool
 ) -> None:
     """Its disk may be slower than the successor's, so its response can come after the news of the next leader."""
     monkeypatch.setattr("incumbent.voter.client.client.ATTEMPT_TIMEOUT_S", 60.0)
     monkeypatch.setattr("incumbent.voter.client.client.TRANSFER_S", 60.0 if recently else 0.0)
     async with one_voter(tmp_path) as (voter, address):
-        client = ClusterClient({"a": address}, CLUSTER)
+        client = close_later(ClusterClient({"a": address}, CLUSTER))
         await client.submit(PutKey(b"k", b"1"), timeout=TIMEOUT_S)
         await voter.driver.transfer(voter.me)
         await client.read(Range(b"k"), timeout=TIMEOUT_S)  # its response comes after the announcement
@@ -433,11 +440,11 @@ async def test_a_leader_that_announced_a_transfer_is_waited_for(
 @pytest.mark.slow
 @pytest.mark.parametrize("started", [False, True])
 async def test_a_command_that_crosses_a_voters_goodbye(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, started: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater, *, started: bool
 ) -> None:
     """It can be sent to another voter, unless this one has a command without a response."""
     async with one_voter(tmp_path) as (voter, address):
-        caller = await VoterConnection.dial(CLUSTER, address, LIMITS)
+        caller = close_later(await VoterConnection.dial(CLUSTER, address, LIMITS))
         (connection,) = voter._network._connections
         monkeypatch.setattr(voter.driver, "call", lambda _request, _tell: None)
         answer = caller.ask(Submit(PutKey(b"k", b"v")))
@@ -449,7 +456,9 @@ async def test_a_command_that_crosses_a_voters_goodbye(
 
 
 @pytest.mark.slow
-async def test_whom_it_asks_first_need_not_lead(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_whom_it_asks_first_need_not_lead(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
+) -> None:
     """Being told who leads does not turn a refusal into an unknown outcome, however late the refusal is."""
     monkeypatch.setattr("incumbent.voter.client.client.SILENCE_GRACE_S", 0.0)
     monkeypatch.setattr("incumbent.voter.client.client.ATTEMPT_TIMEOUT_S", 0.0)
@@ -457,7 +466,7 @@ async def test_whom_it_asks_first_need_not_lead(tmp_path: Path, monkeypatch: pyt
         leader = await three.leader()
         follower = next(name for name in three.names if name != leader)
         for _ in range(20):
-            client = ClusterClient({follower: three.addresses[follower]}, CLUSTER)
+            client = close_later(ClusterClient({follower: three.addresses[follower]}, CLUSTER))
             await client.submit(PutKey(b"k", b"v"), timeout=30.0)
             await client.close()
 
@@ -477,12 +486,14 @@ async def test_a_leader_that_vanished_is_asked_last() -> None:
     assert client._choose("a") == "c"
 
 
-async def test_closing_right_after_an_answer_leaves_nothing_behind(tmp_path: Path) -> None:
+async def test_closing_right_after_an_answer_leaves_nothing_behind(
+    tmp_path: Path, close_later: CloseLater
+) -> None:
     """The second connection may just have been asked for."""
     async with cluster(tmp_path, "a", "b", "c", timing=STEADY) as three:
         await three.leader()
         for _ in range(5):
-            client = ClusterClient(three.addresses, CLUSTER)
+            client = close_later(ClusterClient(three.addresses, CLUSTER))
             await client.submit(PutKey(b"k", b"v"), timeout=TIMEOUT_S)
             await client.close()
             assert [task for task in asyncio.all_tasks() if "calls" in task.get_name()] == []

@@ -24,6 +24,7 @@ from incumbent.voter.transport.access import AccessRule
 from incumbent.voter.transport.connection import LIMITS
 from incumbent.voter.transport.frames import Submit
 from incumbent.voter.voter import VoterConfig
+from tests.closing import CloseLater
 from tests.voter.cluster import CLUSTER, Cluster
 
 SECRET = "a secret of enough characters"
@@ -128,7 +129,9 @@ async def test_a_client_of_the_first_release_is_admitted(tmp_path: Path) -> None
         await one.stop()
 
 
-async def test_a_secret_that_leaves_the_host_in_the_clear_is_told(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_secret_that_leaves_the_host_in_the_clear_is_told(
+    caplog: pytest.LogCaptureFixture, close_later: CloseLater
+) -> None:
     """For one release: then it stays here, unless the URL says that it may go."""
     beyond = [
         *OLD_VOTER[:10],
@@ -139,7 +142,7 @@ async def test_a_secret_that_leaves_the_host_in_the_clear_is_told(caplog: pytest
     for says, insecure, told in ((beyond, False, True), (beyond, True, False), (OLD_VOTER, False, False)):
         caplog.clear()
         async with listener(says) as (address, _):
-            engine = await open_remote([address], CLUSTER, None, (SECRET,), insecure=insecure)
+            engine = close_later(await open_remote([address], CLUSTER, None, (SECRET,), insecure=insecure))
             await engine.close()
         assert ("insecure=1" in caplog.text) is told
         assert SECRET not in caplog.text

@@ -26,6 +26,7 @@ from incumbent.voter.transport.connection import LIMITS, FrameConnection
 from incumbent.voter.transport.formation import client_hello, peer_hello
 from incumbent.voter.transport.frames import Frame, Refuse
 from incumbent.voter.voter import Voter
+from tests.closing import CloseLater
 from tests.net.certificates import Authority
 from tests.voter.cluster import CLUSTER, Cluster, cluster, until
 
@@ -60,10 +61,10 @@ async def refused(address: Address, files: TlsFiles | None) -> str:
 @pytest.mark.slow
 @pytest.mark.timing
 async def test_three_voters_and_a_client_speak_tls_and_elect_again(
-    tmp_path: Path, authority: Authority
+    tmp_path: Path, authority: Authority, close_later: CloseLater
 ) -> None:
     async with secured(tmp_path, authority, "a", "b", "c") as three:
-        client = ClusterClient(three.addresses, CLUSTER, tls=Tls(authority.issue("app-1")))
+        client = close_later(ClusterClient(three.addresses, CLUSTER, tls=Tls(authority.issue("app-1"))))
         await client.submit(PutKey(b"k", b"v"), timeout=TIMEOUT_S)
         leader = await three.leader()
         await three.kill(leader)
@@ -173,13 +174,13 @@ async def test_who_holds_a_clients_certificate_is_no_voter_whatever_it_says(auth
 
 @pytest.mark.slow
 async def test_a_renewed_certificate_is_used_without_restart_and_a_bad_one_is_not(
-    tmp_path: Path, authority: Authority, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, authority: Authority, caplog: pytest.LogCaptureFixture, close_later: CloseLater
 ) -> None:
     files = authority.issue(voter_name("a", CLUSTER))
     client = authority.issue("app-1")
     async with cluster(tmp_path, "a", tls=lambda _: files) as one:
         voter = one.voters["a"]
-        held = await VoterConnection.dial(CLUSTER, one.addresses["a"], LIMITS, tls=Tls(client))
+        held = close_later(await VoterConnection.dial(CLUSTER, one.addresses["a"], LIMITS, tls=Tls(client)))
         before = await _serial(one.addresses["a"], client)
         authority.issue(voter_name("a", CLUSTER), into=files)
         await until(lambda: _look_again(voter))
@@ -229,7 +230,7 @@ async def test_silent_handshakes_are_bounded_and_others_are_served(
 
 @pytest.mark.slow
 async def test_the_engine_and_its_guardians_reference_carry_the_files(
-    tmp_path: Path, authority: Authority
+    tmp_path: Path, authority: Authority, close_later: CloseLater
 ) -> None:
     from incumbent.engines.cluster.ender import make_ender
 
@@ -237,9 +238,9 @@ async def test_the_engine_and_its_guardians_reference_carry_the_files(
     async with secured(tmp_path, authority, "a") as one:
         host, port = one.addresses["a"]
         query = f"tls_certificate={mine.certificate}&tls_key={mine.key}&tls_ca={mine.ca}"
-        engine = await connect(f"cluster://{host}:{port}?{query}")
+        engine = close_later(await connect(f"cluster://{host}:{port}?{query}"))
         session = await engine.open_session(5.0, "r-1")
-        ender = make_ender()
+        ender = close_later(make_ender())
         assert await ender.end(session.ref)
         await ender.close()
         await engine.close()
