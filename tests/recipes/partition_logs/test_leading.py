@@ -82,7 +82,10 @@ async def test_a_replica_is_reported_for_the_epoch_in_which_it_caught_up(tmp_pat
     for epoch, is_reported in ((6, False), (7, True)):
         leading.lead(0, msgspec.structs.replace(state, epoch=epoch))
         leading.heard(stream, 0, LogAcknowledged(epoch, leading.led[0].end))
-        await asyncio.sleep(3 * SETS_LOOK_S)
+        if is_reported:
+            await asyncio.wait_for(coordinator.reported.wait(), 20)
+        else:
+            await asyncio.sleep(3 * SETS_LOOK_S)
         assert coordinator.reported.is_set() == is_reported
     reporting.cancel()
     journal.close()

@@ -29,6 +29,12 @@ pytestmark = pytest.mark.slow
 TTL_S = 1.0
 
 
+async def until(condition):
+    async with asyncio.timeout(20):
+        while not condition():
+            await asyncio.sleep(0.01)
+
+
 class OnStranger(Replicas):
     """Each replica has a client of its own to one engine service."""
 
@@ -418,7 +424,8 @@ async def test_a_replica_that_ends_leaves_the_set_to_the_one_that_has_caught_up(
         leader.follower_said(name, LogAcknowledged(2, 1))
     leader.follower_left("b", streams["b"])  # before the set was written with c
     tasks = [asyncio.create_task(work) for work in (state.run(), leader.keep_set())]
-    await asyncio.sleep(0.2)
+    await until(lambda: cells)
+    await asyncio.sleep(0.1)  # no second write follows
     assert [set(cell.in_sync) for cell in cells] == [{"a", "c"}]
     assert cells[-1].may_lead("c", ["c1"])
     for task in tasks:
@@ -442,10 +449,12 @@ async def test_a_follower_that_hangs_leaves_the_set_once(tmp_path):
     leader = active.ActiveReplica(state, "a", known, write, 0.1)
     tasks = [asyncio.create_task(work) for work in (state.run(), leader.keep_set())]
     leader.follower_joined(FrameStream(lambda *_: None), ReplicaJoins(1, "total", "b", "b1", 1, 2))
-    await asyncio.sleep(0.5)
+    await until(lambda: cells)
+    await asyncio.sleep(0.4)  # no second write follows
     assert [set(cell.in_sync) for cell in cells] == [{"a"}]
     leader.follower_said("b", LogAcknowledged(2, 1))
-    await asyncio.sleep(0.1)
+    await until(lambda: len(cells) > 1)
+    await asyncio.sleep(0.1)  # no third write follows
     assert [set(cell.in_sync) for cell in cells] == [{"a"}, {"a", "b"}]
     for task in tasks:
         task.cancel()
