@@ -17,6 +17,7 @@ from incumbent.engines.api import Roster
 from incumbent.engines.cluster import members
 from incumbent.voter.client.client import ClusterClient
 from tests.net.ports import free_addresses
+from tests.servers.process import ServerProcess
 
 ROOT = Path(__file__).parent.parent.parent
 NAMES = ("a", "b", "c")
@@ -26,7 +27,7 @@ PATIENCE_S = 20.0
 class Process:
     def __init__(self, name: str, url: str) -> None:
         self.name = name
-        self._process = subprocess.Popen(
+        self._process = ServerProcess(
             [sys.executable, "-m", "tests.engines.cluster_process", url],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -49,6 +50,10 @@ class Process:
         line = self._process.stdout.readline()
         assert line, f"process {self.name} is dead"
         return json.loads(line)
+
+    def wait_until_connected(self) -> None:
+        assert self.answer() == "connected"
+        self._process.check_listeners()
 
     def send_signal(self, number: signal.Signals) -> None:
         self._process.send_signal(number)
@@ -99,7 +104,7 @@ async def trio(path: Path) -> AsyncIterator[Trio]:
     three = Trio(path)
     try:
         for process in three.processes.values():
-            assert process.answer() == "connected"
+            process.wait_until_connected()
         yield three
     finally:
         try:

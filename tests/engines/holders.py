@@ -42,8 +42,9 @@ def killed(standing: Candidates, url: str, stand: Stand) -> None:
     standing.until_elected(1)
     standing.start("b", url)
     standing.until(lambda: stand(2), "the other does not stand")
+    terms = len(standing.elected())  # on a busy machine, `a` may have lost a term while `b` was starting
     standing.kill("a")
-    assert standing.until_elected(2).candidate == "b"
+    assert standing.until_elected(terms + 1).candidate == "b"
     standing.check()
 
 
@@ -85,14 +86,15 @@ def cut_off(standing: Candidates, url: str, stand: Stand) -> None:
     """Its packets vanish; it gives up before the other is elected, and takes part again when it is back."""
     with cable() as wire:
         standing.start("a", url.replace("127.0.0.1", wire.outside), within=wire.command)
-        first = standing.until_elected(1)
+        standing.until_elected(1)
         standing.start("b", url)
         standing.until(lambda: stand(2), "the other does not stand")
+        held = standing.elected()
         wire.pull()
-        ended = standing.until_ended(first.token)
-        assert ended.time_ns <= standing.until_elected(2).time_ns
+        ended = standing.until_ended(held[-1].token)
+        assert ended.time_ns <= standing.until_elected(len(held) + 1).time_ns
         wire.plug_in()
         standing.until(lambda: stand(2), "it does not come back")
         standing.kill("b")
-        assert standing.until_elected(3).candidate == "a"
+        assert standing.until_elected(len(held) + 2).candidate == "a"
         standing.check()

@@ -58,12 +58,12 @@ def test_the_release_delay_is_waited(site: Path, tmp_path: Path) -> None:
     with guarded(site) as process:
         process.start()
         process.watch(now)
-        process.watch(later, 0.7)
+        process.watch(later, 3.0)
         wait_until(lambda: now.prepared and later.prepared, "prepared")
         killed_s = process.kill()
         wait_until(lambda: later.ended, "ended")
-        assert later.ended_at_s - killed_s >= 0.7
-        assert now.ended_at_s - killed_s < 0.7
+        assert later.ended_at_s - killed_s >= 3.0
+        assert now.ended_at_s - killed_s < 3.0
 
 
 def test_a_stopped_process_is_not_dead(site: Path, tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from typing import Any
 
 from incumbent.net.address import Address
 from tests.net.ports import free_addresses
+from tests.servers.process import ServerProcess
 
 COMMAND = (sys.executable, "-m", "incumbent")
 START_TIMEOUT_S = 20.0
@@ -27,7 +28,7 @@ class Processes:
     def __init__(self, path: Path, names: str) -> None:
         self.path = path
         self.addresses: dict[str, Address] = free_addresses(*names)
-        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self.running: dict[str, ServerProcess] = {}
 
     def start(self, *names: str, command: Sequence[str] = COMMAND, **options: str) -> None:
         """`command`: another release's."""
@@ -36,7 +37,7 @@ class Processes:
             said = {"node": name, "data-dir": str(self.path / name), "listen": f"{host}:{port}", **options}
             flags = [part for key, value in said.items() for part in (f"--{key}", value)]
             with (self.path / f"{name}.log").open("ab") as log:
-                self.running[name] = subprocess.Popen(
+                self.running[name] = ServerProcess(
                     [*command, "serve", *flags], stderr=log, env=_environment(), start_new_session=True
                 )
 
@@ -94,6 +95,8 @@ class Processes:
         self.start(*names)
         wanted = [part for name in witnesses for part in ("--witness", name)]
         until(lambda: self.try_to("init", *self.named(*names), *wanted, of=None).returncode == 0)
+        for name in names:
+            self.running[name].check_listeners()
 
     def leader(self, of: str = "a") -> str:
         """Once one serves and says so itself."""
