@@ -18,7 +18,7 @@ from incumbent.node.limits import Limits
 from incumbent.voter.transport.access import AccessRule
 from tests.releases import workloads
 from tests.releases.processes import free_address, voter, worker
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import released_env
 from tests.voter.cluster import CLUSTER, Cluster
 
 pytestmark = pytest.mark.slow
@@ -122,7 +122,7 @@ async def test_a_burst_beyond_the_voters_limit_completes(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.timeout(240)
-@pytest.mark.parametrize("version", releases())
+@pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])  # their voters can't list elections
 async def test_voters_and_clients_of_earlier_releases(version, tmp_path):
     old, address = released_env(version), free_address()
     host, port = address.split(":")
