@@ -7,7 +7,7 @@ import signal
 
 from hypothesis import HealthCheck, settings
 
-pytest_plugins = ["tests.skips"]
+pytest_plugins = ["tests.closing", "tests.leaks", "tests.skips", "tests.tiers.membership"]
 
 # No deadline per example: a busy machine is no fault of the code. A failure prints the line that replays it.
 settings.register_profile(

@@ -1,19 +1,21 @@
 """The pytest plugin that decides when a test may be skipped.
 
-A test that raises NotAvailable is skipped. With INCUMBENT_TEST_STRICT=1, which `.ci/run` sets, a skip is a
-failure unless the test does not apply, or this machine really lacks what the reason names.
+A test is skipped if it raises NotAvailable or FetchFailed, or is marked `linux` and runs elsewhere. With
+INCUMBENT_TEST_STRICT=1, which `.ci/run` sets, a skip is a failure unless the test does not apply, or this machine
+really lacks what the reason names.
 """
 
 import os
 import re
 import shutil
 import subprocess
+import sys
 from functools import cache
 from pathlib import Path
 
 import pytest
 
-from tests.servers.packages import ROOT, NotAvailable, has_debian_packages
+from tests.servers.packages import ROOT, FetchFailed, NotAvailable, has_debian_packages, is_strict
 
 IPV6_ADDRESSES = Path("/proc/net/if_inet6")
 NOT_APPLICABLE = (
@@ -36,6 +38,8 @@ def accepted_reasons():
     present = {
         "root|pid namespace|can be mounted": os.geteuid() == 0,
         "`ip`|iproute2": shutil.which("ip"),
+        "needs Linux": sys.platform == "linux",
+        "C compiler": shutil.which("cc") or shutil.which("gcc"),
         "systemd": shutil.which("systemd-analyze"),
         "the system's Python": Path("/usr/bin/python3").exists(),
         "no IPv6": IPV6_ADDRESSES.exists() and " lo" in IPV6_ADDRESSES.read_text(),
@@ -46,7 +50,7 @@ def accepted_reasons():
 
 
 def reject_needless_skip(report):
-    if report.skipped and os.environ.get("INCUMBENT_TEST_STRICT") and not hasattr(report, "wasxfail"):
+    if report.skipped and is_strict() and not hasattr(report, "wasxfail"):
         reason = report.longrepr[2]
         if not accepted_reasons().search(reason):
             report.outcome = "failed"
@@ -54,10 +58,16 @@ def reject_needless_skip(report):
     return report
 
 
+def pytest_itemcollected(item):
+    if item.get_closest_marker("linux") and sys.platform != "linux":
+        item.add_marker(pytest.mark.skip(reason="needs Linux"))
+
+
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item, call):
     report = yield
-    if call.excinfo is not None and call.excinfo.errisinstance(NotAvailable):
+    missing = NotAvailable if is_strict() else (NotAvailable, FetchFailed)
+    if call.excinfo is not None and call.excinfo.errisinstance(missing):
         report.outcome = "skipped"
         report.longrepr = (str(item.path), item.location[1] + 1, f"Skipped: {call.excinfo.value}")
     return reject_needless_skip(report)

@@ -16,7 +16,9 @@ from tests.servers.packages import ROOT
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 
 
-@pytest.mark.parametrize(("target", "steps"), [("test", 3), ("test-long", 2)])
+@pytest.mark.parametrize(
+    ("target", "steps"), [("test", 1), ("test-slow", 1), ("test-timing", 1), ("test-long", 2)]
+)
 def test_step_that_fails_only_once_fails_the_target(target, steps, tmp_path):
     calls = tmp_path / "calls"
     for name in ("python", "ruff", "mypy", "pytest"):
@@ -26,13 +28,27 @@ def test_step_that_fails_only_once_fails_the_target(target, steps, tmp_path):
 
     def passes(failing):
         calls.write_text("")
-        command = ["make", "--old-file=setup", target, f"BIN={tmp_path}"]
+        command = ["make", "--old-file=setup", "--old-file=.venv/.test", target, f"BIN={tmp_path}"]
         environment = {"PATH": os.environ["PATH"], "FAILING": str(failing)}
         return not subprocess.run(
             command, cwd=ROOT, env=environment, capture_output=True, check=False
         ).returncode
 
     assert [passes(failing) for failing in range(1, steps + 2)] == [False] * steps + [True]
+
+
+def outcomes_of(source, directory, *options, strict=""):
+    """pytest's letter for each test in `source`."""
+    (directory / "test_it.py").write_text(source)
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", *options],
+        cwd=directory,
+        env={**os.environ, "PYTHONPATH": str(ROOT), "INCUMBENT_TEST_STRICT": strict},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    return done.stdout.split()[0]
 
 
 SKIPS = """
@@ -48,19 +64,50 @@ def test_download(): raise FetchFailed("no such package")
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("strict", "outcomes"), [("", "sssF"), ("1", "FsFF" if os.geteuid() == 0 else "FssF")]
+    ("strict", "outcomes"), [("", "ssss"), ("1", "FsFF" if os.geteuid() == 0 else "FssF")]
 )
 def test_ci_rejects_skips_of_tests_that_could_run(strict, outcomes, tmp_path):
-    (tmp_path / "test_it.py").write_text(SKIPS)
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-p", "tests.skips"],
-        cwd=tmp_path,
-        env={**os.environ, "PYTHONPATH": str(ROOT), "INCUMBENT_TEST_STRICT": strict},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.stdout.split()[0] == outcomes
+    assert outcomes_of(SKIPS, tmp_path, "-p", "tests.skips", strict=strict) == outcomes
+
+
+LEAK = """
+import gc, socket
+
+def test_fails():
+    leaked = [socket.socket()]
+    leaked.append(leaked)
+    assert False
+
+def test_innocent(): gc.collect()
+def test_leaks(): socket.socket()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("plugin", "outcomes"), [("tests.leaks", "F.F"), ("no:tests.leaks", "FFF")])
+def test_what_a_failed_test_leaks_does_not_fail_the_next(plugin, outcomes, tmp_path):
+    assert outcomes_of(LEAK, tmp_path, "-W", "error", "-p", "no:asyncio", "-p", plugin) == outcomes
+
+
+def test_a_failed_download_is_reported_and_not_repeated_by_each_test(monkeypatch, tmp_path, capsys):
+    attempts = []
+
+    def download(directory):
+        attempts.append(directory)
+        raise packages.FetchFailed("no route to host")
+
+    monkeypatch.setattr(packages, "CACHE", tmp_path)
+    monkeypatch.setattr(os, "sync", lambda: None)
+    monkeypatch.setenv("INCUMBENT_TEST_STRICT", "")
+    needed = {"server": lambda: packages._once("server", download)}
+    assert packages.fetch_all(needed).keys() == {"server"}
+    assert "no route to host" in capsys.readouterr().out
+    monkeypatch.setenv("INCUMBENT_TEST_STRICT", "1")
+    with pytest.raises(SystemExit, match="no route to host"):
+        packages.fetch_all(needed)
+    assert len(attempts) == 1
+    monkeypatch.delenv("PYTEST_CURRENT_TEST")  # as in `make servers`
+    assert packages._once("server", attempts.append).is_dir()
 
 
 def test_ci_rejects_a_download_during_a_test(monkeypatch, tmp_path):
@@ -71,7 +118,7 @@ def test_ci_rejects_a_download_during_a_test(monkeypatch, tmp_path):
 
 
 def test_oldest_allowed_release_of_each_library_is_tested():
-    groups = [*PROJECT["project"]["optional-dependencies"].values(), PROJECT["dependency-groups"]["dev"]]
+    groups = [*PROJECT["project"]["optional-dependencies"].values(), PROJECT["dependency-groups"]["test"]]
     required = {each.name: each.specifier for group in groups for each in map(Requirement, group)}
     for name, (oldest, newest) in LIBRARIES.items():
         allowed = required[Requirement(name).name]

@@ -13,21 +13,31 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  linux:
+  # What a contributor runs: no root, and not Debian.
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.14"]
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 15
     steps:
       - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0 # the compatibility tests run earlier releases
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
-      - uses: actions/cache@v4
-        with:
-          path: .cache/servers
-          key: servers-${{ hashFiles('tests/servers/**', 'requirements-dev.lock') }}
+          python-version: ${{ matrix.python }}
       - run: make test
+
+  ci:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test, test-slow, test-timing, test-kubernetes, docs]
+    uses: ./.github/workflows/debian.yml
+    with:
+      name: ${{ matrix.target }}
+      command: .ci/run ${{ matrix.target }}
+      minutes: 30
 
   laptops:
     strategy:

@@ -130,6 +130,7 @@ async def test_a_killed_process_gets_no_second_signal(tmp_path: Path, monkeypatc
     assert (sent, child.process.returncode) == ([], -signal.SIGKILL)
 
 
+@pytest.mark.linux
 def test_kin_are_killed_after_their_parent() -> None:
     script = "import subprocess, sys; p = subprocess.Popen(['sleep', '60']); print(p.pid, flush=True); sys.stdin.read()"
     with subprocess.Popen(

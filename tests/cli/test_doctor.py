@@ -100,6 +100,7 @@ async def test_an_engine_that_is_measured_is_left_clean_and_closed(write) -> Non
     assert stranger._closed
 
 
+@pytest.mark.linux
 async def test_a_fault_that_is_known_is_not_measured() -> None:
     async def opened() -> StrangerEngine:
         raise AssertionError("opened")
@@ -126,6 +127,7 @@ async def test_an_engine_that_grants_nothing_useful_is_refused() -> None:
 # --- the command --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.linux
 def test_a_local_directory_is_fit(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["doctor", f"local://{tmp_path}/e", "--json"]) == 0
     report = json.loads(capsys.readouterr().out)

@@ -12,7 +12,6 @@ from pathlib import Path
 from urllib.parse import urlencode
 
 import pytest
-from playwright.sync_api import expect
 
 from incumbent.cli import main
 from tests.benches.scripts import printed
@@ -32,7 +31,14 @@ HIDE_IF_LIVE = """() => {
   Object.defineProperty(document, "hidden", { value: true, configurable: true });
   return document.dispatchEvent(new Event("visibilitychange"));
 }"""
-expect.set_options(timeout=WAIT_S * 1000)
+
+
+def expect(subject):
+    """Playwright is imported late, because `make test` collects this file without installing it."""
+    from playwright import sync_api
+
+    sync_api.expect.set_options(timeout=WAIT_S * 1000)
+    return sync_api.expect(subject)
 
 
 @pytest.fixture(scope="module")

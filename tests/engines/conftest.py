@@ -8,11 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.closing import close_later
 from tests.engines.candidates import Candidates, candidates
 from tests.engines.leading import opened
-
-__all__ = ["close_later"]
 
 
 @pytest.fixture

@@ -165,6 +165,7 @@ MOUNTS = """\
 """
 
 
+@pytest.mark.linux
 def test_network_file_systems_are_refused(tmp_path: Path) -> None:
     """P50: Local: forks release nothing, reused pids and network file systems are detected, a reboot ends all sessions."""
     mountinfo = tmp_path / "mountinfo"
@@ -180,6 +181,7 @@ def test_network_file_systems_are_refused(tmp_path: Path) -> None:
     assert not (tmp_path / "engine").exists()
 
 
+@pytest.mark.linux
 async def test_without_a_boot_id_it_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P50: times of another boot would pass for times of this one."""
 

@@ -73,6 +73,7 @@ async def test_a_burst_completes_and_a_renewal_overtakes_it(engine, monkeypatch)
     assert (len(done), done.index("renew")) == (2001, QUEUED_MAX)
 
 
+@pytest.mark.linux
 async def test_many_watches_share_one_query_and_one_descriptor(engine, monkeypatch):
     session, count = await engine.open_session(600, "s"), FEW_WATCHES + 2
     for number in range(count):

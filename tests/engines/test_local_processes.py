@@ -151,6 +151,7 @@ async def test_processes_that_race_never_lead_together(directory: Path) -> None:
     assert led == sorted(led)
 
 
+@pytest.mark.linux
 async def test_a_pid_alone_proves_nothing(engine: LocalEngine) -> None:
     """P50: a reused pid is another process; a pid of another namespace is nobody we can ask about."""
     me = HolderProcess.this_process()
@@ -347,6 +348,7 @@ async def test_dead_mailboxes_are_swept(
     assert set(wake.iterdir()) == {mine}
 
 
+@pytest.mark.linux
 async def test_what_a_dead_maker_left_is_swept(directory: Path) -> None:
     me = HolderProcess.this_process()
     namespace = "".join(c for c in me.namespace if c.isdigit())

@@ -41,6 +41,7 @@ def test_more_groups_than_fit_are_not_named(boxes: tuple[WakeupSender, WakeupSoc
 
 
 @pytest.mark.parametrize("forged", [b"", b"\1", b"1234567", b"123456789"])
+@pytest.mark.linux
 def test_what_nobody_of_us_sent_says_nothing(
     boxes: tuple[WakeupSender, WakeupSocket], tmp_path: Path, forged: bytes
 ) -> None:

@@ -156,6 +156,7 @@ def another_process(database: Path, *statements: str) -> Iterator[tuple[int, str
         yield process.pid, process.stdout.readline().strip()
 
 
+@pytest.mark.linux
 def test_a_reader_of_another_process_is_named(database: Path) -> None:
     fence = Fence(connect(database, timeout=0.05), "scheduler")
     with another_process(database, "begin", "select * from runs") as (pid, said):
@@ -165,6 +166,7 @@ def test_a_reader_of_another_process_is_named(database: Path) -> None:
     write(fence, 1, "free again")
 
 
+@pytest.mark.linux
 def test_a_reader_is_not_taken_for_the_writer(database: Path) -> None:
     connect(database)
     with (

@@ -284,7 +284,8 @@ HELD = """
 
     async def main():
         client = await WatchdogClient.start()
-        client.hold(1, time.clock_gettime_ns(time.CLOCK_BOOTTIME) + 300_000_000)
+        seconds = 1.5 if sys.argv[1] == "ended after closing" else 0.3  # it must have time to release
+        client.hold(1, time.clock_gettime_ns(time.CLOCK_BOOTTIME) + round(seconds * 1e9))
         if sys.argv[1] == "forked":
             child = os.fork()
             if child == 0:
@@ -295,7 +296,7 @@ HELD = """
             await client.close()
         if sys.argv[1] == "ended after closing":
             client.release(1)
-            time.sleep(0.6)
+            time.sleep(seconds + 0.3)
             return
         time.sleep(5)
 

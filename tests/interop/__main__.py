@@ -25,18 +25,8 @@ from tests.interop.versions import EVERY, Server
 from tests.servers.packages import NotAvailable, fetch_all
 
 ROOT: Final = Path(__file__).parents[2]
-REPORTS: Final = [
-    ROOT / ".cache" / "reports" / f"{step}.xml" for step in ("fast", "slow", "timing", "long", "long-timing")
-]
 AT_ONCE: Final = 3
 """Most tests wait for time."""
-
-
-def told_by_make_test() -> Sequence[Case]:
-    """The results of `make test` and `make test-long`, unless the code has changed since."""
-    changed = max(path.stat().st_mtime for place in ("src", "tests") for path in (ROOT / place).rglob("*.py"))
-    fresh = all(report.exists() and report.stat().st_mtime > changed for report in REPORTS)
-    return list(cases(REPORTS)) if fresh else []
 
 
 def run(server: Server, words: Sequence[str], report: Path) -> Sequence[Case]:
@@ -66,13 +56,10 @@ def run(server: Server, words: Sequence[str], report: Path) -> Sequence[Case]:
     return found
 
 
-def step(server: Server, marker: str, before: Sequence[Case], directory: Path) -> Sequence[Case]:
-    """Run the server's tests that match `marker`, except for those whose results are in `before`."""
+def step(server: Server, marker: str, directory: Path) -> Sequence[Case]:
+    """Run the server's tests that match `marker`."""
     began = time.monotonic()
-    known = set() if server.chosen else {name for case in before for name in (case.file, case.id)}
-    tests = [test for test in (*server.tests, server.beside) if test and test not in known]
-    if not tests:
-        return []
+    tests = [test for test in (*server.tests, server.beside) if test]
     name = re.sub(r"\W", "-", f"{server.engine} {server.name} {marker}")
     words = ["-k", " or ".join(server.only)] if server.only else []
     found = run(server, ["-m", marker, *words, *tests], directory / f"{name}.xml")
@@ -136,12 +123,12 @@ def main() -> int:
     results: dict[Server, Result | NotAvailable] = {
         each: missing[each.name] for each in chosen if each.name in missing
     }
-    available, before = [each for each in chosen if each not in results], told_by_make_test()
+    available = [each for each in chosen if each not in results]
     with ThreadPoolExecutor(AT_ONCE) as threads:
-        parallel = list(threads.map(lambda each: step(each, "not timing", before, directory), available))
+        parallel = list(threads.map(lambda each: step(each, "not timing", directory), available))
     for server, found in zip(available, parallel, strict=True):
-        serial = step(server, "timing", before, directory)
-        results[server] = result = Result.of(server, [*([] if server.chosen else before), *found, *serial])
+        serial = step(server, "timing", directory)
+        results[server] = result = Result.of(server, [*found, *serial])
         if options.write and result.passed and not result.failed:
             page.write({server: result})
     return tell(results, directory)

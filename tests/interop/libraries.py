@@ -68,6 +68,7 @@ class Environment:
     pins: tuple[str, ...]
     steps: tuple[tuple[str, ...], ...] = STEPS
     package: str = "python"
+    core_only: bool = False
 
     def build(self):
         """Create the environment unless it is cached, and return its `bin` folder."""
@@ -77,7 +78,7 @@ class Environment:
             python = conda(self.package, self.python) / "python"
             _run([*uv, "venv", "--relocatable", "--python", str(python), str(directory)], ROOT)
             install = [*uv, "pip", "install", "--python", str(directory)]
-            libraries = ("-r", str(LOCK)) if self.pins else ("--constraint", str(LOCK), *CORE_LIBRARIES)
+            libraries = ("--constraint", str(LOCK), *CORE_LIBRARIES) if self.core_only else ("-r", str(LOCK))
             _run([*install, *libraries], ROOT)
             _run([*install, "--no-deps", "--no-build-isolation", "-e", str(ROOT)], ROOT)
             if not self.pins:
@@ -95,8 +96,9 @@ ENVIRONMENTS = {
     name: Environment(PYTHON[at], tuple(f"{library}=={both[at]}" for library, both in LIBRARIES.items()))
     for at, name in enumerate(("oldest", "newest"))
 } | {
-    "3.14": Environment("3.14", (), (CORE,)),
-    "free-threaded": Environment("3.14", (), (CORE,), "python-freethreading"),
+    "3.14": Environment("3.14", (), (("--tier=test", "-n", "4", "--dist", "loadfile"),)),
+    "3.14-core": Environment("3.14", (), (CORE,), core_only=True),
+    "free-threaded": Environment("3.14", (), (CORE,), "python-freethreading", core_only=True),
 }
 
 

@@ -1,4 +1,4 @@
-"""The servers that the engines are held to. `make test` runs the usual one of each; `make interop` the others, too."""
+"""The servers that the engines are tested on. `.ci/run` uses the default one of each, and `make interop` all of them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Server:
     beside: str = ""
     """The file with the candidates of others that stand in the same elections."""
     chosen: Mapping[str, str] = field(default_factory=dict)
-    """What `INCUMBENT_TEST_…` says; nothing for the usual one, which `make test` runs."""
+    """The `INCUMBENT_TEST_…` variables that select it. The default server needs none."""
     only: Sequence[str] = ()
     """Tests with one of these words in their name; all when there is none."""
     fetch: Callable[[], object] = lambda: None
@@ -106,5 +106,6 @@ EVERY: Final = (
     Server("kubernetes", "the fake of `incumbent.testing`", _tests("kubernetes")),
     _kubernetes("an API server", 1),
     _kubernetes("two API servers", 2),
+    _suite(_kubernetes("kube-apiserver", 1, "1.34.3"), "leadership", "processes"),
     _suite(_kubernetes("kube-apiserver", 1, "1.29.4")),
 )  # fmt: skip

@@ -20,6 +20,7 @@ async def anything(*_: object, **__: object) -> bool:
     return True
 
 
+@pytest.mark.linux
 async def test_a_file_to_resume_by(tmp_path: Path) -> None:
     (block,) = FAILOVER["Restart without waiting"]
     names: dict[str, Any] = {"incumbent": incumbent, "url": f"local://{tmp_path}/e"}

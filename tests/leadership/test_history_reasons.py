@@ -121,6 +121,7 @@ async def test_kubernetes_tells_only_the_next_candidate_when_the_leader_expires(
         assert (await engine.claim(third)).expired_after is None
 
 
+@pytest.mark.linux
 def test_only_a_process_of_this_host_can_be_judged():
     scope, pid, ticks = process_identity().split(":")
     assert state_of(f"{scope}:{pid}:{ticks}") is ProcessState.UNKNOWN

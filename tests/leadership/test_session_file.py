@@ -31,6 +31,8 @@ from tests.engines.stranger import REF_PREFIX
 from tests.fencing.forking import in_a_child
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
 
+pytestmark = pytest.mark.linux
+
 AT_ONCE_S = 0.2
 LONG_S = 60.0
 

@@ -93,14 +93,18 @@ def table(verdicts: Sequence[Verdict]) -> str:
 def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.mutants", description=__doc__)
     parser.add_argument(
-        "--only", metavar="WORDS", default="", help="mutants whose name or file holds these words"
+        "--only",
+        metavar="WORDS",
+        action="append",
+        help="mutants with these words in their name or file; repeatable",
     )
     parser.add_argument("--jobs", type=int, default=2, help="how many at a time")
     parser.add_argument("--json", action="store_true", help="print the verdicts as JSON instead of a table")
     options = parser.parse_args(arguments)
-    mutants = [mutant for mutant in MUTANTS if options.only in mutant.name or options.only in mutant.file]
+    wanted = options.only or [""]
+    mutants = [each for each in MUTANTS if any(word in each.name or word in each.file for word in wanted)]
     if not mutants:
-        parser.error(f"no mutant has {options.only!r} in its name or file")
+        parser.error(f"no mutant has {' or '.join(map(repr, wanted))} in its name or file")
     verdicts = judge(mutants, jobs=max(options.jobs, 1), quiet=options.json)
     sys.stdout.write(
         json.dumps([asdict(v) for v in verdicts], indent=1) + "\n" if options.json else table(verdicts)

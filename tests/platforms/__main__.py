@@ -23,6 +23,12 @@ PYTEST = ("-m", "pytest", "-q", "-p", "no:cacheprovider", "--confcutdir=tests/pl
 FILES = ("tests/platforms/test_interface.py", "tests/platforms/outside_linux.py")
 TTL_S = 60
 PARTS = ("workflow", "types", "macos", "windows")
+IMPORTS_ASYNCIO = (
+    "tests/cli/test_cli.py::test_a_command_imports_nothing_that_it_does_not_use",
+    "tests/engines/test_registry.py::test_importing_the_registry_imports_no_engine",
+    "tests/test_api.py::test_importing_brings_neither_a_codec_nor_an_engine_nor_asyncio",
+)
+"""These check that asyncio is not imported, but the imitation of macOS has to import it."""
 
 
 def start_servers(stack):
@@ -70,6 +76,16 @@ def main():
             environment = {**os.environ, **variables, "PYTHONPATH": str(ROOT / "tests/platforms/like_macos")}
             if subprocess.call([sys.executable, *PYTEST, *FILES, *words], cwd=ROOT, env=environment):
                 failed.append("macOS")
+            tier = [
+                "--tier=test",
+                "-n4",
+                "--dist=loadfile",
+                *(f"--deselect={each}" for each in IMPORTS_ASYNCIO),
+            ]
+            if not words and subprocess.call(
+                [sys.executable, "-m", "pytest", "-q", *tier], cwd=ROOT, env=environment
+            ):
+                failed.append("the tests of `make test` on macOS")
         if has_wine:
             print("Python for Windows, under Wine", flush=True)
             if wine.run_python(*PYTEST, *FILES, *words, variables=variables):

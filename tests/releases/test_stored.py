@@ -46,6 +46,7 @@ def contents_of(stored: Path, part: str) -> dict[str, Any]:
     return contents[part]
 
 
+@pytest.mark.linux
 async def test_a_local_directory_and_a_resume_file(stored: Path) -> None:
     """The resume file is another machine's here, so it ends no session; it is read all the same."""
     await expect(f"local://{stored}/local", contents_of(stored, "local"), resume=stored / "resume")

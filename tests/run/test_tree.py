@@ -12,6 +12,7 @@ import pytest
 from incumbent.run import tree
 
 
+@pytest.mark.linux
 def test_a_thread_that_ends_is_no_reason_to_search_all_processes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reading all of /proc delayed the next leader by a tenth of a second."""
     searched: list[int] = []
@@ -23,6 +24,7 @@ def test_a_thread_that_ends_is_no_reason_to_search_all_processes(monkeypatch: py
     assert not searched
 
 
+@pytest.mark.linux
 def test_a_process_that_ends_does_not_break_the_search(monkeypatch: pytest.MonkeyPatch) -> None:
     """The kernel answers ESRCH for the files of a process that is ending."""
 

@@ -103,6 +103,7 @@ async def test_without_tls_the_password_can_be_read_on_the_way(engine: str, tmp_
     assert SECRET.encode() in await heard(engine, tmp_path, None, None)
 
 
+@pytest.mark.linux
 async def test_elections_of_one_machine_use_no_network(tmp_path: Path) -> None:
     def ports() -> set[str]:
         """Sockets of this process that a network could reach."""

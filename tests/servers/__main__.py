@@ -1,5 +1,6 @@
-"""``make servers``: fetch and build everything that the tests start, so that no test waits for it."""
+"""``python -m tests.servers TIER``: fetch and build what the tests of a tier start, so that no test waits for it."""
 
+import sys
 from functools import partial
 
 from bench.rivals import etcd as etcd_baseline
@@ -20,26 +21,32 @@ from tests.servers import (
 from tests.servers.packages import debian, fetch_all, tool
 from tests.surroundings import programs
 
-NEEDED = {
+TEST = {
     f"Redis {redis.VERSION}": redis.program,
     f"PostgreSQL {postgres.VERSION}": partial(postgres._programs, postgres.VERSION),
-    "HAProxy": partial(debian, *haproxy.PACKAGES),
+    f"etcd {etcd.VERSION}": partial(etcd.program, "etcd"),
+}
+CI = TEST | {
+    f"etcd {etcd.VERSION_DEBIAN}": partial(etcd.program, "etcd", etcd.VERSION_DEBIAN),
     "strace": partial(debian, *stalls.PACKAGES),
     "PgBouncer": partial(debian, *pgbouncer.PACKAGES),
     f"ZooKeeper {zookeeper.VERSION}": partial(zookeeper._jars, zookeeper.VERSION),
     **{name: partial(tool, name) for name in ("java", "zsh", "fish")},
     **{f"Python {version}": partial(programs.other_python, version) for version in programs.OTHERS},
     "gevent, uvloop and others": partial(programs.installed, programs.PACKAGES),
-    "uWSGI": programs.uwsgi,
-    "actionlint": workflow.actionlint,
     "Chromium": browser.chromium,
     "axe-core": browser.axe,
+}
+ALL = CI | {
+    "HAProxy": partial(debian, *haproxy.PACKAGES),
+    "uWSGI": programs.uwsgi,
+    "actionlint": workflow.actionlint,
     "Prometheus": prometheus.program,
     "grpcio": etcd_baseline._grpc,
     "h2load": partial(debian, *etcd_baseline.H2LOAD_PACKAGES),
-    **{f"etcd {version}": partial(etcd.program, "etcd", version) for version in etcd.VERSIONS},
     f"Kubernetes API server {apiservers.VERSION}": apiservers.program,
 }
 
 if __name__ == "__main__":
-    fetch_all(NEEDED)
+    (tier,) = sys.argv[1:] or ["all"]
+    fetch_all({"test": TEST, "ci": CI, "all": ALL}[tier])

@@ -1,7 +1,7 @@
 """Fetches and builds the programs that tests need, in ``.cache/servers``.
 
 They come from Debian, conda-forge, PyPI, Maven or their Go source. Nothing is installed on the machine, and
-root is not needed. `make servers` fills the cache before the tests start.
+root is not needed. Each test target fills the cache before its tests start.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
@@ -46,7 +47,12 @@ class NotAvailable(Exception):
 
 
 class FetchFailed(Exception):
-    """A download or a build failed. This is never a reason to skip a test."""
+    """A download or a build failed. The test is skipped, or fails in strict mode."""
+
+
+def is_strict() -> bool:
+    """Whether every test that this machine can run has to run, as in `.ci/run`."""
+    return bool(os.environ.get("INCUMBENT_TEST_STRICT"))
 
 
 def chosen(server: str, usual: str) -> str:
@@ -55,7 +61,7 @@ def chosen(server: str, usual: str) -> str:
 
 
 def fetch_all(needed: Mapping[str, Callable[[], object]]) -> dict[str, NotAvailable]:
-    """Call each function and show the progress. Returns what this machine cannot have; exits on a failure."""
+    """Call each function and show the progress. Returns what is missing; exits on a failure in strict mode."""
     missing = {}
     with ThreadPoolExecutor(1) as thread:
         for number, (name, fetch) in enumerate(needed.items(), 1):
@@ -66,11 +72,11 @@ def fetch_all(needed: Mapping[str, Callable[[], object]]) -> dict[str, NotAvaila
             try:
                 fetching.result()
                 print(f"ready ({time.monotonic() - began:.0f} s)", flush=True)
-            except NotAvailable as reason:
-                missing[name] = reason
+            except (NotAvailable, FetchFailed) as reason:
+                if isinstance(reason, FetchFailed) and is_strict():
+                    sys.exit(f"failed: {reason}")
+                missing[name] = NotAvailable(reason)
                 print(f"is not available, so its tests are skipped: {reason}", flush=True)
-            except FetchFailed as error:
-                sys.exit(f"failed: {error}")
     os.sync()  # or the tests' own writes would wait behind gigabytes of downloads
     return missing
 
@@ -134,6 +140,9 @@ def conda(name: str, version: str, **pins: str) -> Path:
     folder = "-".join(["conda", *(f"{package}-{each}" for package, each in versions.items())])
 
     def fetch(directory: Path) -> None:
+        if find_spec("rattler") is None:  # it is large, and `make test` does not need it on Debian
+            install = [sys.executable, "-m", "uv", "pip", "install", "--python", sys.executable]
+            _run([*install, "--constraint", "requirements-dev.lock", "py-rattler"], ROOT)
         # In another process, because the caller may be running an event loop.
         specs = " ".join(f"{package}={each}" for package, each in versions.items())
         words = [specs, str(directory), str(CACHE / folder), str(CACHE / "conda")]
@@ -227,18 +236,26 @@ def _build(module: Path, package: str, output: Path) -> None:
 
 def _once(name: str, fetch: Callable[[Path], None]) -> Path:
     """The directory of `name`, filled by `fetch` when it is not there yet; by one process at a time."""
-    wanted = CACHE / name
+    wanted, failure = CACHE / name, CACHE / f".{name}.failed"
     CACHE.mkdir(parents=True, exist_ok=True)
     with _locked(CACHE / f".{name}.lock"):
         if not wanted.exists():
-            if os.environ.get("INCUMBENT_TEST_STRICT") and "PYTEST_CURRENT_TEST" in os.environ:
-                raise FetchFailed(
-                    f"{name} would be fetched during a test; add it to tests/servers/__main__.py"
-                )
+            if "PYTEST_CURRENT_TEST" in os.environ:
+                if failure.exists():  # or each test would wait for the same download
+                    raise FetchFailed(f"{failure.read_text()} (`make servers` tries again)")
+                if is_strict():
+                    raise FetchFailed(
+                        f"{name} would be fetched during a test; add it to tests/servers/__main__.py"
+                    )
             unfinished = CACHE / f".{name}.new"
             shutil.rmtree(unfinished, ignore_errors=True)
             unfinished.mkdir()
-            fetch(unfinished)
+            try:
+                fetch(unfinished)
+            except FetchFailed as error:
+                failure.write_text(f"{name} could not be fetched: {error}")
+                raise
+            failure.unlink(missing_ok=True)
             unfinished.rename(wanted)
     return wanted
 
@@ -269,5 +286,5 @@ def _run(command: list[str], directory: Path, timeout_s: float = DOWNLOAD_TIMEOU
             continue
         if done.returncode == 0:
             return
-        said = (done.stderr or done.stdout)[-500:]
+        said = (done.stderr or done.stdout)[-500:].strip()
     raise FetchFailed(f"{' '.join(command[:4])} …: {said}")

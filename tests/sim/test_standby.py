@@ -19,7 +19,7 @@ from incumbent.sim.survey import survey
 from incumbent.sim.whole.standby_host import JournalStorage
 
 SLICE = 12
-"""Seeds in every `make test`."""
+"""Seeds in every `.ci/run`."""
 
 
 def config(seed: int, *, events: int = 5_000, plan: str = "all") -> RunConfig:

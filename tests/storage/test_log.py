@@ -291,6 +291,7 @@ def test_corruption_names_the_file_the_offset_and_what_to_do(real: Real) -> None
 
 
 @pytest.mark.parametrize("call", ["pwrite", "fdatasync", "fsync"])
+@pytest.mark.linux
 def test_the_first_error_is_the_last_word(real: Real, monkeypatch: pytest.MonkeyPatch, call: str) -> None:
     """After a failed fsync the kernel marks the pages clean, so a retry would lie: every later call refuses."""
     storage, _ = opened(real)
@@ -308,6 +309,7 @@ def test_the_first_error_is_the_last_word(real: Real, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.parametrize("call", ["fsync", "fdatasync", "pwrite"])
+@pytest.mark.linux
 def test_an_error_at_the_start_is_the_last_word_too(
     real: Real, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
@@ -329,6 +331,7 @@ def test_an_error_at_the_start_is_the_last_word_too(
         log.persist([DurableRecord(b"after")])
 
 
+@pytest.mark.linux
 def test_without_the_calls_of_linux_it_syncs_past_the_drives_cache(
     real: Real, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -364,6 +367,7 @@ def test_a_disk_that_is_full_or_read_only_is_an_error_like_any_other(
     assert real.saved().hard_state is None, "nothing half-written is believed"
 
 
+@pytest.mark.linux
 def test_after_a_crash_the_disk_is_read_and_not_the_cache(
     real: Real, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,6 +23,7 @@ from tests.system.test_syscalls import remove_pidfd
 MS = 1_000_000
 
 
+@pytest.mark.linux
 def test_it_is_boottime() -> None:
     """P11: MONOTONIC stands still in suspend."""
     before = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
@@ -33,6 +34,7 @@ def test_it_is_boottime() -> None:
     assert "counts suspend" in BoottimeClock().describe()
 
 
+@pytest.mark.linux
 def test_one_boot_has_one_id(monkeypatch: pytest.MonkeyPatch) -> None:
     assert boot_id() == boot_id() != ""
     monkeypatch.setattr(clock_module, "BOOT_ID", Path("/nonexistent"))
@@ -144,6 +146,7 @@ def test_it_is_noticed_while_this_thread_is_busy(alarm: Alarm) -> None:
     alarm.deadlines.close()
 
 
+@pytest.mark.linux
 def test_after_close_it_touches_no_descriptor(alarm: Alarm, tmp_path: Path) -> None:
     """The numbers may be somebody else's by then: a wake-up would be a byte in the middle of another's file."""
     alarm.deadlines.close()
@@ -159,6 +162,7 @@ def test_after_close_it_touches_no_descriptor(alarm: Alarm, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("armed", [["far"], []], ids=["while it waits", "while nothing is set"])
+@pytest.mark.linux
 def test_it_keeps_deadlines_when_somebody_closes_its_descriptors(
     alarm: Alarm, caplog: pytest.LogCaptureFixture, armed: list[str]
 ) -> None:
@@ -195,6 +199,7 @@ def test_it_goes_by_the_clock_it_was_given() -> None:
     deadlines.close()
 
 
+@pytest.mark.linux
 def test_without_a_kernel_timer_it_still_keeps_deadlines(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -236,6 +241,7 @@ deadlines.close()
     subprocess.run([sys.executable, "-W", "ignore", "-c", script], check=True, timeout=20)
 
 
+@pytest.mark.linux
 def test_a_process_is_named_by_pid_and_start() -> None:
     ticks = process_start_ticks(os.getpid())
     assert ticks is not None
@@ -245,6 +251,7 @@ def test_a_process_is_named_by_pid_and_start() -> None:
     assert open_pidfd(os.getpid(), ticks + 1) is None, "the pid was reused by another process"
 
 
+@pytest.mark.linux
 def test_a_process_may_be_called_anything() -> None:
     """The command in /proc/pid/stat is any bytes, brackets and blanks included."""
     rename = "open('/proc/self/comm', 'wb').write(b') \\xff ('); print(flush=True); input()"
@@ -257,6 +264,7 @@ def test_a_process_may_be_called_anything() -> None:
     assert ticks > 0
 
 
+@pytest.mark.linux
 def test_where_proc_hides_processes_nothing_is_proven(monkeypatch: pytest.MonkeyPatch) -> None:
     """None would say that the process is dead."""
     monkeypatch.setattr("incumbent.system.process.process_start_ticks", lambda pid: None)
@@ -271,6 +279,7 @@ def test_without_pidfd_it_says_what_protects(monkeypatch: pytest.MonkeyPatch) ->
         open_pidfd(os.getpid(), 1)
 
 
+@pytest.mark.linux
 def test_a_dead_process_has_no_pidfd() -> None:
     child = subprocess.Popen([sys.executable, "-c", "pass"])
     ticks = process_start_ticks(child.pid)

@@ -22,6 +22,7 @@ def readable() -> Iterator[tuple[int, int]]:
         os.close(fd)
 
 
+@pytest.mark.linux
 def test_a_death_is_reported_once_then_the_clock_is_read_then_the_orders(readable: tuple[int, int]) -> None:
     steps: list[str] = []
 
@@ -39,6 +40,7 @@ def test_a_death_is_reported_once_then_the_clock_is_read_then_the_orders(readabl
     assert steps == ["death", "clock", "orders", "clock", "orders"]
 
 
+@pytest.mark.linux
 def test_after_the_last_order_only_the_deadline_ends_a_wait(readable: tuple[int, int]) -> None:
     now_ns = BoottimeClock().now_ns
     loop = DeadlineLoop(now_ns, readable[0], lambda: False)

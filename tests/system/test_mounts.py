@@ -29,6 +29,7 @@ def mounted(tmp_path: Path, device: str, kind: str) -> Path:
         *(("8:16", kind) for kind in ("gfs2", "ocfs2")),
     ],
 )
+@pytest.mark.linux
 def test_what_other_hosts_may_write_to_is_refused_by_name(tmp_path: Path, device: str, kind: str) -> None:
     """P50: gcsfuse, for one, lets the first mount that flushes win."""
     with pytest.raises(InvalidInput, match=rf"/data/x is on .*\({kind}\)"):

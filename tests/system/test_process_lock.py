@@ -60,6 +60,7 @@ def holder(path: Path, then: str, *within: str) -> Iterator[subprocess.Popen[str
         process.stdout.close()
 
 
+@pytest.mark.linux
 def test_one_at_a_time_also_within_a_process(path: Path) -> None:
     first = ProcessLock.take(path)
     assert first is not None
@@ -74,12 +75,14 @@ def test_one_at_a_time_also_within_a_process(path: Path) -> None:
     assert path.stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.linux
 def test_a_lock_in_a_deleted_file_is_none(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Deleted between its opening and its locking: whoever makes the next file of that name would have one, too."""
     monkeypatch.setattr("incumbent.system.process_lock.fcntl.flock", lambda *_: path.unlink())
     assert ProcessLock.take(path) is None
 
 
+@pytest.mark.linux
 def test_a_file_that_was_made_anew_has_another_inode(path: Path) -> None:
     """For as long as the deleted one is locked."""
     first = ProcessLock.take(path)
@@ -92,6 +95,7 @@ def test_a_file_that_was_made_anew_has_another_inode(path: Path) -> None:
     second.release()
 
 
+@pytest.mark.linux
 def test_where_there_can_be_none_it_says_so(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         ProcessLock.take(tmp_path / "no such directory" / "lock")
@@ -100,6 +104,7 @@ def test_where_there_can_be_none_it_says_so(tmp_path: Path) -> None:
         ProcessLock.take(tmp_path / "link")
 
 
+@pytest.mark.linux
 def test_a_system_that_keeps_no_lock_with_a_mapping_is_found_out(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -24,6 +24,7 @@ def reduced_python(monkeypatch):
         monkeypatch.delattr(module, name, raising=False)
 
 
+@pytest.mark.linux
 def test_process_is_killed_and_watched_through_the_c_library(reduced_python):
     assert has_pidfd()
     with subprocess.Popen(["sleep", "30"]) as process:
@@ -37,6 +38,7 @@ def test_process_is_killed_and_watched_through_the_c_library(reduced_python):
         pidfd_open(process.pid)
 
 
+@pytest.mark.linux
 def test_memory_file_is_not_inherited(reduced_python):
     with os.fdopen(memfd_create("test"), "wb", buffering=0) as file:
         file.write(b"plan")

@@ -21,6 +21,7 @@ def test_growing_memory_is_reported(growth_mib, problems):
     assert len(watch.problems()) == problems
 
 
+@pytest.mark.linux
 def test_high_peak_is_reported():
     watch = MemoryWatch()
     watch.sample(os.getpid(), is_steady=True)

@@ -1,0 +1,102 @@
+"""The pytest plugin that assigns each test to a tier, and selects tests with `--tier` and `--engine`.
+
+The markers decide: a fast test is in `test`, a `slow` or `timing` one in `ci`, and a `long` one in `all`. The
+lists below are the exceptions. Each entry is the beginning of a test's id below `tests/`, with the wildcards `*` and `?`.
+"""
+
+import re
+from functools import cache
+
+import pytest
+
+from tests.tiers.engines import WORDS, concerns
+
+TIERS = ("test", "ci", "all")
+SAMPLE = (
+    "engines/test_cluster_conformance_voters.py::test_the_cluster_engine_conforms[raft-",
+    "engines/test_cluster_processes.py",
+    "engines/test_conformance_kubernetes.py",
+    "engines/test_conformance_local.py",
+    "engines/test_etcd_conformance.py::test_the_etcd_engine_conforms[",
+    "engines/test_local_forks.py",
+    "engines/test_local_processes.py",
+    *(f"engines/test_one_program.py::*[{engine}]" for engine in WORDS if engine != "zookeeper"),
+    "engines/test_postgres_conformance.py::test_the_postgresql_engine_conforms[",
+    "engines/test_redis_conformance.py::*[persistent-",
+    "fencing/test_wrong_client.py",
+    "guardian/",
+    "releases/test_interface.py::test_flags_settings_and_url_options_are_unchanged",
+    "releases/test_names.py::test_released_names_are_unchanged",
+    "run/test_command.py",
+    "sim/test_whole.py",
+    "storage/test_power.py",
+    "test_readme.py",
+)
+"""The slow tests in `make test`. They may use only the servers that it fetches."""
+GATE = (
+    "dashboard/test_browser.py",
+    # Fault injection.
+    "engines/test_redis_sentinel.py",
+    "engines/test_zookeeper_partitions.py",
+    "engines/test_zookeeper_processes.py",
+    "torture/",
+    # Compatibility with earlier releases.
+    "engines/*[*0.?.0",
+    "engines/*_old_release",
+    "recipes/*/test_upgrade.py",
+    "releases/test_interface.py",
+    "releases/test_listing.py",
+    "releases/test_lock_names_etcd_zookeeper.py",
+    "releases/test_mixed.py",
+    "releases/test_moved.py",
+    "releases/test_stored_engines.py",
+)
+"""The long tests in `.ci/run`."""
+DEFERRED = (
+    # The same checks run on another configuration in a shorter tier.
+    "engines/test_cluster_conformance_voters.py::*[paxos-",
+    "engines/test_cluster_conformance_voters.py::*[zab-",
+    "engines/test_redis_conformance.py::*[forgetful-",
+    "engines/test_zookeeper_conformance.py::*[one-",
+    # Its API server takes minutes to build.
+    "contrib/test_kubernetes.py",
+)
+"""The slow tests that only `make test-all` runs."""
+
+
+@cache
+def pattern(entries):
+    alternatives = (re.escape(entry).replace(r"\*", ".*").replace(r"\?", ".") for entry in entries)
+    return re.compile(f"tests/(?:{'|'.join(alternatives)})")
+
+
+def tier_of(test_id, markers):
+    if not markers & {"slow", "timing", "long"}:
+        return "test"
+    if pattern(DEFERRED).match(test_id):
+        return "all"
+    if "long" in markers:
+        return "ci" if pattern(GATE).match(test_id) else "all"
+    return "test" if "timing" not in markers and pattern(SAMPLE).match(test_id) else "ci"
+
+
+def pytest_addoption(parser):
+    parser.addoption(
+        "--tier", choices=TIERS, help="only the tests of `make test`, `.ci/run` or `make test-all`"
+    )
+    parser.addoption("--engine", choices=WORDS, help="only the tests that concern this engine")
+
+
+def is_selected(item, tier, engine):
+    if tier and tier != tier_of(item.nodeid, {marker.name for marker in item.iter_markers()}):
+        return False
+    return not engine or concerns(engine, item.nodeid, item.path)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config, items):
+    selected, others = [], []
+    for item in items:
+        (selected if is_selected(item, config.option.tier, config.option.engine) else others).append(item)
+    config.hook.pytest_deselected(items=others)
+    items[:] = selected

@@ -1,0 +1,150 @@
+"""Every test belongs to a tier, and every tier is run by its command."""
+
+import json
+import os
+import re
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+
+from incumbent.engines.registry import BUILT_IN
+from tests.interop.versions import EVERY
+from tests.mutants.catalogue import MUTANTS
+from tests.platforms.__main__ import FILES
+from tests.servers.packages import ROOT
+from tests.tiers.__main__ import EVERYTHING, run
+from tests.tiers.engines import WORDS, concerns
+from tests.tiers.membership import DEFERRED, GATE, SAMPLE, TIERS, pattern, tier_of
+
+CI_TARGETS = re.search(r"\|\| set -- (.*)", (ROOT / ".ci/run").read_text())[1].split()
+TARGETS = {
+    "test": ["test"],
+    "ci": CI_TARGETS,
+    "all": [step.split()[1] for step in EVERYTHING if step.startswith("make ")],
+}
+
+
+def selections(tier):
+    """The `-m` expression of each pytest command that runs the tier."""
+    command = ["make", "--dry-run", *TARGETS[tier]]
+    recipes = subprocess.check_output(command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True)
+    commands = [shlex.split(line) for line in recipes.splitlines() if f"--tier={tier} " in line]
+    return sorted(words[words.index("-m") + 1] if "-m" in words else "" for words in commands)
+
+
+@pytest.fixture(scope="module")
+def collected():
+    """The ids of the tests that `pytest` finds without arguments."""
+    environment = {name: value for name, value in os.environ.items() if name != "INCUMBENT_TEST_ETCD"}
+    command = [sys.executable, "-m", "pytest", "-q", "--collect-only", "-p", "no:cacheprovider"]
+    output = subprocess.check_output(command, cwd=ROOT, env=environment, text=True)
+    return [line for line in output.splitlines() if line.startswith("tests/")]
+
+
+def without_tier(root, collected):
+    """The files with tests that neither pytest nor one of the other runners finds."""
+    named = {*FILES, *(test for server in EVERY for test in (*server.tests, server.beside))}
+    found = {test_id.partition("::")[0] for test_id in (*collected, *named)}
+    files = [path for top in ("tests", "bench") for path in (root / top).rglob("*.py")]
+    with_tests = [path for path in files if re.search(r"^(async )?def test_", path.read_text(), re.MULTILINE)]
+    return sorted({str(path.relative_to(root)) for path in with_tests} - found)
+
+
+@pytest.mark.parametrize("tier", TIERS)
+def test_each_tier_is_run_whole_by_its_command(tier):
+    assert selections(tier) in ([""], ["not timing", "timing"])
+
+
+def test_each_command_includes_the_shorter_one():
+    assert (CI_TARGETS[0], EVERYTHING[0]) == ("test", ".ci/run")
+    assert {"interop", "test-platforms", "test-versions", "mutants"} <= set(TARGETS["all"])
+
+
+def test_pull_requests_run_every_step_of_ci():
+    jobs = yaml.safe_load((ROOT / ".github/workflows/test.yml").read_text())["jobs"]
+    assert jobs["ci"]["strategy"]["matrix"]["target"] == CI_TARGETS
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(240)
+def test_every_test_file_is_in_a_tier(collected):
+    assert without_tier(ROOT, collected) == []
+
+
+def test_a_file_that_nothing_runs_is_found(tmp_path):
+    (tmp_path / "tests").mkdir()
+    for name in ("test_found.py", "misnamed.py"):
+        (tmp_path / "tests" / name).write_text("def test_it(): ...\n")
+    assert without_tier(tmp_path, ["tests/test_found.py::test_it"]) == ["tests/misnamed.py"]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(240)
+def test_every_listed_test_exists(collected):
+    """Renaming a test must not move it to another tier unnoticed."""
+    entries = (*SAMPLE, *GATE, *DEFERRED)
+    assert [entry for entry in entries if not any(map(pattern((entry,)).match, collected))] == []
+
+
+@pytest.mark.parametrize(
+    ("file", "markers", "tier"),
+    [
+        ("test_new.py", set(), "test"),
+        ("test_new.py", {"slow"}, "ci"),
+        ("test_new.py", {"timing"}, "ci"),
+        ("test_new.py", {"slow", "long"}, "all"),
+        ("test_readme.py", {"slow"}, "test"),
+        ("test_readme.py", {"slow", "timing"}, "ci"),
+        ("dashboard/test_browser.py", {"slow", "long"}, "ci"),
+    ],
+)
+def test_markers_and_lists_decide_the_tier(file, markers, tier):
+    assert tier_of(f"tests/{file}::test_it", markers) == tier
+
+
+def test_every_engine_has_its_versions_and_mutants_run():
+    assert WORDS.keys() == BUILT_IN.keys() == {server.engine for server in EVERY}
+    for engine, words in WORDS.items():
+        assert any(word in mutant.file for mutant in MUTANTS for word in words), engine
+
+
+def test_a_test_concerns_the_engines_that_it_names_or_imports(tmp_path):
+    file = tmp_path / "test_it.py"
+    file.write_text("from tests.servers.pgbouncer import pgbouncer\n")
+    assert [each for each in WORDS if concerns(each, "test_it.py::test_it[etcd]", file)] == [
+        "etcd",
+        "postgresql",
+    ]
+
+
+class Steps:
+    """Three steps that log their names. The first one fails, and the last one can't be started yet."""
+
+    def __init__(self, root: Path):
+        self.root, self.record = root, root / "record.json"
+        self.steps = ["sh -c 'echo a >>log; exit 1'", "sh -c 'echo b >>log'", "./c"]
+        with pytest.raises(FileNotFoundError):
+            self.run()
+        assert len(*json.loads(self.record.read_text()).values()) == 2
+        (root / "c").write_text("#!/bin/sh\necho c >>log\n")
+        (root / "c").chmod(0o755)
+
+    def run(self):
+        failed = run(self.steps, self.record, self.root)
+        return failed, "".join((self.root / "log").read_text().split())
+
+
+def test_an_interrupted_run_resumes_and_keeps_its_failures(tmp_path):
+    steps = Steps(tmp_path)
+    assert steps.run() == (steps.steps[:1], "abc")
+    assert steps.run() == (steps.steps[:1], "abcabc")
+
+
+def test_a_run_starts_again_after_a_change(tmp_path):
+    steps = Steps(tmp_path)
+    (tmp_path / "Makefile").write_text("changed")
+    assert steps.run() == (steps.steps[:1], "ababc")
