@@ -15,8 +15,13 @@ install-locked = sed -n '/^$(1)==/,/\# via/p' $(LOCK) >$(VENV)/$(1).txt && \
 # Container images often set this, and each process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 
+# What `make test` does before its tests is independent, and mostly uses one core.
+ifeq ($(MAKECMDGOALS),test)
+MAKEFLAGS += -j3
+else
 .NOTPARALLEL:
-.PHONY: help setup servers demo lint check test test-all test-engine test-slow test-timing test-kubernetes test-long
+endif
+.PHONY: help setup servers quick-servers demo lint check test test-all test-engine test-slow test-timing test-kubernetes test-long
 .PHONY: test-versions test-platforms docs fix interop bench mutants schedules soak torture explore lock clean
 
 help:  ## list the targets
@@ -40,6 +45,14 @@ setup: $(VENV)/.dev  ## create .venv with all the locked dependencies
 servers: setup  ## fetch and build the servers that the tests start
 	$(BIN)/python -m tests.servers all
 
+quick-servers: $(VENV)/.test
+	$(PACKAGED_ETCD) $(BIN)/python -m tests.servers test
+
+# Otherwise every worker would compile the tests and their imports. The tests report any error.
+$(VENV)/.compiled: $(VENV)/.test
+	-@$(BIN)/python -m pytest --collect-only >/dev/null
+	@touch $@
+
 demo: $(VENV)/.core $(if $(filter --web,$(ARGS)),$(VENV)/.test)  ## make leaders of three real processes fail, and check what happened: ARGS="--rounds 1"
 	PYTHONPATH="$(CURDIR)/src" $(BIN)/python -m incumbent demo $(ARGS)
 
@@ -52,8 +65,7 @@ check: lint  ## run `lint` and the fast tests
 	$(PYTEST) -m "not slow and not timing and not long" -n 2
 
 # tests/tiers/membership.py assigns the tests to the tiers. No test gets a second attempt.
-test: lint  ## run `check`, and a sample of the tests with real processes and servers
-	$(PACKAGED_ETCD) $(BIN)/python -m tests.servers test
+test: lint quick-servers $(VENV)/.compiled  ## run `check`, and a sample of the tests with real processes and servers
 	$(PACKAGED_ETCD) $(PYTEST) --tier=test $(PARALLEL) --junitxml=$(REPORTS)/test.xml
 
 test-all: setup  ## run .ci/run, the long tests, every version and platform, and every mutant; resumes

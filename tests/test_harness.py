@@ -20,7 +20,7 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
     ("target", "steps"), [("test", 1), ("test-slow", 1), ("test-timing", 1), ("test-long", 2)]
 )
 def test_step_that_fails_only_once_fails_the_target(target, steps, tmp_path):
-    calls = tmp_path / "calls"
+    calls, installed = tmp_path / "calls", ("setup", ".venv/.test", ".venv/.compiled")
     for name in ("python", "ruff", "mypy", "pytest"):
         body = f'echo >>{calls}; [ "$(wc -l <{calls})" != "$FAILING" ]' if name == "pytest" else ""
         (tmp_path / name).write_text(f"#!/bin/sh\n{body}\n")
@@ -28,7 +28,7 @@ def test_step_that_fails_only_once_fails_the_target(target, steps, tmp_path):
 
     def passes(failing):
         calls.write_text("")
-        command = ["make", "--old-file=setup", "--old-file=.venv/.test", target, f"BIN={tmp_path}"]
+        command = ["make", *(f"--old-file={each}" for each in installed), target, f"BIN={tmp_path}"]
         environment = {"PATH": os.environ["PATH"], "FAILING": str(failing)}
         return not subprocess.run(
             command, cwd=ROOT, env=environment, capture_output=True, check=False

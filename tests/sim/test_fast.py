@@ -27,7 +27,7 @@ from incumbent.sim.world import SimWorld, WorldConfig
 
 ROOT = Path(__file__).parents[2]
 SLICE = 480
-"""Seeds in every `.ci/run`; of all cluster sizes and both topologies."""
+"""Seeds in every `make test-all`; of all cluster sizes and both topologies."""
 
 
 def slice_of(first: int, count: int) -> list[RunConfig]:

@@ -19,7 +19,7 @@ from incumbent.sim.survey import survey
 from incumbent.sim.whole.standby_host import JournalStorage
 
 SLICE = 12
-"""Seeds in every `.ci/run`."""
+"""Seeds in every `make test-all`."""
 
 
 def config(seed: int, *, events: int = 5_000, plan: str = "all") -> RunConfig:

@@ -25,7 +25,7 @@ from incumbent.sim.whole.candidate import SimResource
 from incumbent.sim.whole.world import WholeWorld
 
 SLICE = 60
-"""Seeds in every `make test`."""
+"""Seeds in every `make test-all`."""
 
 
 def configs(first: int, count: int, events: int = 5_000) -> list[RunConfig]:
