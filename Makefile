@@ -9,6 +9,8 @@ REPORTS := .cache/reports
 PARALLEL := -n 4 --dist loadfile
 # A current etcd has to be built from source, so `make test` uses Debian's.
 PACKAGED_ETCD := INCUMBENT_TEST_ETCD=3.4.23
+# The other tests use Debian's PostgreSQL and Redis, and a fake Kubernetes API.
+CURRENT := INCUMBENT_TEST_POSTGRES=18.6 INCUMBENT_TEST_REDIS=8.8.0 INCUMBENT_TEST_KUBERNETES=1.34.3
 # Installs one package that has no dependencies, with the version and hashes in the lock file.
 install-locked = sed -n '/^$(1)==/,/\# via/p' $(LOCK) >$(VENV)/$(1).txt && \
   $(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r $(VENV)/$(1).txt
@@ -21,7 +23,7 @@ MAKEFLAGS += -j3
 else
 .NOTPARALLEL:
 endif
-.PHONY: help setup servers quick-servers demo lint check test test-all test-engine test-slow test-timing test-kubernetes test-long
+.PHONY: help setup servers quick-servers demo lint check test test-all test-engine test-slow test-timing test-current test-long
 .PHONY: test-versions test-platforms docs fix interop bench mutants schedules soak torture explore lock clean
 
 help:  ## list the targets
@@ -82,8 +84,12 @@ test-timing: setup  ## run the tests of .ci/run that need an unloaded machine
 	$(BIN)/python -m tests.servers ci
 	$(PYTEST) --tier=ci -m timing --junitxml=$(REPORTS)/timing.xml
 
-test-kubernetes: setup  ## test the Kubernetes engine on a current kube-apiserver
-	$(BIN)/python -m tests.interop --only "kube-apiserver 1.34"
+test-current: setup  ## run conformance and process tests on the current PostgreSQL, Redis and kube-apiserver
+	$(CURRENT) $(BIN)/python -m tests.servers ci
+	$(CURRENT) $(PYTEST) -m "not timing" $(PARALLEL) --junitxml=$(REPORTS)/current.xml -k "not forgetful" \
+	  $(foreach engine,postgres redis kubernetes,tests/engines/test_$(engine)_processes.py) \
+	  tests/engines/test_postgres_conformance.py tests/engines/test_redis_conformance.py \
+	  tests/engines/test_conformance_kubernetes.py tests/engines/test_kubernetes_leadership.py
 
 test-long: servers  ## run the tests that .ci/run leaves out
 	$(PYTEST) --tier=all -m "not timing" -n 3 --dist loadfile --junitxml=$(REPORTS)/long.xml
@@ -124,7 +130,8 @@ torture: setup  ## inject every fault into real processes for 30 minutes; needs 
 explore: setup  ## check every state that three voters can reach, within limits: ARGS="--losses 1 --states 5000000"
 	$(BIN)/python -m incumbent.sim.explore $(ARGS)
 
-lock: setup  ## update the locked dependencies
+lock: $(VENV)/.core  ## update the locked dependencies
+	$(call install-locked,uv)
 	$(BIN)/uv pip compile pyproject.toml --quiet --group dev --all-extras --universal --python-version 3.11 --upgrade \
 	  --generate-hashes --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" -o $(LOCK)
 

@@ -9,7 +9,8 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.version import Version
 
-from tests.interop.libraries import LIBRARIES, PYTHON
+from tests.interop.extras import versions
+from tests.interop.libraries import LIBRARIES, LOCK, PYTHON
 from tests.servers import packages
 from tests.servers.packages import ROOT
 
@@ -100,9 +101,8 @@ def test_a_failed_download_is_reported_and_not_repeated_by_each_test(monkeypatch
     monkeypatch.setattr(os, "sync", lambda: None)
     monkeypatch.setenv("INCUMBENT_TEST_STRICT", "")
     needed = {"server": lambda: packages._once("server", download)}
-    assert packages.fetch_all(needed).keys() == {"server"}
+    assert packages.fetch_all(needed, may_fail=True).keys() == {"server"}
     assert "no route to host" in capsys.readouterr().out
-    monkeypatch.setenv("INCUMBENT_TEST_STRICT", "1")
     with pytest.raises(SystemExit, match="no route to host"):
         packages.fetch_all(needed)
     assert len(attempts) == 1
@@ -125,6 +125,18 @@ def test_oldest_allowed_release_of_each_library_is_tested():
         (floor,) = (Version(bound.version) for bound in allowed if bound.operator == ">=")
         assert Version(oldest).release[:2] == floor.release[:2], name
         assert newest in allowed
+
+
+def test_every_requirement_is_locked():
+    """The set-up uses the lock file as constraints, so it would install an unlocked package without a hash."""
+    project = PROJECT["project"]
+    groups = [
+        project["dependencies"],
+        *project["optional-dependencies"].values(),
+        *PROJECT["dependency-groups"].values(),
+    ]
+    required = {Requirement(each).name for group in groups for each in group if isinstance(each, str)}
+    assert required - versions(LOCK.read_text()).keys() == set(), "run `make lock`"
 
 
 def test_oldest_and_newest_advertised_python_are_tested():

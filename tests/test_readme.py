@@ -57,6 +57,7 @@ def test_the_first_screen(tmp_path: Path) -> None:
             assert shape(status) in shown
             began_s = time.monotonic()
             one.kill()
+            one.wait()  # macOS reports the death only now
             lines.append(first_line(other.stdout))
             assert 0.9 < time.monotonic() - began_s < 4, "a second later, and not a TTL"
     assert {shape(line) for line in lines} == {"leading with token TOKEN\n"}

@@ -14,7 +14,6 @@ permissions:
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ inputs.minutes }}
     container:
       image: python:3.11-bookworm
       options: --privileged --init
@@ -29,6 +28,7 @@ jobs:
           path: .cache/servers
           key: servers-${{ inputs.name }}-${{ hashFiles('tests/servers/**', 'requirements-dev.lock') }}
       - run: ${{ inputs.command }}
+        timeout-minutes: ${{ inputs.minutes }} # on the step, so that the reports are still uploaded
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

@@ -14,4 +14,4 @@ jobs:
     with:
       name: test-all
       command: make test-all
-      minutes: 360
+      minutes: 345

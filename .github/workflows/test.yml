@@ -32,7 +32,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, test-slow, test-timing, test-kubernetes, docs]
+        target: [test, test-slow, test-timing, test-current, docs]
     uses: ./.github/workflows/debian.yml
     with:
       name: ${{ matrix.target }}

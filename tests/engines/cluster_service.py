@@ -86,7 +86,7 @@ class ClusterService:
         return ClusterEngine(link, cluster=CLUSTER, voters=lambda: self.cluster.addresses)
 
     def now_s(self) -> float:
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
+        return time.monotonic()
 
     async def pass_time(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

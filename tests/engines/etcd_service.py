@@ -38,7 +38,7 @@ class EtcdService:
         return await registry.connect(self.url(next(self._turn), "/suite"))
 
     def now_s(self) -> float:
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
+        return time.monotonic()
 
     async def pass_time(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

@@ -29,7 +29,7 @@ class LocalService:
         return await LocalEngine.open(self._directory)
 
     def now_s(self) -> float:
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
+        return time.monotonic()
 
     async def pass_time(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

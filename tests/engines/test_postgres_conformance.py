@@ -33,7 +33,7 @@ class PostgresService:
         return await connect(self._url)
 
     def now_s(self) -> float:
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
+        return time.monotonic()
 
     async def pass_time(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

@@ -31,7 +31,7 @@ class RedisService:
         return await connect(f"{self._server.url()}?accept=advisory")
 
     def now_s(self) -> float:
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
+        return time.monotonic()
 
     async def pass_time(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

@@ -22,7 +22,7 @@ from tests.guardian.harness import (
     wait_until,
 )
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
 QUIET_S = 0.4
 """How long nothing must happen for a test to believe that nothing does."""

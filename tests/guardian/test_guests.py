@@ -27,7 +27,7 @@ from incumbent.net.framing import FrameReader
 from incumbent.system.process import process_start_ticks
 from tests.guardian.harness import Order, guarded, install_recorder, is_guardian, wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
 
 @pytest.fixture

@@ -30,6 +30,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return site
 
 
+@pytest.mark.linux
 async def test_without_pidfd_the_ttl_alone_protects(monkeypatch: pytest.MonkeyPatch) -> None:
     remove_pidfd(monkeypatch)
     with pytest.raises(Unsupported, match="only the TTL protects"):

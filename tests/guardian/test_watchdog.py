@@ -25,7 +25,7 @@ from tests.closing import CloseLater
 NS = 1_000_000_000
 PATIENCE_S = 20.0
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
 
 def now_ns() -> int:

@@ -103,10 +103,12 @@ def main() -> int:
         "--write", action="store_true", help=f"write the table into {page.PAGE.relative_to(ROOT)}"
     )
     options = parser.parse_args()
+    words = {word.lower() for word in options.only}
+    in_names = words - {each.engine for each in EVERY}  # "cluster" is an engine, and not "Redis Cluster"
     chosen = [
         each
         for each in EVERY
-        if any(word.lower() in f"{each.engine} {each.name}".lower() for word in options.only)
+        if each.engine in words or any(word in f"{each.engine} {each.name}".lower() for word in in_names)
     ]
     missing = fetch_all(
         {

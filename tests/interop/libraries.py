@@ -119,12 +119,12 @@ def passes(each, steps):
 
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.interop.libraries", description=__doc__)
-    parser.add_argument("--only", choices=ENVIRONMENTS)
+    parser.add_argument("--only", choices=(*ENVIRONMENTS, "extras"))
     options, words = parser.parse_known_args()
     chosen = {name: each for name, each in ENVIRONMENTS.items() if options.only in (None, name)}
     fetch_all({f"the {name} versions": each.build for name, each in chosen.items()})
     with ThreadPoolExecutor(1) as thread:  # the resolver mostly waits for the package index
-        resolved = None if options.only or words else thread.submit(extras.check)
+        resolved = None if options.only not in (None, "extras") or words else thread.submit(extras.check)
         failed = {name for name, each in chosen.items() if not passes(each, [words] if words else each.steps)}
     if resolved is not None and not resolved.result():
         failed.add("neighbouring")

@@ -13,7 +13,7 @@ import pytest
 
 from tests.run.hosts import Hosts, as_a_service, candidates, hosts_in, is_alive, until, until_written
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
 
 @pytest.fixture

@@ -11,6 +11,7 @@ from tests.servers import (
     browser,
     etcd,
     haproxy,
+    kubernetes,
     pgbouncer,
     postgres,
     prometheus,
@@ -18,7 +19,7 @@ from tests.servers import (
     stalls,
     zookeeper,
 )
-from tests.servers.packages import debian, fetch_all, tool
+from tests.servers.packages import debian, fetch_all, is_strict, tool
 from tests.surroundings import programs
 
 TEST = {
@@ -26,6 +27,8 @@ TEST = {
     f"PostgreSQL {postgres.VERSION}": partial(postgres._programs, postgres.VERSION),
     f"etcd {etcd.VERSION}": partial(etcd.program, "etcd"),
 }
+if kubernetes.VERSION != kubernetes.FAKE:
+    TEST[f"Kubernetes {kubernetes.VERSION}"] = partial(apiservers.program, kubernetes.VERSION)
 CI = TEST | {
     f"etcd {etcd.VERSION_DEBIAN}": partial(etcd.program, "etcd", etcd.VERSION_DEBIAN),
     "strace": partial(debian, *stalls.PACKAGES),
@@ -49,4 +52,4 @@ ALL = CI | {
 
 if __name__ == "__main__":
     (tier,) = sys.argv[1:] or ["all"]
-    fetch_all({"test": TEST, "ci": CI, "all": ALL}[tier])
+    fetch_all({"test": TEST, "ci": CI, "all": ALL}[tier], may_fail=tier == "test" and not is_strict())

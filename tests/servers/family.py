@@ -4,18 +4,30 @@ from __future__ import annotations
 
 import os
 import signal
+import subprocess
+import sys
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+
+
+def _parents() -> Iterator[tuple[int, int]]:
+    """The pid of each process, and that of its parent."""
+    if sys.platform != "linux":
+        numbers = list(map(int, subprocess.check_output(["ps", "-A", "-o", "pid=", "-o", "ppid="]).split()))
+        yield from zip(numbers[::2], numbers[1::2], strict=True)
+        return
+    for path in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # it ended meanwhile
+            yield int(path.name), int((path / "stat").read_bytes().rpartition(b")")[2].split()[1])
 
 
 def family(pid: int) -> list[int]:
     """`pid` and all that descend from it. PostgreSQL's children each have a session of their own, so a group will not do."""
     children: dict[int, list[int]] = {}
-    for path in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):  # it ended meanwhile
-            parent = int((path / "stat").read_bytes().rpartition(b")")[2].split()[1])
-            children.setdefault(parent, []).append(int(path.name))
+    for child, parent in _parents():
+        children.setdefault(parent, []).append(child)
     found, unseen = list[int](), [pid]
     while unseen:
         found.append(unseen.pop())
@@ -40,7 +52,7 @@ def pause(pid: int) -> None:
         return False
 
     os.kill(pid, signal.SIGSTOP)
-    while any(map(runs, Path(f"/proc/{pid}/task").iterdir())):
+    while sys.platform == "linux" and any(map(runs, Path(f"/proc/{pid}/task").iterdir())):
         time.sleep(0.0001)
 
 

@@ -10,6 +10,7 @@ import fcntl
 import hashlib
 import os
 import platform
+import shlex
 import shutil
 import subprocess
 import sys
@@ -60,8 +61,10 @@ def chosen(server: str, usual: str) -> str:
     return os.environ.get(f"INCUMBENT_TEST_{server.upper()}", usual)
 
 
-def fetch_all(needed: Mapping[str, Callable[[], object]]) -> dict[str, NotAvailable]:
-    """Call each function and show the progress. Returns what is missing; exits on a failure in strict mode."""
+def fetch_all(
+    needed: Mapping[str, Callable[[], object]], *, may_fail: bool = False
+) -> dict[str, NotAvailable]:
+    """Call each function and show the progress. Returns what is missing; exits on a failure, unless `may_fail`."""
     missing = {}
     with ThreadPoolExecutor(1) as thread:
         for number, (name, fetch) in enumerate(needed.items(), 1):
@@ -73,7 +76,7 @@ def fetch_all(needed: Mapping[str, Callable[[], object]]) -> dict[str, NotAvaila
                 fetching.result()
                 print(f"ready ({time.monotonic() - began:.0f} s)", flush=True)
             except (NotAvailable, FetchFailed) as reason:
-                if isinstance(reason, FetchFailed) and is_strict():
+                if isinstance(reason, FetchFailed) and not may_fail:
                     sys.exit(f"failed: {reason}")
                 missing[name] = NotAvailable(reason)
                 print(f"is not available, so its tests are skipped: {reason}", flush=True)
@@ -242,7 +245,7 @@ def _once(name: str, fetch: Callable[[Path], None]) -> Path:
         if not wanted.exists():
             if "PYTEST_CURRENT_TEST" in os.environ:
                 if failure.exists():  # or each test would wait for the same download
-                    raise FetchFailed(f"{failure.read_text()} (`make servers` tries again)")
+                    raise FetchFailed(f"{failure.read_text()} (to try again, delete {failure})")
                 if is_strict():
                     raise FetchFailed(
                         f"{name} would be fetched during a test; add it to tests/servers/__main__.py"
@@ -287,4 +290,4 @@ def _run(command: list[str], directory: Path, timeout_s: float = DOWNLOAD_TIMEOU
         if done.returncode == 0:
             return
         said = (done.stderr or done.stdout)[-500:].strip()
-    raise FetchFailed(f"{' '.join(command[:4])} …: {said}")
+    raise FetchFailed(f"{shlex.join(command)[:300]}: {said}")

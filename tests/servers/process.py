@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import struct
 import subprocess
+import sys
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -21,7 +22,7 @@ Address = tuple[IPv4Address | IPv6Address, int]
 LINKS: Final = set[IPv4Network]()
 """The networks that `cable` and `spaces` have created in this process and not yet removed."""
 LISTEN: Final = "0A"
-HAS_PROC: Final = Path("/proc/self/net/tcp").exists()
+HAS_PROC: Final = sys.platform == "linux"
 
 
 class Exposed(AssertionError):

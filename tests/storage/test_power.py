@@ -155,6 +155,7 @@ def live(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> Platter:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.linux
 def test_a_power_cut_at_any_sync_loses_nothing_acknowledged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
@@ -222,6 +223,7 @@ def _delete_before_the_log_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
         _delete_before_the_log_says_so,
     ],
 )
+@pytest.mark.linux
 def test_a_planted_fault_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: Callable[[pytest.MonkeyPatch], None]
 ) -> None:

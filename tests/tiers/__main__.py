@@ -22,6 +22,7 @@ EVERYTHING = (
     ".ci/run",
     "make test-long",
     *(f"make test-versions ARGS=--only={name}" for name in ENVIRONMENTS),
+    "make test-versions ARGS=--only=extras",
     "make test-platforms",
     *(f"make interop ARGS=--only={engine}" for engine in WORDS),
     "make mutants",

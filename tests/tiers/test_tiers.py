@@ -62,6 +62,7 @@ def test_each_tier_is_run_whole_by_its_command(tier):
 def test_each_command_includes_the_shorter_one():
     assert (CI_TARGETS[0], EVERYTHING[0]) == ("test", ".ci/run")
     assert {"interop", "test-platforms", "test-versions", "mutants"} <= set(TARGETS["all"])
+    assert "make test-versions ARGS=--only=extras" in EVERYTHING
 
 
 def test_pull_requests_run_every_step_of_ci():
