@@ -32,4 +32,4 @@ def stop_outside_a_write(process, directory):
     with closing(sqlite3.connect(directory / DATABASE, timeout=45, isolation_level=None)) as database:
         database.execute("BEGIN IMMEDIATE")
         process.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+        os.waitpid(process.pid, os.WUNTRACED)

@@ -10,6 +10,8 @@ import pytest
 
 from tests.engines.programs import run
 
+QUIET_FORK = ("-W", "ignore:This process:DeprecationWarning")
+"""From 3.12 on, Python warns when a process with threads forks."""
 DAEMON = """
 import os, sys, time, incumbent
 before = incumbent.blocking.connect(sys.argv[1], ttl=30.0)
@@ -25,11 +27,14 @@ with incumbent.blocking.connect(sys.argv[1], ttl=4.0) as cluster, cluster.electi
     print("valid", term.is_valid, term.reason, flush=True)
     os._exit(0)
 """
-FORKED_IN_C = """
-import ctypes, os, sys, incumbent
+# A plain fork() from C skips our hooks too, but can also hang or crash the interpreter, whose locks it doesn't reset.
+FORKED_WITHOUT_HOOKS = """
+import asyncio, concurrent.futures.thread, os, sys
+os.register_at_fork = lambda **hooks: None
+import incumbent
 before = incumbent.blocking.connect(sys.argv[1], ttl=30.0)
 before.__enter__().election("e").leader()
-if ctypes.PyDLL(None).fork():
+if os.fork():
     os._exit(os.waitstatus_to_exitcode(os.wait()[1]))
 try:
     incumbent.blocking.connect(sys.argv[1], ttl=30.0).__enter__()
@@ -54,7 +59,7 @@ def test_a_leader_whose_parent_had_the_directory_open_keeps_its_locks(tmp_path: 
     """It connected anew after the fork, as documented. Another process that closes the database must not take itself for the last."""
     url = f"local://{tmp_path}/x"
     pipe = subprocess.PIPE
-    command = [sys.executable, "-c", DAEMON, url]
+    command = [sys.executable, *QUIET_FORK, "-c", DAEMON, url]
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True) as daemon:
         assert daemon.stdin is not None
         assert daemon.stdout is not None
@@ -73,11 +78,11 @@ def test_a_leader_whose_parent_had_the_directory_open_keeps_its_locks(tmp_path: 
 
 @pytest.mark.slow
 def test_a_fork_that_python_does_not_know_of_is_refused(tmp_path: Path) -> None:
-    code, said = run(FORKED_IN_C, f"local://{tmp_path}/x")
+    code, said = run(FORKED_WITHOUT_HOOKS, f"local://{tmp_path}/x")
     assert code == 0
     assert "connect after the fork only" in said
 
 
 @pytest.mark.slow
 def test_a_leader_that_forks_goes_on(tmp_path: Path) -> None:
-    assert run(FORKS_UNDER_LOAD, f"local://{tmp_path}/x") == (0, "valid True None\n")
+    assert run(FORKS_UNDER_LOAD, f"local://{tmp_path}/x", python=QUIET_FORK) == (0, "valid True None\n")

@@ -68,6 +68,7 @@ async def until_first(engine: LocalEngine, member: Member) -> Claimed:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("delay_s", [0.0, 0.6])
+@pytest.mark.linux
 async def test_a_killed_holder_is_succeeded_long_before_its_ttl(
     engine: LocalEngine, directory: Path, delay_s: float
 ) -> None:
@@ -87,6 +88,7 @@ async def test_a_killed_holder_is_succeeded_long_before_its_ttl(
 
 
 @pytest.mark.slow
+@pytest.mark.linux
 async def test_the_death_of_any_member_of_a_small_group_wakes_a_watch(
     engine: LocalEngine, directory: Path
 ) -> None:

@@ -106,6 +106,8 @@ def test_whatever_it_does_wrong_nothing_is_corrupted(mode: str, places: Places) 
             recorder.record("killed", process=process_name(wrong.process.pid))
             recorder.close()
             wrong.process.send_signal(signal.SIGKILL)
+            if sys.platform != "linux":
+                wrong.process.wait()  # only Linux reports the death earlier
         with client("right", places) as right:
             new = right.until("elected")
             assert new > old
