@@ -131,7 +131,7 @@ def test_a_holder_that_is_cut_off_learns_it_by_asking_before_the_next_one_begins
     cut_off, reached = StrangerEngine(store), StrangerEngine(store)
     ends: list[float] = []
     with (
-        blocking.connect(engine=cut_off, ttl=TTL_S) as one,
+        blocking.connect(engine=cut_off, ttl=3.0) as one,  # the test waits for this session to expire
         blocking.connect(engine=reached, ttl=TTL_S) as two,
     ):
 
