@@ -10,7 +10,7 @@ import pwd
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 from typing import Any, Final
@@ -20,7 +20,7 @@ import psycopg
 from tests.net.ports import free_addresses
 from tests.servers import family, janitor
 from tests.servers.packages import NotAvailable, chosen, conda, debian, has_debian_packages, libraries
-from tests.servers.process import LINKS, ServerProcess
+from tests.servers.process import HAS_PROC, LINKS, ServerProcess
 from tests.servers.unprivileged import NOBODY, Home, reachable
 
 PACKAGES: Final = (
@@ -189,6 +189,10 @@ class Postgres:
     def kill(self, name: str = PRIMARY) -> None:
         """SIGKILL to all of its processes at one moment."""
         self.processes.pop(name).kill_family()
+        if not HAS_PROC:  # the janitor can't find its System V segment, and macOS allows only a few
+            with suppress(FileNotFoundError, IndexError):
+                key_and_id = (self.data(name) / "postmaster.pid").read_text().splitlines()[6]
+                subprocess.run(["ipcrm", "-m", key_and_id.split()[1]], capture_output=True, check=False)
 
     def shut_down(self, name: str = PRIMARY) -> None:
         """In order: what is committed is in the data files."""
