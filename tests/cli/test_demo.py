@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from typing import cast
 
@@ -27,6 +28,7 @@ from incumbent.leadership.connect import connect
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.rules.preference import Preference
+from incumbent.run.tree import children
 from tests.net.ports import free_port
 
 PATIENCE_S = 30.0
@@ -109,6 +111,27 @@ def test_a_demo_that_is_ended_leaves_no_process(
         for pid in guardians:
             if is_alive(pid):
                 os.kill(pid, signal.SIGKILL)
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+async def test_a_demo_ends_the_guardians_of_workers_that_it_killed_earlier(tmp_path: Path) -> None:
+    """Without a quorum, they would keep trying to end their sessions."""
+    nodes = DemoNodes(tmp_path, ttl=60.0, on_line=lambda _name, _message: None)
+    with ExitStack() as stack:
+        try:
+            await nodes.start()
+            workers = [worker.process.pid for worker in nodes.workers.values()]
+            wait_until("all have guardians", lambda: all(map(children, workers)))
+            guardians = [pid for worker in workers for pid in children(worker)]
+            stack.callback(stack.enter_context(GuardianProcesses(workers)).kill)
+            for name in nodes.NAMES:
+                nodes.kill(name)
+            for worker in nodes.workers.values():
+                await worker.end()
+        finally:
+            await nodes.end()
+        wait_until("all guardians are dead", lambda: not any(map(is_alive, guardians)))
 
 
 @pytest.mark.slow

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
+import select
 from collections.abc import Collection
-from contextlib import ExitStack
 from itertools import chain
 from types import TracebackType
 
@@ -17,14 +17,19 @@ class GuardianProcesses:
     """The present children of some processes, to be killed after their parents. Kept as pidfds, because the kernel may reuse a pid."""
 
     def __init__(self, parents: Collection[int]) -> None:
-        self._stack = ExitStack()
         self._pidfds: list[int] = []
+        self.add(parents)
+
+    def add(self, parents: Collection[int]) -> None:
+        """Remember the children of processes that are about to be killed, and forget those that have ended."""
+        for pidfd in select.select(self._pidfds, [], [], 0)[0] if self._pidfds else []:
+            self._pidfds.remove(pidfd)
+            os.close(pidfd)
         for pid in chain.from_iterable(map(children, parents)) if has_pidfd() else []:
             try:
                 pidfd = pidfd_open(pid)
             except OSError:
                 continue  # it is dead
-            self._stack.callback(os.close, pidfd)
             self._pidfds.append(pidfd)
 
     def __enter__(self) -> GuardianProcesses:
@@ -33,7 +38,8 @@ class GuardianProcesses:
     def __exit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self._stack.close()
+        while self._pidfds:
+            os.close(self._pidfds.pop())
 
     def kill(self) -> None:
         for pidfd in self._pidfds:

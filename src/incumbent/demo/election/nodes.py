@@ -152,6 +152,7 @@ class DemoNodes:
         self._on_line = on_line
         self._starts = dict.fromkeys(self.NAMES, 0)
         self._killed: dict[str, int] = {}  # when, until it is recorded
+        self._guardians = GuardianProcesses([])  # of the workers that were killed
         self.operator = Recorder(directory / "history-operator.jsonl")
         self.ports = {name: reserve_port() for name in self.NAMES}
         peers = ",".join(f"{name}@127.0.0.1:{port}" for name, port in self.ports.items())
@@ -236,7 +237,10 @@ class DemoNodes:
 
     def kill(self, name: str) -> int:
         """Send SIGKILL to a worker. Returns the time."""
-        self._killed[name] = self.workers[name].signal(KILL)
+        worker = self.workers[name]
+        if worker.process is not None:
+            self._guardians.add([worker.process.pid])
+        self._killed[name] = worker.signal(KILL)
         return self._killed[name]
 
     async def _bury(self, name: str) -> None:
@@ -253,9 +257,7 @@ class DemoNodes:
 
     async def end(self) -> None:
         """Kill all processes, with the guardians: no cluster is left in which they could end a session."""
-        with GuardianProcesses(
-            [worker.process.pid for worker in self.workers.values() if worker.process is not None]
-        ) as kin:
+        with self._guardians:
             # All deaths are recorded: a node that lives a moment longer may be elected, and the check must know why.
             for name in self.NAMES:
                 if self.workers[name].alive:
@@ -263,7 +265,7 @@ class DemoNodes:
             for name in self.NAMES:
                 if self._starts[name]:
                     await self._bury(name)
-            kin.kill()
+            self._guardians.kill()
         await self.resource.end()
         self.operator.close()
 
