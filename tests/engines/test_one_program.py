@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import sqlite3
+import time
 from contextlib import closing
 from itertools import pairwise
 from pathlib import Path
@@ -10,9 +12,12 @@ from pathlib import Path
 import pytest
 
 from incumbent.check.history import HistoryEvent, HistoryEventKind
+from incumbent.engines.api import Claimed
+from incumbent.engines.conformance.harness import request_id
 from incumbent.engines.registry import BUILT_IN
 from tests.engines import user_program
 from tests.engines.candidates import Candidates, candidates
+from tests.engines.leading import opened
 from tests.servers.every import EVERY
 
 pytestmark = pytest.mark.slow
@@ -46,6 +51,25 @@ def test_one_program_runs_on_every_engine(engine: str, tmp_path: Path) -> None:
         assert standing.until_ended(second.token).reason == "resigned"
         standing.check()
     assert written(database) == [event.token for event in standing.elected()]
+
+
+@pytest.mark.parametrize("engine", ["postgresql", "kubernetes"])
+def test_a_waiter_gives_a_silent_holder_its_whole_ttl(engine: str, tmp_path: Path) -> None:
+    """On these engines the waiter ends the session. It only claims here, so no roster can correct what it has seen."""
+
+    async def wait_for_silent_holder(url: str) -> float:
+        async with opened(url) as holder, opened(url) as waiter:
+            lasting = await waiter.open_session(600.0, request_id())
+            began_s = time.monotonic()
+            silent = await holder.open_session(TTL_S, request_id())
+            assert isinstance(await holder.claim(await holder.join(silent, "e", request_id(), b"")), Claimed)
+            member = await waiter.join(lasting, "e", request_id(), b"")
+            while not isinstance(await waiter.claim(member), Claimed):
+                await asyncio.sleep(0.05)
+            return time.monotonic() - began_s
+
+    with EVERY[engine](tmp_path) as url:
+        assert asyncio.run(wait_for_silent_holder(url)) >= TTL_S
 
 
 def until_written(standing: Candidates, token: int) -> HistoryEvent:

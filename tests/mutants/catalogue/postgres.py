@@ -43,6 +43,17 @@ POSTGRES: Final[tuple[Mutant, ...]] = (
         promises=("P2",),
     ),
     Mutant(
+        "a waiter on PostgreSQL ends the holder's session after half its TTL",
+        FUNCTIONS,
+        "beats, ttl_ns + delay_ns), ' ' ORDER BY revision)",
+        "beats, ttl_ns / 2 + delay_ns), ' ' ORDER BY revision)",
+        (
+            suite(
+                "tests/engines/test_one_program.py::test_a_waiter_gives_a_silent_holder_its_whole_ttl[postgresql]"
+            ),
+        ),
+    ),
+    Mutant(
         "a commit that no standby of a PostgreSQL has is acknowledged where the role wants no warnings",
         "engines/postgres/pool.py",
         "SET LOCAL client_min_messages = warning; ",
