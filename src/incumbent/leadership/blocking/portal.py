@@ -7,28 +7,23 @@ cancelled and undone first.
 from __future__ import annotations
 
 import asyncio
-import queue
 import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
-from concurrent.futures import Executor
 from contextlib import AbstractAsyncContextManager, suppress
 from types import TracebackType
-from typing import Any, Final, Generic, TypeVar, TypeVarTuple
+from typing import Any, Final, Generic, TypeVar
 from weakref import WeakSet
 
 from incumbent.errors import EngineUnavailable, Unsupported
 from incumbent.leadership.supervision.body import BodyDied
+from incumbent.system.background import BackgroundLoop, BackgroundThread, Inbox, new_inbox
 from incumbent.system.fork import call_in_child
-from incumbent.system.threads import DaemonExecutor
 
 T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 DEAD_LOOK_S: Final = 0.5
 """How often to check whether a block's thread still exists."""
 STOP_S_MAX: Final = 5.0
 """How long closing waits for the event loop's thread. It is a daemon, so Python can end without it."""
-HELPERS_MAX: Final = 8
-"""Threads for calls that block, such as looking up host names."""
 
 
 class BlockFailed(Exception):
@@ -36,38 +31,17 @@ class BlockFailed(Exception):
     exception continues in its own thread."""
 
 
-class _Loop(asyncio.SelectorEventLoop):
-    """Has its own threads for blocking calls. asyncio's pool ends with the main thread, and another thread of the program may
-    lead on."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._helpers = DaemonExecutor(HELPERS_MAX, "incumbent-helper")
-        # Starts one thread now: Python 3.12 starts none after the main thread has ended.
-        self._helpers.submit(int)
-
-    def run_in_executor(
-        self, executor: Executor | None, func: Callable[[*Ts], T], *args: *Ts
-    ) -> asyncio.Future[T]:
-        return super().run_in_executor(executor or self._helpers, func, *args)
-
-    def close(self) -> None:
-        self._helpers.shutdown(wait=False)
-        super().close()
-
-
 class Portal:
     """The event loop and its thread. Call `close` at the end."""
 
     def __init__(self) -> None:
-        self._loop = _Loop()
+        self._loop = BackgroundLoop()
         self._blocks = WeakSet[Block]()
         self._forked = False
         self._closed = False
         self._lock = threading.Lock()  # held while a call is begun, so that `close` comes after it
-        self._thread = threading.Thread(target=self._run, name="incumbent-loop", daemon=True)
         try:
-            self._thread.start()
+            self._thread = BackgroundThread("incumbent-loop", self._run)
         except RuntimeError as error:
             self._loop.close()
             raise Unsupported(
@@ -101,7 +75,7 @@ class Portal:
                 self.call(items.aclose())
 
     def begin(self, work: Coroutine[Any, Any, T]) -> Job[T]:
-        if threading.current_thread() is self._thread:
+        if self._thread.is_current:
             work.close()
             raise Unsupported("a blocking call from the event loop's own thread would wait for itself")
         if self._forked:  # before the lock, which another thread of the parent may have held at the fork
@@ -238,7 +212,7 @@ class BlockingContext(Generic[T]):
         self._portal = portal
         self._of_one_thread = of_one_thread
         self._make = make
-        self._entered: queue.SimpleQueue[tuple[T] | None] = queue.SimpleQueue()
+        self._entered: Inbox[tuple[T] | None] = new_inbox()
         self._job: Job[None] | None = None
         self._block = portal.block()
 
@@ -347,7 +321,7 @@ class CallingThread:
     """A thread that waits for a job of the event loop, and meanwhile runs the functions that the job gives to `do`."""
 
     def __init__(self) -> None:
-        self._orders: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self._orders: Inbox[Callable[[], None] | None] = new_inbox()
         self._error: BaseException | None = None
         self._thread = threading.current_thread()
 
