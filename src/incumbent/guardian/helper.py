@@ -6,7 +6,6 @@ import asyncio
 import os
 import socket
 import subprocess
-import threading
 from contextlib import AsyncExitStack, suppress
 from typing import Final
 
@@ -27,10 +26,11 @@ from incumbent.guardian.wire import (
     Reply,
 )
 from incumbent.net.framing import FrameReader
-from incumbent.system import siblings
+from incumbent.system import native, siblings
 from incumbent.system.helper_call import call_of
 from incumbent.system.helper_link import DETACHED, linking
 from incumbent.system.linux import is_linux
+from incumbent.system.threads import BackgroundThread
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -157,7 +157,7 @@ class HelperProcess:
     def _leave_running(self, process: subprocess.Popen[bytes]) -> None:
         self._process = None
         try:
-            threading.Thread(target=process.wait, name="incumbent-guardian-reaper", daemon=True).start()
+            BackgroundThread("incumbent-guardian-reaper", process.wait)
         except RuntimeError:  # Python is exiting
             process.returncode = 0
 
@@ -179,7 +179,7 @@ def spawn_module(module: str, *arguments: str, pass_fds: tuple[int, ...] = ()) -
     """Run a module of incumbent in a new process, connected by pipes. Raises OSError, Unsupported."""
     command, environment = call_of(module, *arguments)
     # It keeps nothing of this process: no open file, working directory, terminal or process group.
-    return subprocess.Popen(
+    return native.popen(
         command,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-import threading
 from contextlib import suppress
 from typing import Final
 
 from incumbent.errors import Unsupported
 from incumbent.guardian.helper import START_TIMEOUT_S, spawn_module
 from incumbent.guardian.watchdog import ORDER, READY, RELEASED
+from incumbent.system import native
 from incumbent.system.capabilities import why_no_watchdog
 from incumbent.system.fork import call_in_child
 from incumbent.system.linux import os
@@ -34,7 +34,7 @@ class WatchdogClient:
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._lock = threading.RLock()
+        self._lock = native.new_rlock()
         self._deadlines: dict[int, int] = {}  # by key: what the watchdog must know
         self._process: subprocess.Popen[bytes] | None = None
         self._keeper: asyncio.Task[None] | None = None

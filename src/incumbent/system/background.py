@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import queue
-import threading
+import selectors
 from collections.abc import Callable
 from concurrent.futures import Executor
-from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
+from contextlib import suppress
+from typing import Any, Final, TypeVar, TypeVarTuple
 
-from incumbent.system.threads import DaemonExecutor
+from incumbent.system import native
+from incumbent.system.threads import BackgroundThread, DaemonExecutor, Inbox, new_inbox
+
+__all__ = ["BackgroundLoop", "BackgroundThread", "Inbox", "new_inbox"]
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -17,49 +20,52 @@ HELPERS_MAX: Final = 8
 """Threads for calls that block, such as looking up host names."""
 
 
-class Inbox(Protocol[T]):
-    """A queue that any thread can fill, and that one thread or greenlet of the application reads at a time.
-
-    It remains usable if a signal handler raises during a call, although the item of an interrupted `get` may be lost.
-    """
-
-    def put(self, item: T, /) -> None: ...
-
-    def get(self, *, timeout: float | None = None) -> T:
-        """Wait for an item. Raises `queue.Empty`."""
-        ...
-
-
-def new_inbox() -> Inbox[Any]:
-    return queue.SimpleQueue()
-
-
-class BackgroundThread:
-    """A daemon thread, which starts immediately. Raises RuntimeError if the interpreter can't start one."""
-
-    def __init__(self, name: str, target: Callable[[], object]) -> None:
-        self._thread = threading.Thread(target=target, name=name, daemon=True)
-        self._thread.start()
-
-    @property
-    def is_current(self) -> bool:
-        return threading.current_thread() is self._thread
-
-    def join(self, timeout_s: float | None = None) -> None:
-        self._thread.join(timeout_s)
-
-
 class BackgroundLoop(asyncio.SelectorEventLoop):
     """An event loop with its own threads for blocking calls.
 
-    asyncio's pool ends with the main thread, but another thread of the program may still lead.
+    asyncio's pool ends with the main thread, but another thread of the program may still lead. Under gevent, the loop waits
+    in the hub of its own thread, which also runs the greenlets that libraries such as kazoo start as their threads.
     """
 
+    _selector: selectors.BaseSelector
+
     def __init__(self) -> None:
-        super().__init__()
+        # gevent's selector would bind itself to the creating thread, so a placeholder is used until the loop runs.
+        super().__init__(selectors.SelectSelector() if native.is_patched() else None)
         self._helpers = DaemonExecutor(HELPERS_MAX, "incumbent-helper")
         # Starts one thread now: Python 3.12 starts none after the main thread has ended.
         self._helpers.submit(int)
+
+    def run_forever(self) -> None:
+        if native.is_patched():
+            self._wait_in_hub()
+        else:
+            native.waiting_for_patch.add(self._on_patched)
+        super().run_forever()
+
+    def _on_patched(self) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            self.call_soon_threadsafe(self._wait_in_hub)
+
+    def _wait_in_hub(self) -> None:
+        former, self._selector = self._selector, native.hub_selector()
+        for key in former.get_map().values():
+            self._selector.register(key.fileobj, key.events, key.data)
+        former.close()
+
+    async def getaddrinfo(
+        self,
+        host: Any,
+        port: Any,
+        *,
+        family: int = 0,
+        type: int = 0,  # noqa: A002  - asyncio's name
+        proto: int = 0,
+        flags: int = 0,
+    ) -> Any:
+        # gevent's version would start a hub and another thread for each helper.
+        look_up = native.original("socket", "getaddrinfo")
+        return await self.run_in_executor(None, look_up, host, port, family, type, proto, flags)
 
     def run_in_executor(
         self, executor: Executor | None, func: Callable[[*Ts], T], *args: *Ts
@@ -67,5 +73,6 @@ class BackgroundLoop(asyncio.SelectorEventLoop):
         return super().run_in_executor(executor or self._helpers, func, *args)
 
     def close(self) -> None:
+        native.waiting_for_patch.discard(self._on_patched)
         self._helpers.shutdown(wait=False)
         super().close()

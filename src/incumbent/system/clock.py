@@ -11,11 +11,12 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import queue
 import struct
 import sys
-import threading
 import time
 from collections.abc import Callable, Hashable
+from contextlib import suppress
 from functools import partial
 from heapq import heappop, heappush
 from itertools import count
@@ -24,7 +25,8 @@ from typing import Final
 
 from incumbent.errors import Unsupported
 from incumbent.ports import Clock
-from incumbent.system import linux
+from incumbent.system import linux, native
+from incumbent.system.threads import BackgroundThread
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -117,21 +119,20 @@ class Deadlines:
 
     def __init__(self, clock: Clock | None = None) -> None:
         self._clock = clock or BoottimeClock()
-        self._lock = threading.Lock()
+        self._lock = native.new_lock()
         self._set: dict[Hashable, tuple[int, int, Callable[[], None]]] = {}  # the valid deadline of each key
         self._heap: list[tuple[int, int, Hashable]] = []  # outdated entries are skipped when they are due
         self._order = count()
         self._closed = False
         self._pid = os.getpid()
         self._timer = _timer_or_none()
-        self._changed = threading.Event()  # wakes the thread where there is no timer
+        self._changed = native.new_queue()  # wakes the thread where there is no timer
         if self._timer is not None:
             self._wake_read, self._wake_write = os.pipe()
             linux.os.set_blocking(self._wake_write, False)
             linux.os.set_blocking(self._wake_read, False)
         self._without_descriptors = False
-        self._thread = threading.Thread(target=self._run, name="incumbent-deadlines", daemon=True)
-        self._thread.start()
+        self._thread = BackgroundThread("incumbent-deadlines", self._run)
 
     def set(self, key: Hashable, deadline_ns: int, callback: Callable[[], None]) -> None:
         """Call `callback` at `deadline_ns` or right after it. Replaces an earlier deadline of `key`. Can be called from any thread.
@@ -168,7 +169,7 @@ class Deadlines:
             self._closed = True
             self._set.clear()
             self._wake()
-        if threading.current_thread() is not self._thread:
+        if not self._thread.is_current:
             self._thread.join()
 
     def _forked(self) -> bool:
@@ -179,7 +180,8 @@ class Deadlines:
     def _wake(self) -> None:
         """Call it with the lock held: the thread closes the descriptor under the lock, and another file could get its number."""
         if self._timer is None:
-            self._changed.set()
+            if self._changed.empty():
+                self._changed.put(None)
             return
         try:
             os.write(self._wake_write, b"\0")
@@ -230,11 +232,11 @@ class Deadlines:
         """Wait until the deadline or a change. It may return too early."""
         if self._timer is None:
             wait_s = None if until_ns is None else min(SHORT_WAIT_S, (until_ns - self._clock.now_ns()) / 1e9)
-            self._changed.wait(wait_s)
-            self._changed.clear()
+            with suppress(queue.Empty):
+                self._changed.get(timeout=None if wait_s is None else max(0.0, wait_s))
             return
         if self._without_descriptors:
-            time.sleep(COARSE_SLEEP_S)
+            native.sleep(COARSE_SLEEP_S)
             return
         try:
             self._poll(self._timer, until_ns)
@@ -245,7 +247,7 @@ class Deadlines:
 
     def _poll(self, timer: TimerFd, until_ns: int | None) -> None:
         select = linux.select
-        poller = select.poll()  # unlike select() it accepts every descriptor number
+        poller = native.original("select", "poll")()  # unlike select() it accepts every descriptor number
         poller.register(self._wake_read, select.POLLIN)
         # Use the distance by the given clock, which can differ from the kernel's.
         timer.arm(None if until_ns is None else max(1, until_ns - self._clock.now_ns()))

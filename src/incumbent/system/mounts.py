@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.errors import InvalidInput
-from incumbent.system import linux
+from incumbent.system import linux, native
 
 MOUNTINFO: Final = Path("/proc/self/mountinfo")
 SHARED_DISKS: Final = frozenset({"gfs2", "ocfs2"})
@@ -118,7 +118,11 @@ def _kind_by_df(directory: Path) -> str:
 
     command = ["/bin/df", "-P", "-l", str(directory)]
     try:
-        listed = subprocess.run(command, capture_output=True, timeout=DF_TIMEOUT_S, check=False).stdout
+        with native.popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+            try:
+                listed, _ = process.communicate(timeout=DF_TIMEOUT_S)
+            finally:
+                process.kill()
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"unknown, because df fails: {error}"
     return "" if len(listed.splitlines()) > 1 else "df does not list it as local"

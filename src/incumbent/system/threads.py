@@ -1,4 +1,4 @@
-"""Runs blocking calls on threads, also after the program's main thread has ended.
+"""Runs blocking calls on real threads, also under gevent and after the program's main thread has ended.
 
 Python stops every `ThreadPoolExecutor` when the *main* thread ends, and waits for the other threads after that. A leader in such a thread
 would lose its lease, because its renewals need the disk.
@@ -11,17 +11,75 @@ import os
 import queue
 import socket
 import threading
-import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor, Future
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final, ParamSpec, Protocol, TypeVar
+
+from incumbent.system import native
 
 P = ParamSpec("P")
 T = TypeVar("T")
 Call = tuple[Future[Any], Callable[[], Any]]
 END: Final = None
+
+
+class Inbox(Protocol[T]):
+    """A queue that any thread can fill, and that one thread or greenlet of the application reads at a time.
+
+    It remains usable if a signal handler raises during a call, although the item of an interrupted `get` may be lost.
+    """
+
+    def put(self, item: T, /) -> None: ...
+
+    def get(self, *, timeout: float | None = None) -> T:
+        """Wait for an item. Raises `queue.Empty`."""
+        ...
+
+
+def new_inbox() -> Inbox[Any]:
+    return native.GreenletInbox() if native.is_patched() else native.new_queue()
+
+
+class BackgroundThread:
+    """A real daemon thread, which starts immediately. Raises RuntimeError if the interpreter can't start one."""
+
+    def __init__(self, name: str, target: Callable[[], object]) -> None:
+        self._pid = os.getpid()
+        self._id: int | None = None  # while it runs
+        self._has_ended = False
+        self._joiners: list[Inbox[None]] = []
+        self._thread: threading.Thread | None = None
+        if native.is_patched():
+            native.start_thread(name, partial(self._run, target))
+        else:
+            self._thread = threading.Thread(target=self._run, args=(target,), name=name, daemon=True)
+            self._thread.start()
+
+    @property
+    def is_current(self) -> bool:
+        # A forked child reuses the ids of its parent's threads.
+        return native.thread_id() == self._id and os.getpid() == self._pid
+
+    def join(self, timeout_s: float | None = None) -> None:
+        if self._thread is not None:
+            self._thread.join(timeout_s)
+            return
+        ended = new_inbox()
+        self._joiners.append(ended)
+        if not self._has_ended and os.getpid() == self._pid:
+            with suppress(queue.Empty):
+                ended.get(timeout=timeout_s)
+
+    def _run(self, target: Callable[[], object]) -> None:
+        self._id = native.thread_id()
+        try:
+            target()
+        finally:
+            self._id, self._has_ended = None, True
+            for joiner in self._joiners:
+                joiner.put(None)
 
 
 class DaemonExecutor(Executor):
@@ -34,9 +92,9 @@ class DaemonExecutor(Executor):
 
     def _begin(self) -> None:
         self._pid = os.getpid()
-        self._lock = threading.Lock()
-        self._calls: queue.SimpleQueue[Call | None] = queue.SimpleQueue()
-        self._threads: list[threading.Thread] = []
+        self._lock = native.new_lock()
+        self._calls: queue.SimpleQueue[Call | None] = native.new_queue()
+        self._threads: list[BackgroundThread] = []
         self._busy = 0  # calls that were submitted and have not ended
         self._closed = False
 
@@ -45,6 +103,8 @@ class DaemonExecutor(Executor):
         if os.getpid() != self._pid:
             self._begin()  # a forked child: the threads, and the one that held the lock, stayed in the parent
         future: Future[T] = Future()
+        if native.is_patched():
+            future._condition = threading.Condition(native.new_rlock())  # noqa: SLF001  - two threads share it
         with self._lock:
             if self._closed:
                 raise RuntimeError(f"{self._name} was shut down")
@@ -69,9 +129,8 @@ class DaemonExecutor(Executor):
             thread.join()
 
     def _start_thread(self) -> None:
-        thread = threading.Thread(target=self._serve, name=self._name, daemon=True)
         try:
-            thread.start()
+            thread = BackgroundThread(self._name, self._serve)
         except RuntimeError:  # Python 3.12 starts none after the main thread has ended
             if not self._threads:
                 raise
@@ -92,6 +151,7 @@ class DaemonExecutor(Executor):
             del call, future, work
             with self._lock:
                 self._busy -= 1
+            native.finish_deferred_work()
 
 
 async def in_thread(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -130,7 +190,7 @@ def on_loop(loop: asyncio.AbstractEventLoop, fn: Callable[[], T], timeout_s: flo
 async def resolve(host: str, port: int | str | None) -> list[str]:
     """Look up the addresses of a host, on threads of this module. Raises OSError."""
     found = await asyncio.wrap_future(
-        _resolver.submit(socket.getaddrinfo, host, port, type=socket.SOCK_STREAM)
+        _resolver.submit(native.original("socket", "getaddrinfo"), host, port, type=socket.SOCK_STREAM)
     )
     return list(dict.fromkeys(str(address[0]) for *_, address in found))
 
@@ -158,4 +218,4 @@ async def connect_by_name(connect: Callable[[str], Awaitable[T]], host: str) -> 
 
 def yield_to_other_threads() -> None:
     """For a short wait in which no lock may be taken."""
-    time.sleep(0)
+    native.sleep(0)

@@ -24,6 +24,7 @@ import msgspec
 
 from incumbent.engines.kubernetes.refusals import Unauthorized
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput
+from incumbent.system import native
 from incumbent.system.backoff import Backoff
 from incumbent.system.helper_call import helper_mark
 from incumbent.system.process_control import kill_group
@@ -86,7 +87,7 @@ class ExecPlugin:
         )
         mark, _, own = helper_mark().partition("=")
         try:
-            process = subprocess.Popen(
+            process = native.popen(
                 self.command,
                 env={**os.environ, **self.env, "KUBERNETES_EXEC_INFO": info, mark: own},
                 stdin=subprocess.DEVNULL,

@@ -17,7 +17,6 @@ import shutil
 import sqlite3
 import stat
 import tempfile
-import threading
 import time
 from contextlib import closing
 from pathlib import Path
@@ -28,6 +27,7 @@ from incumbent.engines.inputs import NeverUsed
 from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.schema import APPLICATION_ID, FORMAT, SCHEMA
 from incumbent.errors import EngineUnavailable, InvalidInput, StorageCorrupt
+from incumbent.system import native
 from incumbent.system.atomic_file import fsync_directory, link_into_place
 from incumbent.system.mounts import MOUNTINFO, refuse_network_file_system
 from incumbent.system.ownership import access_of, is_superuser
@@ -43,7 +43,7 @@ DIRECTORY_BYTES_MAX: Final = 3072
 # The highest revision that this process has seen, by directory. It is kept when an engine is closed, and never lowered, so that
 # tokens go on rising if the directory is deleted.
 _floors: dict[str, int] = {}
-_floors_lock = threading.Lock()
+_floors_lock = native.new_lock()
 
 Identity = tuple[tuple[int, int], ...]
 

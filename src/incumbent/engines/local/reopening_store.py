@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sqlite3
-import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final, TypeVar
@@ -30,6 +29,7 @@ from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.store import LocalStore
 from incumbent.engines.local.wakeups import WakeupSender, WakeupSocket
 from incumbent.errors import EngineError, EngineUnavailable, StorageFailed
+from incumbent.system import native
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -66,7 +66,7 @@ class ReopeningStore:
         self._wakeups: WakeupSender | None = None
         self._store: LocalStore | None = None
         self._identity: Identity | None = None
-        self.in_use = threading.Lock()
+        self.in_use = native.new_lock()
         self.opened: tuple[int, Inode] | None = None
         close_at_forks(self)
 

@@ -7,8 +7,10 @@ owns no member, so it does not matter that kazoo opens a new one when it ends.
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import threading
+import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
@@ -58,12 +60,24 @@ _REFUSED: Final = (NotAllowed, Unsupported, Overloaded)
 log: Final = get_logger("incumbent.zookeeper")
 
 
+def _sleep(seconds: float) -> None:
+    """kazoo binds `time.sleep` at import, which would block the event loop if gevent patches the process later."""
+    time.sleep(seconds)
+
+
 class _KazooHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo has no types
     """Gives each server a part of the time for connecting. kazoo would spend all of it on the first silent server."""
+
+    sleep_func = staticmethod(_sleep)
 
     def __init__(self, connect_timeout_s: float) -> None:
         super().__init__()
         self._connect_timeout_s = connect_timeout_s
+
+    def start(self) -> None:
+        super().start()
+        # Under gevent its threads are greenlets of the event loop's thread, which the main thread cannot join.
+        atexit.unregister(self.stop)
 
     def create_connection(self, *arguments: Any, **options: Any) -> Any:
         return super().create_connection(*arguments, **{**options, "timeout": self._connect_timeout_s})
@@ -93,7 +107,7 @@ class KazooConnection:
             ),
             timeout=SESSION_S,
             handler=_KazooHandler(SESSION_S / len(settings.hosts)),
-            connection_retry=KazooRetry(max_tries=-1, delay=0.05, max_delay=0.5),
+            connection_retry=KazooRetry(max_tries=-1, delay=0.05, max_delay=0.5, sleep_func=_sleep),
             default_acl=CREATOR_ALL_ACL if settings.login is not None else OPEN_ACL_UNSAFE,
             auth_data=[("digest", self._login)] if self._login is not None else None,
             use_ssl=settings.tls is not None,

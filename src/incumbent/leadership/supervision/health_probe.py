@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import threading
 from typing import Any
 
 from incumbent.leadership.supervision.options import Healthy
 from incumbent.leadership.support.environment import Tasks
+from incumbent.system.threads import BackgroundThread
 
 
 class HealthProbe:
@@ -71,5 +71,5 @@ def _in_a_thread(healthy: Healthy) -> asyncio.Future[Any]:
         except RuntimeError:
             return  # the loop is closed, so no caller waits
 
-    threading.Thread(target=run, name="incumbent-probe", daemon=True).start()
+    BackgroundThread("incumbent-probe", run)
     return answer

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from dataclasses import dataclass
+from functools import partial
 from random import Random
 from typing import Any, Final, Protocol, TypeVar
 
@@ -15,6 +15,7 @@ from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
 from incumbent.leadership.support.turns import LaneTurn
 from incumbent.ports import Clock
 from incumbent.system.backoff import Backoff
+from incumbent.system.threads import BackgroundThread
 from incumbent.system.timers import Timeout, Timers
 from incumbent.text import get_logger
 
@@ -49,9 +50,7 @@ def log_aside(level: int, text: str, *values: object) -> None:
     Example: the leader's body hangs while it writes a log line to a pipe that is not read. It holds the log's lock, and the
     alarm's thread must still end the term in time.
     """
-    telling = threading.Thread(target=log.log, args=(level, text, *values), name="incumbent-log", daemon=True)
-    telling.start()
-    telling.join(LOG_S_MAX)
+    BackgroundThread("incumbent-log", partial(log.log, level, text, *values)).join(LOG_S_MAX)
 
 
 def tell_here(listener: Listener, event: TermEvent) -> None:

@@ -7,7 +7,6 @@ hears of an end without the beginning.
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections import deque
 from collections.abc import Hashable
 from contextlib import suppress
@@ -15,6 +14,8 @@ from typing import Final
 
 from incumbent.leadership.events import EventKind, Listener, TermEvent
 from incumbent.leadership.support.environment import log
+from incumbent.system import native
+from incumbent.system.threads import BackgroundThread
 
 EVENTS_MAX: Final = 1024
 """Events that may wait for one listener."""
@@ -62,7 +63,7 @@ class ListenerQueue:
     def __init__(self, listener: Listener) -> None:
         self._listener = listener
         self._waiting: deque[TermEvent] = deque()
-        self._lock = threading.Lock()
+        self._lock = native.new_lock()
         self._telling = False
         self._closing: tuple[asyncio.AbstractEventLoop, asyncio.Future[None]] | None = None
 
@@ -87,7 +88,7 @@ class ListenerQueue:
                     self._forget()
             if not self._telling:
                 self._telling = True
-                threading.Thread(target=self._tell, name="incumbent-teller", daemon=True).start()
+                BackgroundThread("incumbent-teller", self._tell)
 
     def close(self, loop: asyncio.AbstractEventLoop, told: asyncio.Future[None]) -> None:
         """Set the result of `told`, on the loop, when all events are delivered."""
