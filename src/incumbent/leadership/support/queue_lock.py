@@ -13,7 +13,8 @@ class QueueLock:
         self.blocks_others: Callable[[], bool] = bool
         self._lock = asyncio.Lock()
         self._users = 0  # the owner and those that wait
-        self._times_busy = 0
+        self.askers = 0  # the number of calls of `is_busy` so far
+        self._turned_away = 0  # up to this number, they return True
         self._news: asyncio.Event | None = None
 
     async def acquire(self) -> None:
@@ -30,21 +31,28 @@ class QueueLock:
         self._leave()
 
     async def is_busy(self) -> bool:
-        """Return True if the owner leads or waits in the engine's queue, and False once nobody uses this lock.
+        """Return True if the owner leads or waits in the engine's queue, or after `turn_away`. Return False once
+        nobody uses this lock.
 
         Waits while the owner is still joining or already leaving, because then only the engine can tell.
         """
-        times_busy = self._times_busy
-        while self._times_busy == times_busy and not self.blocks_others():
+        self.askers = number = self.askers + 1
+        while number > self._turned_away and not self.blocks_others():
             if not self._users:
                 return False
             self._news = self._news or asyncio.Event()
             await self._news.wait()
         return True
 
+    def turn_away(self, askers: int) -> None:
+        """The owner found the election taken. Pass the value of `askers` from before it sent that request."""
+        self._turned_away = max(self._turned_away, askers)
+        self.notify()
+
     def notify(self) -> None:
         if self._news is not None:
-            self._times_busy += self.blocks_others()  # a short term can be over before the waiters run
+            if self.blocks_others():
+                self._turned_away = self.askers  # a short term can be over before the waiters run
             self._news.set()
             self._news = None
 
