@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from contextvars import ContextVar
 from typing import Any
 
 from incumbent.text import get_logger
@@ -12,6 +13,7 @@ logger = get_logger(__name__)
 
 _warned = False
 """One warning for the process, because lock names are often unbounded, such as one for each account."""
+_checking = ContextVar("incumbent_transaction_check", default=True)
 
 
 def transaction_check(name: str) -> Callable[[], None] | None:
@@ -28,7 +30,7 @@ def transaction_check(name: str) -> Callable[[], None] | None:
         for connection in connections.all(initialized_only=True)
         if (block := outermost_block(connection)) is not None
     ]
-    if not begun:
+    if not begun or not _checking.get():
         return None
 
     def warn_if_still_open() -> None:
@@ -48,6 +50,16 @@ def transaction_check(name: str) -> Callable[[], None] | None:
     return warn_if_still_open
 
 
+def without_transaction_check(acquire: Callable[[], object]) -> None:
+    """Acquire a lock that follows one database's transaction, which may end before that of another database."""
+    try:
+        _checking.set(False)
+        acquire()
+    finally:
+        _checking.set(True)
+
+
 def outermost_block(connection: Any) -> Any:
     """Return the application's outermost open ``atomic()``, or None. Those of `TestCase` never commit."""
-    return next((block for block in connection.atomic_blocks if not block._from_testcase), None)  # noqa: SLF001
+    blocks = [block for block in connection.atomic_blocks if not block._from_testcase]  # noqa: SLF001
+    return blocks[0] if blocks else None
