@@ -27,10 +27,10 @@ from incumbent.guardian.wire import (
 )
 from incumbent.net.framing import FrameReader
 from incumbent.system import native, siblings
+from incumbent.system.background_thread import BackgroundThread
 from incumbent.system.helper_call import call_of
 from incumbent.system.helper_link import DETACHED, linking
 from incumbent.system.linux import is_linux
-from incumbent.system.threads import BackgroundThread
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)

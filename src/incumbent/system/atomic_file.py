@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from incumbent.system import native
 from incumbent.system.open_files import open_file
 
 IN_USE_ATTEMPTS_MAX: Final = 50
@@ -94,7 +95,7 @@ else:
         try:
             sync(fd)
         finally:
-            os.close(fd)
+            native.close(fd)
 
     def link_into_place(unfinished: Path, path: Path) -> None:
         """Give a file the name `path`, or raise FileExistsError. The caller deletes `unfinished` if it is still there."""

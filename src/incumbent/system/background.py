@@ -1,4 +1,4 @@
-"""Threads and event loops that work in the background of an application, and the queue by which they wake it."""
+"""An event loop that works in the background of an application, on a thread from `background_thread`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from contextlib import suppress
 from typing import Any, Final, TypeVar, TypeVarTuple
 
 from incumbent.system import native
-from incumbent.system.threads import BackgroundThread, DaemonExecutor, Inbox, new_inbox
+from incumbent.system.background_thread import BackgroundThread, Inbox, new_inbox
+from incumbent.system.threads import DaemonExecutor
 
 __all__ = ["BackgroundLoop", "BackgroundThread", "Inbox", "new_inbox"]
 

@@ -11,6 +11,7 @@ import sys
 from typing import Final
 
 from incumbent.errors import Unsupported
+from incumbent.system import native
 from incumbent.system.clock import BoottimeClock, TimerFd, boot_id
 from incumbent.system.helper_call import interpreter
 from incumbent.system.linux import is_macos_or_windows
@@ -46,7 +47,7 @@ def why_no_watchdog() -> str:
         try:
             pidfd_send_signal(pidfd, 0)
         finally:
-            os.close(pidfd)
+            native.close(pidfd)
     except OSError as error:
         return _unless_temporary("timerfd_create or pidfd_send_signal", error)
     return ""
@@ -58,7 +59,7 @@ def why_no_run() -> str:
         return reason
     try:
         TimerFd().close()
-        os.close(memfd_create("incumbent-probe"))
+        native.close(memfd_create("incumbent-probe"))
     except OSError as error:
         return _unless_temporary("timerfd_create or memfd_create", error)
     return ""

@@ -26,7 +26,7 @@ from typing import Final
 from incumbent.errors import Unsupported
 from incumbent.ports import Clock
 from incumbent.system import linux, native
-from incumbent.system.threads import BackgroundThread
+from incumbent.system.background_thread import BackgroundThread
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -107,7 +107,7 @@ class TimerFd:
             raise OSError(ctypes.get_errno(), "timerfd_settime")
 
     def close(self) -> None:
-        os.close(self.fd)
+        native.close(self.fd)
 
 
 class Deadlines:
@@ -224,8 +224,8 @@ class Deadlines:
                 self._sleep(next_ns)
         with self._lock:
             if self._timer is not None and not self._without_descriptors:
-                os.close(self._wake_read)
-                os.close(self._wake_write)
+                native.close(self._wake_read)
+                native.close(self._wake_write)
                 self._timer.close()
 
     def _sleep(self, until_ns: int | None) -> None:

@@ -11,6 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
+from incumbent.system import native
+
 LOOPBACK: Final = "127.0.0.1"
 SWEEP_EVERY_S: Final = 1.0
 
@@ -154,7 +156,7 @@ if sys.platform == "linux":
         def close(self) -> None:
             if self._sender is not None:
                 self._sender.close()
-            os.close(self._directory_fd)
+            native.close(self._directory_fd)
 
         def _address(self, name: str) -> str:
             return f"/proc/self/fd/{self._directory_fd}/{name}"

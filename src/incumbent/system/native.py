@@ -10,8 +10,10 @@ wake their waiters through one of those hubs, so real threads must not share the
 
 from __future__ import annotations
 
+import atexit
 import ctypes
 import logging
+import os
 import queue
 import sys
 import threading
@@ -34,6 +36,9 @@ WAIT_S_MAX: Final = 3600.0
 """A greenlet always waits with a timer. Without one, gevent would report a deadlock, as it doesn't see our threads."""
 LOG_RECORDS_MAX: Final = 10_000
 """Log records that may wait for the application's hub. After that, the oldest are dropped."""
+PARK_S_MAX: Final = 1.0
+"""How long the exit of the program waits until our threads have stopped running their hubs."""
+PARK_POLL_S: Final = 0.005
 LOGGERS: Final = ("incumbent", "asyncio", "kazoo", "psycopg")
 """The packages that log on our threads."""
 
@@ -57,10 +62,12 @@ new_rlock: Final[Callable[[], threading.RLock]] = original("_thread", "RLock")
 new_queue: Final[Callable[[], queue.SimpleQueue[Any]]] = original("queue", "SimpleQueue")
 thread_id: Final[Callable[[], int]] = original("_thread", "get_ident")
 sleep: Final[Callable[[float], None]] = original("time", "sleep")
+close: Final[Callable[[int], None]] = original("os", "close")
+"""gevent's version leaves a pipe to the hub, and fails if another thread gets the same number at the wrong moment."""
 
 
 class _ThreadState(original("_thread", "_local")):  # type: ignore[misc]
-    is_ours = False  # started by `start_thread`
+    is_ours = False  # it does our background work
     link: _HubLink | None = None
 
 
@@ -79,24 +86,68 @@ def start_thread(name: str, target: Callable[[], object]) -> None:
         try:
             target()
         finally:
-            if (hub := _existing_hub()) is not None:
-                finish_deferred_work()
-                hub.destroy(destroy_loop=True)  # or its descriptors would stay open
+            if _existing_hub() is not None:
+                _destroy_hub()
 
     _adapt()
     original("_thread", "start_new_thread")(run, ())
 
 
-def finish_deferred_work() -> None:
-    """Call this before one of our threads goes idle. If it has a hub, gevent leaves work to it, such as `os.close`."""
-    if _this_thread.is_ours and _existing_hub() is not None:
-        _gevent().idle()
-
-
 def hub_selector() -> selectors.BaseSelector:
     """A selector that runs the greenlets of this thread while it waits."""
+    _running_hubs.add()
     selector: selectors.BaseSelector = import_module("gevent.selectors").GeventSelector()
     return selector
+
+
+def _destroy_hub() -> None:
+    """Otherwise its descriptors would stay open."""
+    link = _running_hubs.add()
+    try:
+        _gevent().idle()  # lets the hub finish what was left to it, such as waking other threads
+        link.hub.destroy(destroy_loop=True)
+    finally:
+        _running_hubs.remove(link)
+
+
+class _RunningHubs:
+    """Stops the hubs of our threads when the program exits.
+
+    Python kills a daemon thread that wakes up after that. If the thread is inside its hub, the process can crash.
+    """
+
+    def __init__(self) -> None:
+        self._pids: dict[_HubLink, int] = {}
+        self._is_exiting = False
+        atexit.register(self._park_all)  # runs after the handlers that close clusters, which are added later
+
+    def add(self) -> _HubLink:
+        """This thread is about to run its hub."""
+        link = _hub_link()
+        self._pids[link] = os.getpid()
+        if self._is_exiting:
+            self._park()
+        return link
+
+    def remove(self, link: _HubLink) -> None:
+        self._pids.pop(link, None)
+
+    def _park(self) -> None:
+        self.remove(_hub_link())
+        new_queue().get()
+
+    def _park_all(self) -> None:
+        self._is_exiting = True
+        links = [link for link, pid in self._pids.copy().items() if pid == os.getpid()]
+        for link in links:
+            link.call_soon(self._park)
+        end_s = time.monotonic() + PARK_S_MAX
+        while links and time.monotonic() < end_s:
+            links = [link for link in links if link in self._pids]
+            sleep(PARK_POLL_S)  # also after the last one, which needs a moment to block
+
+
+_running_hubs: Final = _RunningHubs()
 
 
 def _gevent() -> Any:
@@ -163,8 +214,8 @@ class GreenletInbox(Generic[T]):
         return item
 
 
-class Interruptible:
-    """The thread or greenlet that creates this object, in which another thread can raise an exception."""
+class ThreadOrGreenlet:
+    """The caller that creates this object. Other threads can use its methods."""
 
     __slots__ = ("_greenlet", "_link", "_thread", "_thread_id")
 
@@ -183,6 +234,13 @@ class Interruptible:
     @property
     def is_alive(self) -> bool:
         return self._thread.is_alive() if self._greenlet is None else not self._greenlet.dead
+
+    def dispatch(self, call: Callable[[], object]) -> None:
+        """Call a short function in a new greenlet beside this one, or right here if this is a plain thread."""
+        if self._link is None:
+            call()
+        else:
+            self._link.call_soon(lambda: _gevent().spawn(call))
 
     def interrupt(self, error: type[BaseException], is_wanted: Callable[[], bool]) -> None:
         """Raise `error` as soon as it runs Python code.
@@ -203,7 +261,7 @@ class Interruptible:
 
 
 def withdraw_interruption() -> None:
-    """Drop an exception of `Interruptible.interrupt` that this thread has not raised yet."""
+    """Drop an exception of `ThreadOrGreenlet.interrupt` that this thread has not raised yet."""
     _raise_in_thread(thread_id(), None)
 
 
@@ -269,6 +327,18 @@ _log_relay: Final = _LogRelay()
 
 
 # --- patching after we have started -----------------------------------------------------------------------------------
+
+
+def survive_patch(target: Callable[[], object]) -> None:
+    """Run the target of a `threading.Thread`, which would end with a KeyError if the process were patched meanwhile."""
+    if not is_patched():  # otherwise this is a greenlet
+        _this_thread.is_ours = True
+    try:
+        target()
+    finally:
+        if is_patched():
+            threading.current_thread()  # registers the thread under its new id
+
 
 waiting_for_patch: Final[set[Callable[[], object]]] = set()
 """Each function is called once, from any thread, when we notice that the process has been patched."""

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from pathlib import Path
 from typing import Final
 
 from incumbent.errors import Unsupported
+from incumbent.system import native
 from incumbent.system.linux import is_macos_or_windows
 from incumbent.system.syscalls import has_pidfd, pidfd_open
 
@@ -75,6 +75,6 @@ def open_pidfd(pid: int, start_ticks: int) -> int | None:
     # None: /proc hides the processes of other users, which proves nothing. If another process has the pid now, the descriptor reports the
     # death too late and never too early. The TTL ends before that.
     if now is not None and now != start_ticks:
-        os.close(pidfd)
+        native.close(pidfd)
         return None
     return pidfd

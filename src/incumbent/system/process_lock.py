@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.errors import Unsupported
+from incumbent.system import native
 from incumbent.system.linux import fcntl, is_linux, os
 
 _PROT_NONE: Final = 0
@@ -58,7 +59,7 @@ class ProcessLock:
             libc = _libc()
             lock = cls(libc, _map(libc, fd), (here.st_dev, here.st_ino))
         finally:
-            os.close(fd)  # from now on only the mapping refers to the file
+            native.close(fd)  # from now on only the mapping refers to the file
         if not _is_held(path):
             lock.release()
             raise Unsupported("this system ends a lock with its descriptor, though the file is still mapped")
@@ -96,7 +97,7 @@ def _is_held(path: Path) -> bool:
     except BlockingIOError:
         return True
     finally:
-        os.close(fd)
+        native.close(fd)
     return False
 
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from incumbent.errors import Unsupported
-from incumbent.system import linux
+from incumbent.system import linux, native
 from incumbent.system.process import process_start_ticks
 from incumbent.system.syscalls import pidfd_open
 
@@ -57,7 +57,7 @@ class PidfdWatch(ProcessWatch):
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def is_dead(self) -> bool:
-        poller = linux.select.poll()
+        poller = native.original("select", "poll")()
         poller.register(self._pidfd, linux.select.POLLIN)
         return bool(poller.poll(0))
 
@@ -72,7 +72,7 @@ class PidfdWatch(ProcessWatch):
     def close(self) -> None:
         if self._loop is not None:
             self._loop.remove_reader(self._pidfd)
-        os.close(self._pidfd)
+        native.close(self._pidfd)
 
 
 class PosixWatch(ProcessWatch):

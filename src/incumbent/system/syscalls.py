@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 from typing import Final
 
+from incumbent.system import native
 from incumbent.system.linux import is_linux, os, signal
 
 _PIDFD_SEND_SIGNAL: Final = 424
@@ -21,7 +22,7 @@ _MFD_CLOEXEC: Final = 1
 def has_pidfd() -> bool:
     """Whether the kernel, and any seccomp filter, allows this process to open a pidfd."""
     try:
-        os.close(pidfd_open(os.getpid()))
+        native.close(pidfd_open(os.getpid()))
     except OSError as error:
         return error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these are temporary
     return True

@@ -15,71 +15,15 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor, Future
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, ParamSpec, Protocol, TypeVar
+from typing import Any, Final, ParamSpec, TypeVar
 
 from incumbent.system import native
+from incumbent.system.background_thread import BackgroundThread
 
 P = ParamSpec("P")
 T = TypeVar("T")
 Call = tuple[Future[Any], Callable[[], Any]]
 END: Final = None
-
-
-class Inbox(Protocol[T]):
-    """A queue that any thread can fill, and that one thread or greenlet of the application reads at a time.
-
-    It remains usable if a signal handler raises during a call, although the item of an interrupted `get` may be lost.
-    """
-
-    def put(self, item: T, /) -> None: ...
-
-    def get(self, *, timeout: float | None = None) -> T:
-        """Wait for an item. Raises `queue.Empty`."""
-        ...
-
-
-def new_inbox() -> Inbox[Any]:
-    return native.GreenletInbox() if native.is_patched() else native.new_queue()
-
-
-class BackgroundThread:
-    """A real daemon thread, which starts immediately. Raises RuntimeError if the interpreter can't start one."""
-
-    def __init__(self, name: str, target: Callable[[], object]) -> None:
-        self._pid = os.getpid()
-        self._id: int | None = None  # while it runs
-        self._has_ended = False
-        self._joiners: list[Inbox[None]] = []
-        self._thread: threading.Thread | None = None
-        if native.is_patched():
-            native.start_thread(name, partial(self._run, target))
-        else:
-            self._thread = threading.Thread(target=self._run, args=(target,), name=name, daemon=True)
-            self._thread.start()
-
-    @property
-    def is_current(self) -> bool:
-        # A forked child reuses the ids of its parent's threads.
-        return native.thread_id() == self._id and os.getpid() == self._pid
-
-    def join(self, timeout_s: float | None = None) -> None:
-        if self._thread is not None:
-            self._thread.join(timeout_s)
-            return
-        ended = new_inbox()
-        self._joiners.append(ended)
-        if not self._has_ended and os.getpid() == self._pid:
-            with suppress(queue.Empty):
-                ended.get(timeout=timeout_s)
-
-    def _run(self, target: Callable[[], object]) -> None:
-        self._id = native.thread_id()
-        try:
-            target()
-        finally:
-            self._id, self._has_ended = None, True
-            for joiner in self._joiners:
-                joiner.put(None)
 
 
 class DaemonExecutor(Executor):
@@ -151,7 +95,6 @@ class DaemonExecutor(Executor):
             del call, future, work
             with self._lock:
                 self._busy -= 1
-            native.finish_deferred_work()
 
 
 async def in_thread(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:

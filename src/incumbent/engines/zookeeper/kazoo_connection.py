@@ -33,6 +33,7 @@ from incumbent.errors import (
     WatchLost,
 )
 from incumbent.ports import report_retry
+from incumbent.system import native
 from incumbent.text import get_logger
 
 SESSION_S: Final = 4.0
@@ -78,6 +79,9 @@ class _KazooHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo 
         super().start()
         # Under gevent its threads are greenlets of the event loop's thread, which the main thread cannot join.
         atexit.unregister(self.stop)
+
+    def spawn(self, func: Callable[..., object], *arguments: Any, **options: Any) -> Any:
+        return super().spawn(native.survive_patch, partial(func, *arguments, **options))
 
     def create_connection(self, *arguments: Any, **options: Any) -> Any:
         return super().create_connection(*arguments, **{**options, "timeout": self._connect_timeout_s})

@@ -8,7 +8,7 @@ from typing import Any
 
 from incumbent.leadership.supervision.options import Healthy
 from incumbent.leadership.support.environment import Tasks
-from incumbent.system.threads import BackgroundThread
+from incumbent.system.background_thread import BackgroundThread
 
 
 class HealthProbe:

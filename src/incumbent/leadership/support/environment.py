@@ -14,8 +14,8 @@ from incumbent.leadership.events import Listener, TermEvent
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
 from incumbent.leadership.support.turns import LaneTurn
 from incumbent.ports import Clock
+from incumbent.system.background_thread import BackgroundThread
 from incumbent.system.backoff import Backoff
-from incumbent.system.threads import BackgroundThread
 from incumbent.system.timers import Timeout, Timers
 from incumbent.text import get_logger
 

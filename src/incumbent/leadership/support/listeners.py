@@ -15,7 +15,7 @@ from typing import Final
 from incumbent.leadership.events import EventKind, Listener, TermEvent
 from incumbent.leadership.support.environment import log
 from incumbent.system import native
-from incumbent.system.threads import BackgroundThread
+from incumbent.system.background_thread import BackgroundThread
 
 EVENTS_MAX: Final = 1024
 """Events that may wait for one listener."""
