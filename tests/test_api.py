@@ -31,7 +31,7 @@ ROOT = Path(__file__).parent.parent
 EXPORTING = (incumbent, blocking, recipes, blocking_recipes)
 ALL_PUBLIC = ("incumbent.errors", "incumbent.engines.api", "incumbent.engines.url")
 """Every class of these modules is public."""
-OPAQUE = (incumbent.Campaign, incumbent.Environment, recipes.StandbyHost)
+OPAQUE = (incumbent.Campaign, incumbent.Hold, incumbent.Environment, recipes.StandbyHost)
 """Programs only enter these or pass them on. Their members are for the library and its simulator."""
 MADE_BY_THE_LIBRARY = (
     incumbent.Cluster, incumbent.Election, incumbent.Operations, incumbent.Term,
@@ -171,7 +171,10 @@ def test_blocking_holds_warn_that_the_block_keeps_running() -> None:
 @pytest.mark.slow
 def test_importing_one_recipe_loads_no_other() -> None:
     loaded = "import sys; print(sorted(m for m in sys.modules if m.startswith('incumbent.recipes.')))"
-    assert run(f"from incumbent.recipes import Lock; {loaded}") == "['incumbent.recipes.lock']"
+    assert (
+        run(f"from incumbent.recipes import Lock; {loaded}")
+        == "['incumbent.recipes.lock', 'incumbent.recipes.open_transaction']"
+    )
 
 
 @pytest.mark.parametrize(
@@ -199,6 +202,7 @@ def test_importing_one_recipe_loads_no_other() -> None:
             incumbent.blocking.Election,
             [
                 "campaign",
+                "candidate",
                 "candidates",
                 "handover",
                 "leader",

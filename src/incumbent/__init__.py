@@ -34,10 +34,10 @@ from incumbent.errors import (
 if TYPE_CHECKING:
     from incumbent import blocking
     from incumbent.durations import Duration, TimeDelta
-    from incumbent.leadership.campaign.campaign import Campaign
     from incumbent.leadership.connect import Cluster, connect
-    from incumbent.leadership.election import Election
+    from incumbent.leadership.election import Campaign, Election
     from incumbent.leadership.events import EventKind, Listener, TermEvent
+    from incumbent.leadership.hold import Hold
     from incumbent.leadership.operations import Operations
     from incumbent.leadership.results import Handover, Outcome, ResultCode
     from incumbent.leadership.rules.control import Control, LeaderReply, LeaderRequest, Paused, Successor
@@ -82,6 +82,7 @@ __all__ = [
     "Guard",
     "Handover",
     "Healthy",
+    "Hold",
     "IncumbentError",
     "InvalidInput",
     "Leader",
@@ -121,7 +122,7 @@ __all__ = [
 
 # Most of these import asyncio, which a program that needs only the errors should not pay for. So each is imported on first use.
 _HOMES = {
-    "Campaign": "leadership.campaign.campaign",
+    "Campaign": "leadership.election",
     "Candidate": "leadership.rules.leader",
     "Cluster": "leadership.connect",
     "Control": "leadership.rules.control",
@@ -135,6 +136,7 @@ _HOMES = {
     "Guard": "leadership.term",
     "Handover": "leadership.results",
     "Healthy": "leadership.supervision.options",
+    "Hold": "leadership.hold",
     "Leader": "leadership.rules.leader",
     "LeaderReply": "leadership.rules.control",
     "LeaderRequest": "leadership.rules.control",

@@ -18,8 +18,8 @@ import pytest
 import incumbent
 from incumbent.engines.api import Engine
 from incumbent.errors import EngineUnavailable, LeadershipLost, OutcomeUnknown
-from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.connect import Cluster
+from incumbent.leadership.election import Campaign
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term

@@ -9,8 +9,8 @@ from pathlib import Path
 from random import Random
 
 from incumbent.errors import EngineUnavailable
-from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.connect import Cluster, connect
+from incumbent.leadership.election import Campaign
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.support.environment import Environment
 from incumbent.leadership.term import Term

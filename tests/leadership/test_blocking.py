@@ -13,7 +13,7 @@ import pytest
 import incumbent
 from incumbent import blocking
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, Unsupported
-from incumbent.leadership.blocking.portal import Portal
+from incumbent.leadership.blocking.portal import LOOK_S, Portal
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
 from tests.leadership.test_real_time import run_script
@@ -136,11 +136,14 @@ def test_resigning_from_inside_ends_the_block_there(cluster: blocking.Cluster) -
 def test_a_thread_that_ends_without_leaving_its_block_is_released(
     cluster: blocking.Cluster, other: blocking.Cluster
 ) -> None:
-    """P21: no thread works there any more, so the next candidate leads."""
+    """P21: once the program has dropped the block too, nobody can leave it, so the next candidate leads."""
     terms: list[Term] = []
     entered = cluster.election("e").campaign()
     in_thread(lambda: terms.append(entered.__enter__())).join(PATIENCE_S)
+    with other.election("e").try_campaign(3 * LOOK_S) as term:
+        assert term is None
     assert terms[0].is_valid
+    entered = None
     with other.election("e").try_campaign(PATIENCE_S) as term:
         assert term is not None
         assert term.token > terms[0].token
@@ -342,10 +345,9 @@ FORKED = """
             with election.campaign() as term:
                 child = os.fork()
                 if child == 0:
-                    try:
-                        election.leader()
-                    except incumbent.Unsupported:
-                        os.write(write, f"{term.is_valid} {term.reason}".encode())
+                    seen = election.leader()
+                    is_parent = seen.token == term.token and seen.candidate != election.candidate
+                    os.write(write, f"{term.is_valid} {term.reason} {is_parent}".encode())
                     raise ZeroDivisionError
                 status = os.waitpid(child, 0)[1]
                 said = os.read(read, 100).decode()
@@ -357,13 +359,13 @@ FORKED = """
 
 @pytest.mark.slow
 def test_a_forked_child_has_no_part_in_it(tmp_path: Path) -> None:
-    """P75: the child does not lead, its calls do not block, and leaving its blocks sends nothing to the engine."""
+    """P75: the child does not lead, connects by itself, and ends nothing of the parent's by leaving its blocks."""
     with run_script(FORKED, str(tmp_path / "x")) as process:
         try:
             said = process.communicate(timeout=20)[0]
         finally:
             process.kill()
-    assert said == f"False forked {7 << 8} True True\n"
+    assert said == f"False forked True {7 << 8} True True\n"
 
 
 AT_THE_END = """

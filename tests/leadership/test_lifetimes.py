@@ -72,7 +72,7 @@ def lead():
         with cluster.election("e").campaign() as term:
             print("valid", term.is_valid)
     try:
-        incumbent.blocking.connect("etcd://localhost:1?timeout=1").election("e").leader()
+        incumbent.blocking.connect("etcd://localhost:1?timeout=1").election("e").candidates()
     except incumbent.EngineUnavailable:
         print("host names are looked up")
 threading.Thread(target=lead).start()
@@ -126,23 +126,19 @@ def test_wrong_arguments_are_refused_before_the_first_use() -> None:
 FORKED = """
 import os, sys, incumbent
 with incumbent.blocking.connect(sys.argv[1]) as cluster:
-    election = cluster.election("e")
-    if os.fork():
-        os.wait()
-    else:
-        for use in (election.leader, lambda: cluster.election("f").leader(), election.campaign().__enter__):
-            try:
-                use()
-            except incumbent.Unsupported as error:
-                print(error, flush=True)
-        with incumbent.blocking.connect(sys.argv[1]) as own, own.election("e").campaign() as term:
-            print(term.is_valid, flush=True)
+    election, entered_later = cluster.election("e"), cluster.election("f").campaign()
+    with election.campaign() as term:
+        if os.fork():
+            os.wait()
+            print(term.is_valid, election.leader().token == term.token)
+        else:
+            with election.try_campaign(0) as mine, entered_later as other:
+                print(term.is_valid, mine, other.is_valid, other.candidate != term.candidate, flush=True)
+            cluster.close()
+            os._exit(0)
 """
 
 
-def test_a_forked_child_is_told_to_connect_anew(tmp_path: Path) -> None:
-    code, said = run(FORKED, f"local://{tmp_path}/x", python=("-W", "ignore"))
-    *refused, leads = said.splitlines()
-    assert (code, leads) == (0, "True")
-    advice = "after a fork, call connect() again in the child process"
-    assert refused == [f"this cluster object belongs to the parent process; {advice}"] * 3
+def test_a_forked_child_connects_by_itself_and_inherits_no_term(tmp_path: Path) -> None:
+    result = run(FORKED, f"local://{tmp_path}/x", python=("-W", "ignore"))
+    assert result == (0, "False None True True\nTrue True\n")

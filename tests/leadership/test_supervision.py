@@ -243,9 +243,8 @@ def test_a_body_without_progress_is_stuck() -> None:
         simulate(lambda sim, blocks=blocks: story(sim, blocks=blocks))  # type: ignore[misc]
 
 
-def test_a_body_whose_task_is_gone_is_released() -> None:
-    """P21: the task that entered the block ended without leaving it. No work is done, so the term ends and the next
-    candidate leads."""
+def test_a_block_that_nobody_can_leave_is_released() -> None:
+    """P21: the task that entered the block has ended. The term lasts until the program drops the campaign too."""
 
     async def story(sim: Simulation) -> None:
         lab = Lab(sim)
@@ -257,13 +256,17 @@ def test_a_body_whose_task_is_gone_is_released() -> None:
         async with lab.connect() as one, lab.connect() as two:
             campaign = one.election("e", candidate="a", listener=lab.events.append).campaign()
             await asyncio.create_task(enter_and_go())
-            await asyncio.sleep(0)
+            await asyncio.sleep(60)
+            assert terms[0].is_valid
+            campaign = None
+            await asyncio.sleep(0.001)
             assert terms[0].reason is Reason.BODY_DIED
             async with asyncio.timeout(1), two.election("e", candidate="b").campaign() as term:
                 assert term.token > terms[0].token
-            with pytest.raises(LeadershipLost, match="body_died"):
-                await campaign.__aexit__(None, None, None)
-        assert lab.kinds() == [EventKind.ELECTED, EventKind.LOST]
+        assert [kind for kind in lab.kinds() if kind is not EventKind.EXTENDED] == [
+            EventKind.ELECTED,
+            EventKind.LOST,
+        ]
 
     simulate(story)
 

@@ -223,6 +223,7 @@ def test_a_thread_that_ends_without_leaving_a_block_is_no_member_any_more(
     entered = Membership(cluster, "m", member="a").join()
     in_thread(entered.__enter__).join(PATIENCE_S)
     assert Membership(other, "m").members() != ()
+    del entered
     until(lambda: Membership(other, "m").members() == ())
 
 

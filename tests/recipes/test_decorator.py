@@ -164,7 +164,7 @@ LAZY = incumbent.blocking.connect("local:///never-opened")
         ({}, staticmethod(plain), "below @staticmethod"),
         ({}, classmethod(plain), "below @classmethod"),
         ({}, dict, "decorate a function"),
-        ({}, coroutine, "an async function needs"),
+        ({"cluster": "local:///x"}, coroutine, "an async function needs"),
         ({"cluster": "redis://:secret@host"}, plain, "type builtins.str; a regular function needs"),
         ({"cluster": incumbent.connect("local:///never-opened")}, coroutine, "async with"),
         ({"cluster": lambda self: self}, plain, "cluster: uses 'self'"),
@@ -200,5 +200,5 @@ def test_a_name_that_would_differ_between_processes_is_rejected(name, order):
 
 
 def test_text_that_looks_like_an_address_is_a_valid_name():
-    target = LockTarget(plain, LAZY, "{order[0]}-{order[0]!s:.2}-{order[1]:03}", waits=True)
-    assert target.find([("<a at 0x1>", 7)], {}, None)[1] == "<a at 0x1>-<a-007"
+    target = LockTarget(plain, LAZY, "{order[0]}-{order[0]!s:.2}-{order[1]:03}")
+    assert target.find([("<a at 0x1>", 7)], {})[1] == "<a at 0x1>-<a-007"

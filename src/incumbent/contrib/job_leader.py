@@ -23,7 +23,8 @@ from incumbent.engines.inputs import check_name
 from incumbent.engines.registry import check_url
 from incumbent.errors import IncumbentError, InvalidInput, LeadershipLost, NotAllowed, Unsupported
 from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, connect, portal_of
-from incumbent.leadership.blocking.portal import CallingThread, Job
+from incumbent.leadership.blocking.calling_thread import CallingThread
+from incumbent.leadership.blocking.portal import Job
 from incumbent.leadership.connect import context_of
 from incumbent.leadership.election import RELEASE_DELAY_S, Election
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S, in_words
@@ -345,10 +346,10 @@ class JobLeader:
             except _Withdrawn:
                 return
 
-        self._campaign = portal.begin(campaign())
+        self._campaign = Job(portal, campaign())
         if self._stopped.is_set():
             self._campaign.cancel()
-        here.until_ended(self._campaign)
+        here.run_job(self._campaign)
 
     async def _stand_by(self, election: Election) -> None:
         reporting = asyncio.create_task(self._report_leaders(election))

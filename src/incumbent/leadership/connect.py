@@ -7,11 +7,13 @@ import os
 import select
 import socket
 import sys
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING, Final, Literal
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Final, Literal, cast
 from urllib.parse import quote
 
 from incumbent.durations import Duration, seconds
@@ -19,8 +21,8 @@ from incumbent.engines import registry
 from incumbent.engines.api import Engine, Guarantees, Ref
 from incumbent.engines.inputs import check_ttl
 from incumbent.engines.registry import ResolvedUrl
-from incumbent.errors import IncumbentError, InvalidInput, Unsupported
-from incumbent.leadership.campaign.campaign import Campaign
+from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, Unsupported
+from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Election
 from incumbent.leadership.events import Listener, announce_candidate
@@ -92,6 +94,22 @@ def connect(
             entering the block.
         EngineUnavailable: The engine is unreachable. Raised on entering the block.
     """
+    return checked_opener(
+        url, ttl=ttl, require=require, guardian=guardian, resume=resume, engine=engine, world=world
+    )()
+
+
+def checked_opener(
+    url: str | os.PathLike[str] | None,
+    *,
+    ttl: Duration,
+    require: Iterable[str] = (),
+    guardian: bool | None = None,
+    resume: str | os.PathLike[str] | None = None,
+    engine: Engine | None = None,
+    world: Environment | None = None,
+) -> Callable[..., AbstractAsyncContextManager[Cluster]]:
+    """Validate the arguments of `connect`, and return a function that connects with them."""
     ttl_s = check_ttl(seconds("ttl", ttl))
     required = (require,) if isinstance(require, str) else tuple(require)
     if isinstance(url, os.PathLike):
@@ -114,8 +132,15 @@ def connect(
         from incumbent.leadership.session.session_file import path_of
 
         path = path_of(resume)
-    return _connected(
-        resolved, ttl_s, require=required, guardian=guardian, resume=path, engine=engine, world=world
+    return partial(
+        _connected,
+        resolved,
+        ttl_s,
+        require=required,
+        guardian=guardian,
+        resume=path,
+        engine=engine,
+        world=world,
     )
 
 
@@ -137,11 +162,10 @@ def connect_supervisor(url: str, *, ttl: Duration, trees: TreeProofs) -> Abstrac
 class Cluster:
     """One process's connection to an engine. Create it with `connect`."""
 
-    def __init__(self, context: ClientContext, campaigns: set[Campaign]) -> None:
+    def __init__(self, context: ClientContext, campaigns: set[CampaignRun], candidate: str) -> None:
         self._context = context
         self._campaigns = campaigns
-        # Unique for each start of a process, even if host names and process ids are used again (P6).
-        self._candidate = f"{socket.gethostname()}-{os.getpid()}-{os.urandom(4).hex()}"
+        self._candidate = candidate
 
     @property
     def guarantees(self) -> Guarantees:
@@ -221,7 +245,8 @@ class Cluster:
         Raises:
             InvalidInput: A name is empty, too long or not valid UTF-8, or a duration is out of range.
         """
-        self._context.check_open()
+        if self._context.closed:
+            raise EngineUnavailable("this cluster object is closed")
         if listener is not None and not callable(listener):
             raise InvalidInput(
                 "listener", f"{listener!r} cannot be called", "give a function of one TermEvent"
@@ -249,9 +274,27 @@ class Cluster:
         return election
 
 
-def context_of(cluster: Cluster) -> ClientContext:
+def context_of(cluster: object) -> ClientContext:
     """For recipes: what all elections of this cluster object share."""
+    if not isinstance(cluster, Cluster):
+        raise InvalidInput(
+            "cluster",
+            f"has type {type(cluster).__module__}.{type(cluster).__name__}",
+            "pass the value of `async with incumbent.connect(url)`, or use incumbent.blocking.connect(url) "
+            "with the classes of incumbent.recipes.blocking",
+        )
     return cluster._context  # noqa: SLF001  - one subject in two layers, and nothing for users
+
+
+def unconnected(ttl: float) -> tuple[Cluster, str]:
+    """Return a cluster without an engine, on which elections and recipes can only be created, and its candidate's name."""
+    context, candidate = SimpleNamespace(ttl=ttl, closed=False, engine=None, tasks=None), _new_candidate()
+    return Cluster(cast(ClientContext, context), set(), candidate), candidate
+
+
+def _new_candidate() -> str:
+    """Return a name that is unique for each start of a process, even if host names and process ids repeat (P6)."""
+    return f"{socket.gethostname()}-{os.getpid()}-{os.urandom(4).hex()}"
 
 
 @asynccontextmanager
@@ -265,6 +308,8 @@ async def _connected(
     engine: Engine | None,
     world: Environment | None,
     trees: TreeProofs | None = None,
+    candidate: str | None = None,
+    on_response: Callable[[], object] = bool,
 ) -> AsyncIterator[Cluster]:
     pid = os.getpid()
     end_on_sigterm()
@@ -281,6 +326,7 @@ async def _connected(
                 await engine.close()
                 engine = await registry.connect(url, detect_death="no")
             stack.push_async_callback(engine.close)
+        on_response()
         death_watch = (
             None
             if url is None
@@ -305,9 +351,9 @@ async def _connected(
         )
         if session_file is not None:
             tasks.spawn(session_file.end_former(engine, world), "incumbent-resume")
-        campaigns = set[Campaign]()
+        campaigns = set[CampaignRun]()
         try:
-            yield Cluster(context, campaigns)
+            yield Cluster(context, campaigns, candidate or _new_candidate())
         finally:
             if os.getpid() == pid:
                 await _close(context, campaigns)
@@ -315,7 +361,7 @@ async def _connected(
                 stack.pop_all()  # a forked child: everything belongs to the parent
 
 
-async def _close(context: ClientContext, open_campaigns: set[Campaign]) -> None:
+async def _close(context: ClientContext, open_campaigns: set[CampaignRun]) -> None:
     """End the terms, wait for their cancelled bodies, let the members leave, then end the sessions: in this order.
 
     A session that ended first would let a successor lead while a body still runs.

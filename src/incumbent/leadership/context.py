@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from asyncio import events
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakValueDictionary
 
 from incumbent.engines.api import Engine
-from incumbent.errors import EngineUnavailable
+from incumbent.errors import EngineUnavailable, Unsupported
 from incumbent.leadership.session.pool import SessionPool
 from incumbent.leadership.session.seen_tokens import SeenTokens
 from incumbent.leadership.support.engine_status import EngineStatus
@@ -42,6 +43,7 @@ class ClientContext:
     queue_locks: WeakValueDictionary[str, QueueLock] = field(default_factory=WeakValueDictionary)
 
     def __post_init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
         # Separate, so that a burst of locks does not delay an election.
         self.election_turns = Turns(self.environment.clock, self.ttl)
         self.lock_turns = Turns(self.environment.clock, self.ttl)
@@ -61,6 +63,7 @@ class ClientContext:
 
     def ask(self, act: Callable[[], Awaitable[T]], turn: LaneTurn | None = None) -> Coroutine[Any, Any, T]:
         """Make an engine call until it is answered; see `until_answered`. Pass the turn that the call occupies."""
+        self.check_loop()
         return until_answered(act, self.environment.rng, self.engine_status, turn, self._call_timeouts)
 
     async def ask_in(self, lane: Lane, act: Callable[[], Awaitable[T]], *, continues: bool = False) -> T:
@@ -70,6 +73,7 @@ class ClientContext:
 
     async def read_election(self, election: str, *, history: bool = False) -> ElectionState:
         """Read the election once, and remember its token."""
+        self.check_loop()
         state = await read_election(self.engine, election, history=history)
         self.tokens.saw(election, state.roster)
         return state
@@ -101,3 +105,12 @@ class ClientContext:
     def check_open(self) -> None:
         if self.closed:
             raise EngineUnavailable("this cluster object is closed")
+        self.check_loop()
+
+    def check_loop(self) -> None:
+        """Raise Unsupported on another event loop, where a call would hang."""
+        if events._get_running_loop() not in (self.loop, None):  # noqa: SLF001
+            raise Unsupported(
+                "this cluster object belongs to another event loop or process; connect again here, or use "
+                "incumbent.blocking.connect(), whose locks work on every event loop and after a fork"
+            )

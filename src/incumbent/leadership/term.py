@@ -277,6 +277,10 @@ def was_told(term: Term) -> bool:
     return term._term_state.told  # noqa: SLF001  - one subject
 
 
+def body_of(term: Term) -> Body:
+    return term._body  # noqa: SLF001
+
+
 class Guard:
     """The context manager that `Term.guard` returns. It provides the token, and can be reused."""
 

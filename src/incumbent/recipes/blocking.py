@@ -19,16 +19,16 @@ there are two differences:
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from contextlib import AbstractContextManager
 from datetime import tzinfo
 from typing import TypeAlias, TypeVar
 
 from incumbent.durations import Duration
 from incumbent.leadership import connect as asynchronous
-from incumbent.leadership.blocking.blocking import Cluster, portal_of
-from incumbent.leadership.blocking.methods import BlockingWrapper
-from incumbent.leadership.blocking.portal import BlockingContext, CallingThread
-from incumbent.leadership.rules.leader import Sighting, Unknown
+from incumbent.leadership.blocking.blocking import Cluster, connection_of
+from incumbent.leadership.blocking.calling_thread import CallingThread
+from incumbent.leadership.blocking.remote import BlockingWrapper, Remote
+from incumbent.leadership.hold import Hold, Request
+from incumbent.leadership.rules.leader import UNKNOWN, Sighting, Unknown
 from incumbent.leadership.term import Term
 from incumbent.recipes import lock, membership, ring, schedule, semaphore
 from incumbent.recipes.membership import News, Peer
@@ -47,15 +47,11 @@ class BlockingRecipe(BlockingWrapper[R]):
     """A recipe that lives on a cluster object's event loop."""
 
     def __init__(self, cluster: Cluster, make: Callable[[asynchronous.Cluster], R]) -> None:
-        portal, inner = portal_of(cluster)
-        super().__init__(portal, make(inner))
+        super().__init__(Remote(connection_of(cluster), make))
 
 
-class Lock(BlockingRecipe[lock.Lock]):
-    """Mutual exclusion between processes and threads. Takes the arguments of `incumbent.recipes.Lock`.
-
-    The lock is not reentrant: acquiring it twice in one thread deadlocks.
-    """
+class Lock:
+    """Mutual exclusion between processes and threads. Takes the arguments of `incumbent.recipes.Lock`."""
 
     def __init__(
         self,
@@ -65,24 +61,31 @@ class Lock(BlockingRecipe[lock.Lock]):
         holder: str | None = None,
         fenced: bool = False,
         history: bool = False,
+        reentrant: bool = False,
+        max_hold: Duration | None = None,
     ) -> None:
-        super().__init__(
-            cluster, lambda inner: lock.Lock(inner, name, holder=holder, fenced=fenced, history=history)
+        self._connection = connection_of(cluster)
+        self._lock = lock.Lock(
+            cluster,
+            name,
+            holder=holder,
+            fenced=fenced,
+            history=history,
+            reentrant=reentrant,
+            max_hold=max_hold,
         )
         self.name = name
 
-    def hold(self) -> AbstractContextManager[Term]:
+    def hold(self) -> Hold[Term]:
         """``with lock.hold() as term:`` waits for the lock, then runs the block as its holder.
 
         If the lock is lost, the block is not cancelled: it keeps running, and another process may hold the lock. Call
         ``term.check()`` before each action, and send ``term.token`` with each write. LeadershipLost is raised by that check, or
         else at the end of the block.
         """
-        return BlockingContext(self.portal, self.inner.hold)
+        return self._lock.hold()
 
-    def try_hold(
-        self, timeout: Duration, *, raise_on_outage: bool = False
-    ) -> AbstractContextManager[Term | None]:
+    def try_hold(self, timeout: Duration, *, raise_on_outage: bool = False) -> Hold[Term | None]:
         """Like `hold`, but the term is None if the lock isn't acquired in time. The block runs in both cases.
 
         A dead holder can extend the wait: see `incumbent.Election.try_campaign`.
@@ -95,16 +98,14 @@ class Lock(BlockingRecipe[lock.Lock]):
             EngineUnavailable: The engine is unreachable, and `timeout` is 0 or `raise_on_outage` is set.
             InvalidInput: `timeout` is negative.
         """
-        return BlockingContext(
-            self.portal, lambda: self.inner.try_hold(timeout, raise_on_outage=raise_on_outage)
-        )
+        return self._lock.try_hold(timeout, raise_on_outage=raise_on_outage)
 
     def holder(self) -> Sighting:
         """Return the current holder: a Leader, None (free) or UNKNOWN. Use it for display only, as it can change at any time."""
-        return self.portal.call(self.inner.holder())
+        return self._connection().portal.call(self._lock.holder())
 
 
-class Semaphore(BlockingRecipe[semaphore.Semaphore]):
+class Semaphore:
     """At most `slots` holders at a time, across processes and threads. Takes the arguments of `incumbent.recipes.Semaphore`."""
 
     def __init__(
@@ -117,15 +118,13 @@ class Semaphore(BlockingRecipe[semaphore.Semaphore]):
         fenced: bool = False,
         history: bool = False,
     ) -> None:
-        super().__init__(
-            cluster,
-            lambda inner: semaphore.Semaphore(
-                inner, name, slots, holder=holder, fenced=fenced, history=history
-            ),
+        self._connection = connection_of(cluster)
+        self._semaphore = semaphore.Semaphore(
+            cluster, name, slots, holder=holder, fenced=fenced, history=history
         )
         self.name = name
 
-    def hold(self) -> AbstractContextManager[Slot]:
+    def hold(self) -> Hold[Slot]:
         """``with semaphore.hold() as slot:`` waits for a slot, then runs the block as its holder.
 
         If the slot is lost, the block is not cancelled: it keeps running, and another process may hold the slot. Call
@@ -134,22 +133,18 @@ class Semaphore(BlockingRecipe[semaphore.Semaphore]):
         Raises InvalidInput if the semaphore was created with a different number of slots, and EngineUnavailable if the cluster
         object is closed during the wait.
         """
-        return BlockingContext(self.portal, self.inner.hold)
+        return self._semaphore.hold()
 
-    def try_hold(
-        self, timeout: Duration, *, raise_on_outage: bool = False
-    ) -> AbstractContextManager[Slot | None]:
+    def try_hold(self, timeout: Duration, *, raise_on_outage: bool = False) -> Hold[Slot | None]:
         """Like `hold`, but the slot is None if none is free within `timeout`. The block runs in both cases.
 
         A timeout of 0 and `raise_on_outage` work as in `Lock.try_hold`.
         """
-        return BlockingContext(
-            self.portal, lambda: self.inner.try_hold(timeout, raise_on_outage=raise_on_outage)
-        )
+        return self._semaphore.try_hold(timeout, raise_on_outage=raise_on_outage)
 
     def holders(self) -> tuple[Sighting, ...]:
         """Return the holder of each slot: a Leader, None (free) or UNKNOWN. Use it for display only: it is not a snapshot."""
-        return self.portal.call(self.inner.holders())
+        return self._connection().portal.call(self._semaphore.holders())
 
 
 class Membership(BlockingRecipe[membership.Membership]):
@@ -157,9 +152,14 @@ class Membership(BlockingRecipe[membership.Membership]):
 
     def __init__(self, cluster: Cluster, name: str, *, member: str | None = None) -> None:
         super().__init__(cluster, lambda inner: membership.Membership(inner, name, member=member))
-        self.name, self.member = name, self.inner.member
+        self.name = name
 
-    def join(self, metadata: bytes | str = b"") -> AbstractContextManager[None]:
+    @property
+    def member(self) -> str:
+        """This process's name in the group. The default is different in a forked child."""
+        return self.inner.member
+
+    def join(self, metadata: bytes | str = b"") -> Hold[None]:
         """``with membership.join("10.0.0.7:8000"):`` makes this process a member while the block runs.
 
         If the session is lost, the block keeps running, and the member rejoins when the engine is reachable. A second `join`
@@ -167,7 +167,7 @@ class Membership(BlockingRecipe[membership.Membership]):
 
         Raises InvalidInput if the metadata is too large, and EngineUnavailable if the cluster object is closed during the wait.
         """
-        return BlockingContext(self.portal, lambda: self.inner.join(metadata))
+        return self._remote.hold(Request(f"membership/{self.name}"), lambda inner: inner.join(metadata))
 
     def update(self, metadata: bytes | str) -> None:
         """Replace this member's metadata, keeping its place in the order.
@@ -175,18 +175,18 @@ class Membership(BlockingRecipe[membership.Membership]):
         Raises InvalidInput if the metadata is too large or this object has not joined, and MemberGone if the block of `join`
         ends during the call.
         """
-        self.portal.call(self.inner.update(metadata))
+        self._remote.call(lambda inner: inner.update(metadata))
 
     def members(self) -> tuple[Peer, ...] | Unknown:
         """Return the members in the order in which they joined, or UNKNOWN if the engine does not respond within a TTL."""
-        return self.portal.call(self.inner.members())
+        return self._remote.read(membership.Membership.members, UNKNOWN)
 
     def watch(self) -> Generator[News | Unknown, None, None]:
         """Yield News with all members, then block until each change. Rapid changes are merged.
 
         Yields UNKNOWN if the engine does not respond for a TTL. Raises EngineUnavailable when the cluster object is closed.
         """
-        return self.portal.each(self.inner.watch)
+        return self._remote.each_or_unknown(membership.Membership.watch)
 
 
 class Schedule(BlockingRecipe[schedule.Schedule]):
@@ -240,19 +240,21 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         `work` must call ``term.check()``. Any exception from it ends the run, except `LeadershipLost` after
         the term has ended. Closing the cluster object from another thread also ends the run.
         """
-        serving = CallingThread()
 
-        async def work_there(tick: Tick, term: Term) -> None:
-            await serving.do(lambda: work(tick, term))
+        async def run(inner: schedule.Schedule, here: CallingThread) -> None:
+            async def work_there(tick: Tick, term: Term) -> None:
+                await here.do(lambda: work(tick, term))
 
-        serving.until_ended(self.portal.begin(self.inner.run(work_there)))
+            await inner.run(work_there)
+
+        self._remote.run(run)
 
     def last(self) -> Mark | None:
         """Return the last recorded tick, or None if there has never been a leader.
 
         The first record is the time at which the first leader began. Raises EngineUnavailable and OutcomeUnknown.
         """
-        return self.portal.call(self.inner.last())
+        return self._remote.call(schedule.Schedule.last)
 
 
 class Ring(BlockingRecipe[ring.Ring]):
@@ -267,7 +269,7 @@ class Ring(BlockingRecipe[ring.Ring]):
         Blocks until another thread closes the cluster object. Then it raises EngineUnavailable, or LeadershipLost if this node
         was the coordinator.
         """
-        self.portal.call(self.inner.serve())
+        self._remote.run(lambda inner, _: inner.serve())
 
     def views(self) -> Generator[View, None, None]:
         """Yield the current view, if there is one, then block until each newer one. Rapid changes are merged.
@@ -275,4 +277,4 @@ class Ring(BlockingRecipe[ring.Ring]):
         Raises InvalidInput if the engine holds something other than a view, and EngineUnavailable when the cluster object is
         closed.
         """
-        return self.portal.each(self.inner.views)
+        return self._remote.each(ring.Ring.views)

@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import re
-import threading
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import wraps
+from functools import cache, wraps
 from string import Formatter
-from typing import Any, Final, Literal, NamedTuple, ParamSpec, Protocol, TypeAlias, TypeVar, overload
+from typing import Any, Final, Literal, ParamSpec, Protocol, TypeAlias, TypeVar, overload
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput, LockTaken, Unsupported
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.connect import Cluster
+from incumbent.leadership.hold import Hold
 from incumbent.leadership.term import Term
-from incumbent.recipes import blocking
-from incumbent.recipes.lock import Lock
+from incumbent.recipes.lock import Lock, checked_max_hold
+from incumbent.text import get_logger
+
+logger = get_logger(__name__)
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -44,14 +45,7 @@ class SkippingDecorator(Protocol):
     def __call__(self, function: Callable[P, R], /) -> Callable[P, R | None]: ...
 
 
-class LockedCall(NamedTuple):
-    cluster: object
-    name: str
-    runner: object  # the task or thread
-    term: Term
-
-
-_calls: ContextVar[tuple[LockedCall, ...]] = ContextVar("incumbent_locked_calls", default=())
+_term: ContextVar[Term] = ContextVar("incumbent_locked_term")
 
 
 def held_term() -> Term:
@@ -62,10 +56,10 @@ def held_term() -> Term:
     Raises:
         Unsupported: It was called outside a `locked` function.
     """
-    calls = _calls.get()
-    if not calls:
+    term = _term.get(None)
+    if term is None:
         raise Unsupported("held_term() works only inside a function that is decorated with @locked")
-    return calls[-1].term
+    return term
 
 
 @overload
@@ -78,6 +72,8 @@ def locked(
     holder: str | None = None,
     fenced: bool = False,
     history: bool = False,
+    reentrant: bool = False,
+    max_hold: Duration | None = None,
 ) -> Callable[[F], F]: ...
 
 
@@ -91,6 +87,8 @@ def locked(
     holder: str | None = None,
     fenced: bool = False,
     history: bool = False,
+    reentrant: bool = False,
+    max_hold: Duration | None = None,
 ) -> SkippingDecorator: ...
 
 
@@ -103,6 +101,8 @@ def locked(
     holder: str | None = None,
     fenced: bool = False,
     history: bool = False,
+    reentrant: bool = False,
+    max_hold: Duration | None = None,
 ) -> Callable[[Any], Any]:
     """Decorate a function so that each call holds a `Lock`.
 
@@ -116,8 +116,7 @@ def locked(
     receive the arguments that match their parameter names.
 
     Args:
-        cluster: From `incumbent.connect` for an async function, and from `incumbent.blocking.connect` for any
-            other.
+        cluster: From `incumbent.blocking.connect`. An async function can also use one from `incumbent.connect`.
         name: The lock's name, as a format string over the function's parameters.
         if_taken: What to do if the lock is taken: ``"wait"`` for it, ``"skip"`` the call and return None, or
             ``"raise"`` `LockTaken`. The last two raise `EngineUnavailable` during an outage.
@@ -125,6 +124,8 @@ def locked(
         holder: Passed to `Lock`.
         fenced: Passed to `Lock`.
         history: Passed to `Lock`.
+        reentrant: Passed to `Lock`.
+        max_hold: Passed to `Lock`.
 
     Raises:
         InvalidInput: An option is invalid, or the function is a generator.
@@ -134,34 +135,35 @@ def locked(
     if timeout is not None and if_taken == "wait":
         raise InvalidInput("timeout", "has no effect while waiting", 'add if_taken="skip" or "raise"')
     timeout_s = 0.0 if timeout is None else seconds("timeout", timeout, least=0)
-    options: dict[str, Any] = {"holder": holder, "fenced": fenced, "history": history}
+    options: dict[str, Any] = {
+        "holder": holder, "fenced": fenced, "history": history, "reentrant": reentrant,
+        "max_hold": checked_max_hold(max_hold),
+    }  # fmt: skip
 
-    def hold(lock: Lock | blocking.Lock) -> Any:
+    def hold(lock: Lock) -> Hold[Term | None]:
         return lock.hold() if if_taken == "wait" else lock.try_hold(timeout_s, raise_on_outage=True)
 
-    def taken(lock: Lock | blocking.Lock) -> None:
+    def taken(lock: Lock) -> None:
         if if_taken == "raise":
             raise LockTaken(lock.name)
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
-        target = LockTarget(function, cluster, name, waits=if_taken == "wait")
+        target = LockTarget(function, cluster, name)
 
         async def call_async(*args: Any, **kwargs: Any) -> Any:
-            found = target.find(args, kwargs, asyncio.current_task())
-            lock = Lock(found[0], found[1], **options)
+            lock = Lock(*target.find(args, kwargs), **options)
             async with hold(lock) as term:
                 if term is None:
                     return taken(lock)
-                with _running(LockedCall(*found, term)):
-                    return await function(*args, **kwargs)
+                with _running(term):
+                    return _not_lazy(await function(*args, **kwargs))
 
         def call(*args: Any, **kwargs: Any) -> Any:
-            found = target.find(args, kwargs, threading.current_thread())
-            lock = blocking.Lock(found[0], found[1], **options)
+            lock = Lock(*target.find(args, kwargs), **options)
             with hold(lock) as term:
                 if term is None:
                     return taken(lock)
-                with _running(LockedCall(*found, term)):
+                with _running(term):
                     return _finished(function(*args, **kwargs))
 
         return wraps(function)(call_async if target.is_async else call)
@@ -172,11 +174,10 @@ def locked(
 class LockTarget:
     """Finds the cluster and the lock's name for each call. Rejects what it can when the function is decorated."""
 
-    def __init__(self, function: object, cluster: object, name: object, *, waits: bool) -> None:
+    def __init__(self, function: object, cluster: object, name: object) -> None:
         function = _checked_function(function)
         self.is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
         self._signature = inspect.signature(function)
-        self._waits = waits
         self._cluster: Callable[[Arguments], Any] = lambda _: cluster
         if callable(cluster) and not hasattr(cluster, "__aenter__"):
             self._cluster = self._by_parameters("cluster", cluster)
@@ -189,27 +190,21 @@ class LockTarget:
         else:
             raise InvalidInput("name", f"has type {type(name).__name__}", "pass a string or a function")
 
-    def find(self, args: Sequence[Any], kwargs: Arguments, runner: object) -> tuple[Any, str, object]:
+    def find(self, args: Sequence[Any], kwargs: Arguments) -> tuple[Any, str]:
         bound = self._signature.bind(*args, **kwargs)
         bound.apply_defaults()
         cluster, name = self._cluster(bound.arguments), self._name(bound.arguments)
         self._check_cluster(cluster)
         if not isinstance(name, str):
             raise InvalidInput("name", f"returned {type(name).__name__}", "return a string")
-        if self._waits and any(call[:3] == (cluster, name, runner) for call in _calls.get()):
-            raise InvalidInput(
-                "name",
-                f"{name!r} is held by the caller, which would wait forever",
-                "lock only the outer function",
-            )
-        return cluster, name, runner
+        return cluster, name
 
     def _check_cluster(self, cluster: object) -> None:
-        if isinstance(cluster, Cluster if self.is_async else BlockingCluster):
+        if isinstance(cluster, BlockingCluster) or (self.is_async and isinstance(cluster, Cluster)):
             return
         fix = "a regular function needs the result of incumbent.blocking.connect()"
         if self.is_async:
-            fix = "an async function needs the value of `async with incumbent.connect()`"
+            fix = "an async function needs the value of `async with incumbent.connect()`, the result of incumbent.blocking.connect()"
         kind = f"{type(cluster).__module__}.{type(cluster).__name__}"
         raise InvalidInput("cluster", f"has type {kind}", f"{fix}, or a function that returns it")
 
@@ -245,7 +240,7 @@ class NameFormatter(Formatter):
     """Rejects values whose text differs between processes, because each process would take a different lock."""
 
     def convert_field(self, value: Any, conversion: str | None) -> Any:
-        if isinstance(value, (set, frozenset)):
+        if _has_set(value):
             raise InvalidInput("name", "would contain a set, which has no fixed order", "use a sorted list")
         return self._checked(value, super().convert_field(value, conversion)) if conversion else value
 
@@ -262,12 +257,26 @@ class NameFormatter(Formatter):
         return text
 
 
+def _has_set(value: object) -> bool:
+    if isinstance(value, dict):
+        return _has_set(list(value.items()))
+    return isinstance(value, (set, frozenset)) or (
+        isinstance(value, (tuple, list)) and any(map(_has_set, value))
+    )
+
+
 def _checked_function(function: object) -> Callable[..., Any]:
     if isinstance(function, (staticmethod, classmethod, property)):
         kind = type(function).__name__
         raise InvalidInput("function", f"is a {kind}", f"put @locked below @{kind}")
     if isinstance(function, type) or not callable(function):
         raise InvalidInput("function", f"is {function!r}", "decorate a function or a method")
+    if hasattr(function, "apply_async"):
+        raise InvalidInput(
+            "function",
+            "is a Celery task, which workers would run without the lock",
+            "put @locked below @app.task",
+        )
     for each in (function, inspect.unwrap(function)):
         if inspect.isgeneratorfunction(each) or inspect.isasyncgenfunction(each):
             raise InvalidInput(
@@ -286,15 +295,29 @@ def _finished(result: object) -> object:
             "returned a coroutine, which would run without the lock",
             "put @locked directly on the async function",
         )
+    return _not_lazy(result)
+
+
+def _not_lazy(result: object) -> object:
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        _warn_of_generator(result.__qualname__)
     return result
 
 
+@cache
+def _warn_of_generator(name: str) -> None:
+    # Not an error: it may only iterate over data that was read under the lock.
+    logger.warning(
+        "a @locked function returned the generator %s, which runs after the lock is released; "
+        "return a list, or use Lock.hold() inside the generator",
+        name,
+    )
+
+
 @contextmanager
-def _running(call: LockedCall) -> Iterator[None]:
-    # Finished calls are dropped, or a chain of tasks that start each other would keep them all.
-    outer = tuple(each for each in _calls.get() if each.runner is call.runner)
-    token = _calls.set((*outer, call))
+def _running(term: Term) -> Iterator[None]:
+    token = _term.set(term)
     try:
         yield
     finally:
-        _calls.reset(token)
+        _term.reset(token)

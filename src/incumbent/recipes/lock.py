@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractAsyncContextManager
+from functools import partial
+from typing import Final
 
-from incumbent.durations import Duration
-from incumbent.leadership.campaign.campaign import Campaign
+from incumbent.durations import Duration, seconds
+from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.connect import Cluster
-from incumbent.leadership.election import as_lock
-from incumbent.leadership.rules.leader import Sighting
+from incumbent.leadership.election import Election, as_lock, new_run, try_run
+from incumbent.leadership.hold import Hold, Request
+from incumbent.leadership.homes import home_of
+from incumbent.leadership.rules.leader import UNKNOWN, Sighting
 from incumbent.leadership.term import Term
+from incumbent.recipes.open_transaction import transaction_check
+
+MAX_HOLD_S_MIN: Final = 0.001
 
 
 class Lock:
@@ -22,47 +28,59 @@ class Lock:
 
     A lock is the election ``lock/NAME``, with the same queue, lease and token. It is held for one piece of
     work, so it has no `run` method and no preferences: processes acquire it in the order in which they
-    requested it. The lock is not reentrant: acquiring it twice in one task deadlocks.
+    requested it.
 
     As with any lock based on a lease, a paused holder can resume after it has lost the lock. Only a resource
     that checks the fencing token can reject its late writes.
 
     Args:
-        cluster: The cluster object from `incumbent.connect`.
+        cluster: The cluster object from `incumbent.connect`, or from `incumbent.blocking.connect`. With the
+            second, the lock works in ``with`` blocks too, on any thread and any event loop.
         name: The lock's name.
         holder: The name that other processes see. The default is unique for each start of a process.
         fenced: Pass True if every resource checks fencing tokens. This removes the one-second release delay
             after a holder dies.
         history: Record each holder for ``incumbent history``. The record stays in the engine after the lock
             is released.
+        reentrant: Let a block that is nested in another block of this lock, in the same task or thread, share
+            its term.
+        max_hold: End the term after this long, with the reason ``stuck``. One second later the lock is
+            released even if the block is still running, so use this with fencing.
     """
 
     def __init__(
         self,
-        cluster: Cluster,
+        cluster: Cluster | BlockingCluster,
         name: str,
         *,
         holder: str | None = None,
         fenced: bool = False,
         history: bool = False,
+        reentrant: bool = False,
+        max_hold: Duration | None = None,
     ) -> None:
-        election = cluster.election(f"lock/{name}", candidate=holder, fenced=fenced)
-        self._election = as_lock(election, history=history)
+        group, max_hold_s = f"lock/{name}", checked_max_hold(max_hold)
+
+        def make(cluster: Cluster) -> Election:
+            election = cluster.election(group, candidate=holder, fenced=fenced)
+            return as_lock(election, history=history, max_hold=max_hold_s)
+
+        self._home = home_of(cluster, make, partial(transaction_check, name))
+        self._group, self._reentrant = group, reentrant
         self.name = name
 
-    def hold(self) -> Campaign:
+    def hold(self) -> Hold[Term]:
         """Wait for the lock and hold it during the block: ``async with lock.hold() as term:``.
 
         Errors are the same as for `incumbent.Election.campaign`.
 
         Raises:
-            LeadershipLost: The lock was lost. The block is cancelled before the lease can expire.
+            LeadershipLost: The lock was lost. An async block is cancelled before the lease can expire.
+            InvalidInput: The caller already holds the lock, and it isn't reentrant.
         """
-        return self._election.campaign()
+        return self._home.hold(Request(self._group, reentrant=self._reentrant), new_run)
 
-    def try_hold(
-        self, timeout: Duration, *, raise_on_outage: bool = False
-    ) -> AbstractAsyncContextManager[Term | None]:
+    def try_hold(self, timeout: Duration, *, raise_on_outage: bool = False) -> Hold[Term | None]:
         """Like `hold`, but the term is None if the lock isn't acquired in time. The block runs in both cases.
 
         A dead holder can extend the wait: see `incumbent.Election.try_campaign`.
@@ -75,11 +93,16 @@ class Lock:
             EngineUnavailable: The engine is unreachable, and `timeout` is 0 or `raise_on_outage` is set.
             InvalidInput: `timeout` is negative.
         """
-        return self._election.try_campaign(timeout, raise_on_outage=raise_on_outage)
+        request = Request(self._group, waits=False, reentrant=self._reentrant)
+        return self._home.try_hold(request, try_run, timeout, raise_on_outage=raise_on_outage)
 
     async def holder(self) -> Sighting:
         """Return the current holder as a `Leader`, None if the lock is free, or `UNKNOWN`.
 
         Use the result for display only, because it can change at any time.
         """
-        return await self._election.leader()
+        return await self._home.read_async(Election.leader, UNKNOWN)
+
+
+def checked_max_hold(max_hold: Duration | None) -> float | None:
+    return None if max_hold is None else seconds("max_hold", max_hold, MAX_HOLD_S_MIN)

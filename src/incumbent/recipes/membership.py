@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from incumbent.engines.api import Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.hold import Hold, LoopHold, Request
 from incumbent.leadership.rules.leader import UNKNOWN, Unknown
 from incumbent.leadership.rules.member_value import member_value, read_member
 from incumbent.leadership.view.dead_members import read_without_dead
@@ -73,8 +74,7 @@ class Membership:
         self.name = name
         self._stay: LastingMember | None = None
 
-    @asynccontextmanager
-    async def join(self, metadata: bytes | str = b"") -> AsyncGenerator[None, None]:
+    def join(self, metadata: bytes | str = b"") -> Hold[None]:
         """Make this process a member during the ``async with`` block.
 
         If the session is lost, the member rejoins as soon as the engine is reachable, and others see it leave
@@ -85,6 +85,10 @@ class Membership:
             InvalidInput: The metadata is too large.
             EngineUnavailable: The cluster object was closed during the wait.
         """
+        return LoopHold(self._context, Request(self._group), self._joined(metadata))
+
+    @asynccontextmanager
+    async def _joined(self, metadata: bytes | str) -> AsyncGenerator[None, None]:
         self._context.check_open()
         stay = LastingMember(self._context, self._group, member_value(self.member, _encoded(metadata)))
         try:

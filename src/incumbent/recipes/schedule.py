@@ -139,6 +139,7 @@ class Schedule:
             EngineUnavailable: The engine is unreachable.
             OutcomeUnknown: The engine didn't respond.
         """
+        self._context.check_loop()
         cell = await self._context.engine.read_cell(self._election.name, CELL)
         return None if cell.value is None else decode(cell.value)
 

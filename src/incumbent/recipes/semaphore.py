@@ -18,21 +18,26 @@ from contextlib import (
     asynccontextmanager,
 )
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from incumbent.durations import Duration
 from incumbent.engines.api import Cell, CellWrite, Roster
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, VersionConflict
+from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.campaign.enter_within import enter_within, no_answer, try_enter
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.leadership.election import as_lock
-from incumbent.leadership.rules.leader import Sighting
+from incumbent.leadership.election import as_lock, new_run, try_run
+from incumbent.leadership.hold import Hold, Request
+from incumbent.leadership.homes import home_of
+from incumbent.leadership.rules.leader import UNKNOWN, Sighting
 from incumbent.leadership.rules.lease import NS_PER_S
 from incumbent.leadership.term import Term
 from incumbent.leadership.view.dead_members import all_expire_in, poll_interval
 from incumbent.leadership.watch import GroupWatch
 from incumbent.recipes.idle_semaphores import idle_semaphores
+from incumbent.recipes.open_transaction import transaction_check
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
@@ -68,7 +73,7 @@ class Semaphore:
     the engine.
 
     Args:
-        cluster: The cluster object from `incumbent.connect`.
+        cluster: Either kind of cluster object, as for `Lock`.
         name: The semaphore's name.
         slots: The number of slots, from 1 to 128. The first process to use the semaphore fixes this value. To
             change it, use another name. The stored value is removed once it is unused and a process has used
@@ -85,7 +90,7 @@ class Semaphore:
 
     def __init__(
         self,
-        cluster: Cluster,
+        cluster: Cluster | BlockingCluster,
         name: str,
         slots: int,
         *,
@@ -95,6 +100,44 @@ class Semaphore:
     ) -> None:
         if not 1 <= slots <= SLOTS_MAX:
             raise InvalidInput("slots", f"is {slots}", f"1 to {SLOTS_MAX}")
+        make = partial(SlotElections, name=name, slots=slots, holder=holder, fenced=fenced, history=history)
+        self._home = home_of(cluster, make, partial(transaction_check, name))
+        self._request = Request(f"semaphore/{name}", slots=slots)
+        self.name = name
+
+    def hold(self) -> Hold[Slot]:
+        """Wait for a slot and hold it during the block: ``async with semaphore.hold() as slot:``.
+
+        Raises:
+            LeadershipLost: The slot was lost. An async block is cancelled before the lease can expire.
+            InvalidInput: The semaphore was created with a different number of slots, or the caller already
+                holds all of them.
+            EngineUnavailable: The cluster object was closed during the wait.
+        """
+        return self._home.hold(self._request, SlotElections.hold)
+
+    def try_hold(self, timeout: Duration, *, raise_on_outage: bool = False) -> Hold[Slot | None]:
+        """Like `hold`, but the slot is None if none is free within `timeout`. The block runs in both cases.
+
+        A timeout of 0 and `raise_on_outage` work as in `Lock.try_hold`.
+        """
+        request = self._request._replace(waits=False)
+        return self._home.try_hold(request, SlotElections.try_hold, timeout, raise_on_outage=raise_on_outage)
+
+    async def holders(self) -> tuple[Sighting, ...]:
+        """Return the holder of each slot as a `Leader`, None if the slot is free, or `UNKNOWN`.
+
+        Use the result for display only, because the slots are not read atomically.
+        """
+        return await self._home.read_async(SlotElections.holders, (UNKNOWN,) * self._request.slots)
+
+
+class SlotElections:
+    """A semaphore's elections, on the cluster's event loop."""
+
+    def __init__(
+        self, cluster: Cluster, *, name: str, slots: int, holder: str | None, fenced: bool, history: bool
+    ) -> None:
         self.name = name
         self._context = context_of(cluster)
         # One release delay for all, so that all of them live on one session. A process whose session ended loses its place in the
@@ -114,13 +157,7 @@ class Semaphore:
 
     @asynccontextmanager
     async def hold(self) -> AsyncGenerator[Slot, None]:
-        """Wait for a slot and hold it during the block: ``async with semaphore.hold() as slot:``.
-
-        Raises:
-            LeadershipLost: The slot was lost. The block is cancelled before the lease can expire.
-            InvalidInput: The semaphore was created with a different number of slots.
-            EngineUnavailable: The cluster object was closed during the wait.
-        """
+        self._context.check_open()
         async with AsyncExitStack() as held:
             held.enter_context(self._using())
             with self._context.engine_status.waiting(self._queue.name):
@@ -129,19 +166,11 @@ class Semaphore:
             yield slot
 
     def try_hold(
-        self, timeout: Duration, *, raise_on_outage: bool = False
+        self, timeout: Duration, *, raise_on_outage: bool
     ) -> AbstractAsyncContextManager[Slot | None]:
-        """Like `hold`, but the slot is None if none is free within `timeout`. The block runs in both cases.
-
-        A timeout of 0 and `raise_on_outage` work as in `Lock.try_hold`.
-        """
         return try_enter(self.hold, self._hold_at_once, timeout, raise_on_outage=raise_on_outage)
 
     async def holders(self) -> tuple[Sighting, ...]:
-        """Return the holder of each slot as a `Leader`, None if the slot is free, or `UNKNOWN`.
-
-        Use the result for display only, because the slots are not read atomically.
-        """
         return tuple(await asyncio.gather(*(slot.leader() for slot in self._slots)))
 
     @asynccontextmanager
@@ -152,9 +181,9 @@ class Semaphore:
         with self._using():
             async with enter_within(self._spare_slots(), context.ttl, patience_s) as numbers:
                 if numbers is None:
-                    raise no_answer(context, f"semaphore/{self.name}")
+                    raise no_answer(context.engine_status, f"semaphore/{self.name}")
             for number in numbers:
-                async with self._slots[number].try_campaign(0) as term:
+                async with try_run(self._slots[number], 0) as term:
                     if term is not None:
                         yield Slot(number, term, self._fence(number))
                         return
@@ -224,7 +253,7 @@ class Semaphore:
         while True:
             slot: Slot | None = None
             try:
-                async with self._queue.campaign():
+                async with new_run(self._queue):
                     slot = await self._take(held)
             except LeadershipLost as error:
                 logger.info("semaphore %s: no longer first in the queue: %s", self.name, error.reason)
@@ -240,7 +269,7 @@ class Semaphore:
             async with AsyncExitStack() as trial:
                 # A process that was first before, and has not noticed that it lost its place, may take the slot. Then look again.
                 election = self._slots[number]
-                term = await trial.enter_async_context(election.try_campaign(self._context.ttl))
+                term = await trial.enter_async_context(try_run(election, self._context.ttl))
                 if term is not None:
                     await held.enter_async_context(trial.pop_all())
                     return Slot(number, term, self._fence(number))

@@ -13,12 +13,11 @@ from http import HTTPStatus
 from typing import Final
 
 from incumbent.errors import EngineUnavailable, LeadershipLost, NotAllowed
-from incumbent.leadership.campaign.campaign import Campaign
 from incumbent.leadership.campaign.candidate import BehindAnother
 from incumbent.leadership.campaign.run import WaitingWork
 from incumbent.leadership.campaign.wait_limit import WaitLimit
 from incumbent.leadership.connect import Cluster, connect_supervisor, context_of
-from incumbent.leadership.election import Election
+from incumbent.leadership.election import Campaign, Election
 from incumbent.leadership.rules.lease import RELEASED, Reason
 from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.supervision.options import PROBE_PARTS

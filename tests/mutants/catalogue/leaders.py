@@ -11,6 +11,7 @@ TERM: Final = "leadership/term.py"
 KEEPER: Final = "leadership/session/keepalive.py"
 POOL: Final = "leadership/session/pool.py"
 CAMPAIGN: Final = "leadership/campaign/campaign.py"
+ACTIVE_TERM: Final = "leadership/campaign/active_term.py"
 CANDIDACY: Final = "leadership/campaign/candidate.py"
 TOKENS: Final = "leadership/session/seen_tokens.py"
 CONNECT: Final = "leadership/connect.py"
@@ -82,8 +83,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the first look does not look at the clock",
         TENURE,
-        "            if now_ns >= self.deadline_ns:\n                self._finish(self._lease.why_over(now_ns, self.deadline_ns), now_ns)",
-        "            if False:\n                self._finish(self._lease.why_over(now_ns, self.deadline_ns), now_ns)",
+        "            if now_ns >= self.deadline_ns:\n                at_limit",
+        "            if False:\n                at_limit",
         (suite(OF_TENURE),),
         promises=("P11", "P28"),
     ),
@@ -162,7 +163,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "the end of a term is told twice",
-        CAMPAIGN,
+        ACTIVE_TERM,
         "        self._end_told = True\n",
         "",
         (suite(LOSING, OF_CAMPAIGN, OVERLAP),),
@@ -171,8 +172,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the member leaves while the body still runs",
         CAMPAIGN,
-        "    def _when_over(self) -> None:\n        self._tell_end()\n",
-        "    def _when_over(self) -> None:\n        self._tell_end()\n        self._start_leaving()\n",
+        "        self._active.tell_end()\n        self._cancel()",
+        "        self._active.tell_end()\n        self._start_leaving()\n        self._cancel()",
         (suite(LOSING, OF_CAMPAIGN),),
         promises=("P25", "P39"),
     ),
@@ -187,8 +188,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the body is not cancelled",
         CAMPAIGN,
-        "    def _when_over(self) -> None:\n        self._tell_end()\n        self._cancel()",
-        "    def _when_over(self) -> None:\n        self._tell_end()",
+        "        self._active.tell_end()\n        self._cancel()",
+        "        self._active.tell_end()",
         (suite(LOSING),),
         promises=("P27",),
     ),
@@ -265,9 +266,9 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "the member leaves while a thread of the leader works on",
-        CAMPAIGN,
-        "            if self._body is not None and self._body.works_in_thread:\n                #",
-        "            if False:\n                #",
+        ACTIVE_TERM,
+        "        if self.body.works_in_thread:\n",
+        "        if False:\n",
         (suite(f"{OF_REAL_TIME}::test_nobody_follows_a_leader_whose_thread_works_on"),),
         promises=("P39",),
     ),
@@ -312,8 +313,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a body whose task is gone is waited for",
-        CAMPAIGN,
-        "        self._task.add_done_callback(self._on_task_done)\n",
+        "leadership/hold.py",
+        "        task.add_done_callback(self._on_task_done)\n",
         "",
         (suite(OVERSEEING),),
         promises=("P21",),
@@ -352,9 +353,9 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "the watchdog is not told while the body drains",
-        CAMPAIGN,
-        "        moved = self._term_state.renewed()\n        if self._forced_end is not None:",
-        "        moved = self._term_state.renewed()\n        if moved and self._forced_end is not None:",
+        ACTIVE_TERM,
+        "        moved = self.state.renewed()\n        if self.forced_end is not None:",
+        "        moved = self.state.renewed()\n        if moved and self.forced_end is not None:",
         (suite(ESCALATION),),
         promises=("P39",),
     ),
@@ -428,16 +429,16 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a block in a thread is left when it is cancelled",
         "leadership/blocking/portal.py",
-        "                cancelled = True\n                on_cancelled()",
+        "                self.cancelled = True\n                self.on_cancelled()",
         "                raise",
         (suite("tests/leadership/test_blocking.py"),),
         promises=("P28", "P39"),
     ),
     Mutant(
         "a block whose thread is gone is waited for",
-        "leadership/blocking/portal.py",
-        "                if self.thread is not None and not self.thread.is_alive() and not self._over:",
-        "                if False:",
+        "leadership/blocking/shared_hold.py",
+        "        return self._hold() is not None or self.thread.is_alive()",
+        "        return True",
         (
             suite(
                 "tests/leadership/test_blocking.py::test_a_thread_that_ends_without_leaving_its_block_is_released"
@@ -448,7 +449,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "who is not well stands all the same",
         CAMPAIGN,
-        "        if self._probe is not None:\n            await self._until_healthy(self._probe)\n",
+        "        if self._candidacy.probe is not None:\n            await self._until_healthy(self._candidacy.probe)\n",
         "",
         (suite(OVERSEEING),),
         promises=("P43",),

@@ -6,22 +6,52 @@ CLIENTS = "tests/engines/test_short_lived_clients.py::"
 DEAD_ON_POSTGRES = suite(CLIENTS + "test_a_dead_holder_is_recognised[postgresql-None]")
 WRONG_CLOCK = CLIENTS + "test_a_wrong_timestamp_never_ends_a_session"
 
+OF_FREE_LOCK = "tests/recipes/test_free_lock.py"
+
 PROGRESS = (
     Mutant(
         "progress: a process leads but does nothing for 10 s",
         "leadership/campaign/campaign.py",
-        "        return Term(\n",
-        "        await asyncio.sleep(10)\n        return Term(\n",
+        "        return self._active.term\n",
+        "        await asyncio.sleep(10)\n        return self._active.term\n",
         (WHOLE,),
         promises=("P80",),
     ),
     Mutant(
         "progress: a cron job gives up behind a dead holder",
         "leadership/campaign/candidate.py",
-        ' and engine.guarantees.server_clock != "observer":',
-        ":",
+        "            self._allow_for_expiry(ahead)\n",
+        "            if self.policy.gives_up:\n                raise BehindAnother\n            self._allow_for_expiry(ahead)\n",
         (suite("tests/torture/engines/test_slices.py::test_a_slice_of_torture_is_survived[kubernetes]"),),
         promises=("P80",),
+    ),
+    Mutant(
+        "free lock: a try gives up behind members that are giving up",
+        "leadership/rules/giving_up.py",
+        " and not _gives_up(member)",
+        "",
+        (suite(f"{OF_FREE_LOCK}::test_none_means_that_another_caller_got_it[few-lock]"),),
+    ),
+    Mutant(
+        "free lock: a holder keeps the flag with which it was about to give up",
+        "leadership/campaign/candidate.py",
+        "await self._set_gives_up(member, gives_up=not self.policy.gives_up)",
+        "await self._set_gives_up(member, gives_up=True)",
+        (suite(f"{OF_FREE_LOCK}::test_a_holder_that_was_about_to_give_up_delays_nobody"),),
+    ),
+    Mutant(
+        "free lock: a try far back watches only the member in front",
+        "leadership/campaign/candidate.py",
+        "self.only_as_first or state.is_near(",
+        "state.is_near(",
+        (suite(f"{OF_FREE_LOCK}::test_a_try_far_back_learns_immediately_what_those_in_front_do"),),
+    ),
+    Mutant(
+        "free lock: an old response turns away a later task",
+        "leadership/campaign/candidate.py",
+        "queue_lock.turn_away(askers)",
+        "queue_lock.turn_away(queue_lock.askers)",
+        (suite(f"{OF_FREE_LOCK}::test_a_response_from_before_the_release_turns_no_later_task_away"),),
     ),
     Mutant(
         "progress: a timeout is not extended for a dead holder",

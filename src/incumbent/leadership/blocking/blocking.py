@@ -1,48 +1,45 @@
-"""The elections of `incumbent` for threads: everything happens on an event loop in a daemon thread.
+"""The cluster object for a whole application. The elections run on an event loop in a daemon thread.
 
-    with incumbent.blocking.connect("local:///var/lib/app", ttl=5.0) as cluster:
-        with cluster.election("scheduler").campaign() as term:      # waits until elected
-            while True:
-                term.check()                                        # raises LeadershipLost: stop
-                work(fencing_token=term.token)
-
-The block runs in the caller's thread, and a thread cannot be cancelled. It learns of a loss from ``term.check()``, so call it
-before every action. The member does not leave the queue while the block runs.
+A ``with`` block runs in the caller's thread, which can't be cancelled: it learns of a loss from ``term.check()``.
+An ``async with`` block is cancelled. In both cases the member stays in the queue until the block has ended.
 """
 
 from __future__ import annotations
 
+import asyncio
 import atexit
 import os
 import threading
 from collections.abc import Callable, Generator, Iterable
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack
-from types import TracebackType
-from typing import Final, Generic, Literal, NamedTuple, Self, TypeVar
+from functools import partial
+from typing import Final, Literal, Self, TypeVar
 
-from incumbent.durations import Duration
+from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Engine, Guarantees
-from incumbent.errors import EngineUnavailable
+from incumbent.errors import InvalidInput, Unsupported
 from incumbent.leadership import connect as asynchronous
 from incumbent.leadership import election as elections
 from incumbent.leadership import operations as operate
-from incumbent.leadership.blocking.methods import BlockingWrapper, called
-from incumbent.leadership.blocking.portal import Block, BlockingContext, CallingThread, Portal
+from incumbent.leadership.blocking.calling_thread import CallingThread, run_until_cancelled
+from incumbent.leadership.blocking.connection import Connection, Connections, Opener, open_connections
+from incumbent.leadership.blocking.portal import Portal
+from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
+from incumbent.leadership.blocking.shared_hold import blocks_of
 from incumbent.leadership.campaign.run import WorkFinished
 from incumbent.leadership.events import Listener
+from incumbent.leadership.hold import Hold, Request
 from incumbent.leadership.results import Handover
-from incumbent.leadership.rules.leader import Candidate, Sighting
+from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Sighting
 from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.rules.summary import ElectionSummary
 from incumbent.leadership.supervision.options import Healthy
 from incumbent.leadership.support.environment import Environment
 from incumbent.leadership.support.sigterm import end_on_sigterm
-from incumbent.leadership.term import Term, was_told
+from incumbent.leadership.term import Term, body_of, was_told
 
 AT_EXIT_S_MAX: Final = 2.0
 """How long the end of the program waits for blocks in daemon threads, and for the engine."""
 T = TypeVar("T")
-M = TypeVar("M", bound=Term | None)
 
 
 def connect(
@@ -55,87 +52,62 @@ def connect(
     engine: Engine | None = None,
     world: Environment | None = None,
 ) -> Cluster:
-    """Connect to an engine from blocking code. Arguments and errors are the same as for `incumbent.connect`.
+    """Return a cluster for blocking code, or for a whole application. The arguments are those of `incumbent.connect`.
 
-    You can use the result in a ``with`` block, or keep it. In that case it connects on first use, and is
-    closed by `Cluster.close` or when the program exits.
+    You can create it at import time. It connects on first use, again in each forked child, and is closed by
+    `Cluster.close` or when the program exits. In a ``with`` statement it connects immediately, and raises the
+    same errors as `incumbent.connect`.
     """
-    required = (require,) if isinstance(require, str) else tuple(require)
-
-    def make() -> AbstractAsyncContextManager[asynchronous.Cluster]:
-        return asynchronous.connect(
-            url, ttl=ttl, require=required, guardian=guardian, resume=resume, engine=engine, world=world
-        )
-
-    make()  # raises now if an argument is wrong
+    opener = asynchronous.checked_opener(
+        url, ttl=ttl, require=require, guardian=guardian, resume=resume, engine=engine, world=world
+    )
     end_on_sigterm()
-    return Cluster(make)
+    return Cluster(opener, seconds("ttl", ttl))
 
 
 class Cluster:
-    """One process's connection to an engine. Create it with `connect`.
+    """An application's connection to an engine. Create it with `connect`.
 
-    It is thread-safe, and keeps working after the thread that created it has ended.
+    Any thread can use it, and its locks, semaphores and campaigns also work with ``async with`` on any event
+    loop. A forked child makes its own connection, and holds nothing that its parent holds.
     """
 
-    def __init__(self, make: Callable[[], AbstractAsyncContextManager[asynchronous.Cluster]]) -> None:
-        self._make = make
-        self._lock = threading.Lock()  # held while connecting and closing
-        self._connection: _Connection | None = None
-        self._closed = False
+    def __init__(self, opener: Opener, ttl: float) -> None:
+        self._connections = Connections(opener, ttl)
+        self._connection = self._connections.here
 
     def __enter__(self) -> Self:
-        self._connect()
+        portal_of(self)
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
-        """End this object's terms, wait for their blocks to finish, and disconnect.
+        """End this process's terms, wait for their blocks to finish, and disconnect.
 
         A term that the calling thread holds ends with this call. Calling it again is harmless.
+
+        Raises:
+            Unsupported: It would block an event loop whose tasks still hold a lock.
         """
-        self._close(None)
-
-    def _connect(self) -> _Connection:
-        """For the recipes. Connects at the first call, and raises what that raises."""
-        if self._connection is None:
-            with self._lock:
-                if self._closed:
-                    raise EngineUnavailable("this cluster object is closed")
-                if self._connection is None:
-                    self._connection = _open_connection(self._make)
-                    _open.add(self)
-        return self._connection
-
-    def _close(self, within_s: float | None) -> None:
-        if self._connection is not None and self._connection.portal.forked:
-            return  # checked before the lock, which another thread of the parent may have held at the fork
-        with self._lock:
-            connection, was_closed, self._closed = self._connection, self._closed, True
-        if connection is None or was_closed:
-            return
-        _open.discard(self)
-        connection.portal.end_blocks_here()
-        try:
-            connection.held.leave(within_s=within_s)
-        finally:
-            connection.portal.close()
+        _close(self._connection(), None)
+        self._connections.closed = True
 
     @property
     def guarantees(self) -> Guarantees:
         """The guarantees that the engine declares."""
-        return self._connect().cluster.guarantees
+        return portal_of(self)[1].guarantees
 
     @property
     def last_error(self) -> BaseException | None:
         """See `incumbent.Cluster.last_error`. Does not connect."""
-        return None if self._connection is None else self._connection.cluster.last_error
+        connection = self._connection()
+        return (connection.cluster or connection.status).last_error
 
     def elections(self, prefix: str = "") -> tuple[ElectionSummary, ...]:
         """Return a summary of each election whose name starts with `prefix`; see `incumbent.Cluster.elections`."""
-        portal, _, cluster = self._connect()
+        portal, cluster = portal_of(self)
         return portal.call(cluster.elections(prefix))
 
     def election(
@@ -157,9 +129,9 @@ class Cluster:
 
         The functions in `preference` run on the background event loop's thread.
         """
-        portal, _, cluster = self._connect()
-        election = cluster.election(
-            name,
+        make = partial(
+            asynchronous.Cluster.election,
+            name=name,
             candidate=candidate,
             fenced=fenced,
             preference=preference,
@@ -171,78 +143,94 @@ class Cluster:
             on_stuck=on_stuck,
             grace=grace,
         )
-        return Election(portal, election)
+        return Election(Remote(self._connection, make, marks_thread=True))
+
+
+def connection_of(cluster: object) -> Callable[[], Connection]:
+    """For recipes: return a function that returns the current process's connection."""
+    if not isinstance(cluster, Cluster):
+        kind = f"{type(cluster).__module__}.{type(cluster).__name__}"
+        raise InvalidInput(
+            "cluster", f"has type {kind}", "pass the result of incumbent.blocking.connect(url)"
+        )
+    return cluster._connection  # noqa: SLF001  - one subject in two layers, and nothing for users
 
 
 def portal_of(cluster: Cluster) -> tuple[Portal, asynchronous.Cluster]:
-    """For recipes: the portal to the event loop, and the cluster object that lives there."""
-    portal, _, inner = cluster._connect()  # noqa: SLF001  - one subject in two layers, and nothing for users
-    return portal, inner
+    """Connect if necessary, and return the portal and the cluster object that lives on its event loop."""
+    connection = connection_of(cluster)()
+    return connection.portal, connection.cluster or connection.portal.call(connection.attempt())
 
 
-class _Connection(NamedTuple):
-    portal: Portal
-    held: BlockingContext[asynchronous.Cluster]
-    cluster: asynchronous.Cluster
+def _close(connection: Connection, within_s: float | None) -> None:
+    blocks = blocks_of(connection.portal) if connection.is_started else []
+    here = [
+        (block, user)
+        for block in blocks
+        for user in tuple(block.users)
+        if block.entered and user.thread is threading.current_thread() and not user.has_left
+    ]
+    if any(user.is_async and user.task and _is_suspended(user.task) for _, user in here):
+        raise Unsupported(
+            "close() would block the event loop, on which a task still holds a lock; "
+            "use `await asyncio.to_thread(cluster.close)`"
+        )
+    for block, user in here:  # they can't end while this thread waits
+        user.has_left = True
+        block.outlasted.changed()
+    connection.close(within_s)
 
 
-def _open_connection(make: Callable[[], AbstractAsyncContextManager[asynchronous.Cluster]]) -> _Connection:
-    portal = Portal()
-    held = BlockingContext(portal, make, of_one_thread=False)
-    try:
-        return _Connection(portal, held, held.__enter__())
-    except BaseException:
-        portal.close()
-        raise
+def _is_suspended(task: asyncio.Task[object]) -> bool:
+    loop = task.get_loop()
+    return loop.is_running() and not task.done() and task is not asyncio.current_task(loop)
 
 
-_open: Final = set[Cluster]()
-"""Open cluster objects. The references keep one alive whose program kept none."""
-
-
+@atexit.register
 def _close_all() -> None:
-    """At the end of the program: leave all elections, so that the next leader need not wait."""
-    for cluster in tuple(_open):
-        cluster._close(AT_EXIT_S_MAX)  # noqa: SLF001  - its other half
-
-
-atexit.register(_close_all)
+    """Leave all elections when the program exits, so that the next leader need not wait."""
+    for connection in open_connections():
+        _close(connection, AT_EXIT_S_MAX)
 
 
 class Election:
     """One candidate's view of an election. It is thread-safe, and campaigns from several threads take turns."""
 
-    def __init__(self, portal: Portal, election: elections.Election) -> None:
-        self._portal = portal
-        self._election = election
-        self.name = election.name
-        self.candidate = election.candidate
-        self.fenced = election.fenced
+    def __init__(self, remote: Remote[elections.Election]) -> None:
+        self._remote = remote
+        self.name, self.fenced = remote.inner.name, remote.inner.fenced
 
-    def campaign(self, value: bytes | str = b"") -> AbstractContextManager[Term]:
+    @property
+    def candidate(self) -> str:
+        """This candidate's name. The default is different in a forked child."""
+        return self._remote.inner.candidate
+
+    def campaign(self, value: bytes | str = b"") -> Hold[Term]:
         """Wait until elected, and then run the block as the leader: ``with election.campaign() as term:``.
 
         The block is not cancelled if leadership is lost, so call ``term.check()`` before each action. The
         term ends with the block. Pressing Ctrl-C during the wait leaves the queue.
 
+        With ``async with``, it behaves like `incumbent.Election.campaign`, on any event loop.
+
         Raises:
             LeadershipLost: The term has ended. Raised by ``term.check()``, or otherwise at the end of the
                 block.
         """
-        return _Led(BlockingContext(self._portal, lambda: self._election.campaign(value)))
+        return self._remote.hold(Request(self.name), lambda election: elections.new_run(election, value))
 
     def try_campaign(
         self, timeout: Duration, value: bytes | str = b"", *, raise_on_outage: bool = False
-    ) -> AbstractContextManager[Term | None]:
+    ) -> Hold[Term | None]:
         """Like `campaign`, but the term is None if this candidate isn't elected within `timeout`.
 
         See `incumbent.Election.try_campaign` for a timeout of 0 and for `raise_on_outage`.
         """
-        return _Led(
-            BlockingContext(
-                self._portal,
-                lambda: self._election.try_campaign(timeout, value, raise_on_outage=raise_on_outage),
-            )
+        return self._remote.try_hold(
+            Request(self.name, waits=False),
+            partial(elections.try_run, value=value),
+            timeout,
+            raise_on_outage=raise_on_outage,
         )
 
     def run(
@@ -264,7 +252,6 @@ class Election:
         Returns:
             The result of `work`.
         """
-        serving = CallingThread()
 
         def work_here(term: Term) -> T:
             with term.in_this_thread():
@@ -273,27 +260,29 @@ class Election:
                 raise WorkFinished(result)
             return result
 
-        async def lead(term: Term) -> T:
-            return await serving.do(lambda: work_here(term))
+        async def run(election: elections.Election, here: CallingThread) -> T:
+            portal = self._remote.connection().portal
 
-        async def wait() -> None:
-            assert standby is not None
-            await _in_a_thread(standby)
+            async def lead(term: Term) -> T:
+                try:
+                    return await here.do(lambda: work_here(term))
+                finally:
+                    body_of(term).unmark()  # its thread may have been interrupted before it could
 
-        job = self._portal.begin(
-            self._election.run(lead, value=value, standby=None if standby is None else wait)
-        )
-        return serving.until_ended(job)
+            wait = None if standby is None else partial(run_until_cancelled, portal, standby)
+            return await election.run(lead, value=value, standby=wait)
+
+        return self._remote.run(run)
 
     def observe(self) -> Generator[Sighting, None, None]:
         """Yield the current leader, and then each change: a `Leader`, None or `UNKNOWN`. Rapid changes are
         merged.
         """
-        return self._portal.each(self._election.observe)
+        return self._remote.each_or_unknown(elections.Election.observe)
 
     def leader(self) -> Sighting:
         """Return the current `Leader`, None if there is none, or `UNKNOWN` after a TTL without a response."""
-        return self._portal.call(self._election.leader())
+        return self._remote.read(elections.Election.leader, UNKNOWN)
 
     def resign(self) -> bool:
         """Step down, and wait until the campaign's block has ended and the candidate has left the queue.
@@ -306,16 +295,16 @@ class Election:
         Raises:
             LeadershipLost: It was called inside the block.
         """
-        self._election.resign_here()
-        return self._portal.call(self._election.resign())
+        self._remote.inner.resign_here()
+        return self._remote.call(elections.Election.resign)
 
     def proclaim(self, value: bytes | str) -> bool:
         """Change the value that observers see. Returns False if this process is not the leader."""
-        return self._portal.call(self._election.proclaim(value))
+        return self._remote.call(lambda election: election.proclaim(value))
 
     def candidates(self) -> tuple[Candidate, ...]:
         """Return all candidates in the queue's order."""
-        return self._portal.call(self._election.candidates())
+        return self._remote.call(elections.Election.candidates)
 
     def handover(
         self, to: str | None = None, *, warm_s: Duration = 10.0, drain_s: Duration = 5.0
@@ -325,15 +314,17 @@ class Election:
         Call this from a thread other than the leader's. The block is notified through
         ``term.handover_requested`` and ``term.check()``, and leadership moves when it has ended.
         """
-        return self._portal.call(self._election.handover(to, warm_s=warm_s, drain_s=drain_s))
+        return self._remote.call(lambda election: election.handover(to, warm_s=warm_s, drain_s=drain_s))
 
     @property
     def operations(self) -> Operations:
         """Administrative operations, such as pausing and draining. See `incumbent.Election.operations`."""
-        return Operations(self._portal, self._election.operations)
+        return Operations(
+            Remote(self._remote.connection, lambda cluster: self._remote.on(cluster).operations)
+        )
 
     def __repr__(self) -> str:
-        return repr(self._election)
+        return repr(self._remote.inner)
 
 
 class Operations(BlockingWrapper[operate.Operations]):
@@ -352,42 +343,3 @@ class Operations(BlockingWrapper[operate.Operations]):
     evict = called(operate.Operations.evict)
     resign = called(operate.Operations.resign)
     handover = called(operate.Operations.handover)
-
-
-class _Led(Generic[M]):
-    """A held campaign whose term knows its thread, which on_stuck="raise" needs."""
-
-    def __init__(self, held: BlockingContext[M]) -> None:
-        self._held = held
-        self._here = ExitStack()
-
-    def __enter__(self) -> M:
-        term = self._held.__enter__()
-        if term is not None:
-            self._here.enter_context(term.in_this_thread())
-        return term
-
-    def __exit__(
-        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        self._here.close()
-        self._held.__exit__(exc_type, exc, traceback)
-
-
-async def _in_a_thread(standby: Callable[[threading.Event], object]) -> None:
-    """Run `standby` on a daemon thread and wait until it returns; if cancelled, set its event first.
-
-    Python waits for the threads of asyncio's own pool when it ends, and a standby that hangs would keep it from ending.
-    """
-    stop, block = threading.Event(), Block()
-
-    def run() -> None:
-        try:
-            standby(stop)
-        except BaseException as error:
-            block.end(error)
-        else:
-            block.end(None)
-
-    threading.Thread(target=run, name="incumbent-standby", daemon=True).start()
-    await block.outlast(stop.set)

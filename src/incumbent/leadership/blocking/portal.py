@@ -1,128 +1,134 @@
-"""Runs an event loop on a thread of its own, and carries calls, blocks and callbacks between it and blocking threads.
+"""Runs an event loop on a background thread, and carries calls and callbacks between it and the application.
 
-It knows nothing of elections. What was begun is always awaited: if a waiting thread is interrupted (Ctrl-C), its call is
-cancelled and undone first.
+A signal handler can raise at any line of the application's thread. So that thread takes no locks here, records
+each change with one assignment, and waits only on an `Inbox`. If it is interrupted, its call is cancelled first.
 """
 
 from __future__ import annotations
 
 import asyncio
-import threading
+import os
+import queue
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
-from contextlib import AbstractAsyncContextManager, suppress
-from types import TracebackType
-from typing import Any, Final, Generic, TypeVar
-from weakref import WeakSet
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from incumbent.errors import EngineUnavailable, Unsupported
-from incumbent.leadership.supervision.body import BodyDied
 from incumbent.system.background import BackgroundLoop, BackgroundThread, Inbox, new_inbox
 from incumbent.system.fork import call_in_child
+from incumbent.system.timers import Timers
 
 T = TypeVar("T")
-DEAD_LOOK_S: Final = 0.5
-"""How often to check whether a block's thread still exists."""
+Work: TypeAlias = Coroutine[Any, Any, T] | Callable[[], Coroutine[Any, Any, T]]
+"""A function is better where a signal may interrupt the caller, because a coroutine warns if it never runs."""
+LOOK_S: Final = 0.5
+"""How often to check whether a block can still be left."""
 STOP_S_MAX: Final = 5.0
-"""How long closing waits for the event loop's thread. It is a daemon, so Python can end without it."""
+"""How long closing waits for the event loop's thread. It is a daemon, so Python can exit without it."""
 
 
 class BlockFailed(Exception):
-    """A block in a blocking thread raised an exception that must not reach the event loop: a KeyboardInterrupt would end it. The
-    exception continues in its own thread."""
+    """The application's code raised an exception that stays in its thread: a KeyboardInterrupt would end the event loop."""
 
 
 class Portal:
     """The event loop and its thread. Call `close` at the end."""
 
     def __init__(self) -> None:
-        self._loop = BackgroundLoop()
-        self._blocks = WeakSet[Block]()
-        self._forked = False
-        self._closed = False
-        self._lock = threading.Lock()  # held while a call is begun, so that `close` comes after it
+        self.loop = BackgroundLoop()
+        self.jobs = set[Job[Any]]()
+        self.looks = Timers(LOOK_S)
+        self.closed = False
+        self._pid = os.getpid()
         try:
-            self._thread = BackgroundThread("incumbent-loop", self._run)
+            self.thread = BackgroundThread("incumbent-loop", self._run)
         except RuntimeError as error:
-            self._loop.close()
+            self.loop.close()
             raise Unsupported(
                 f"no thread can be started ({error}); connect before the main thread ends"
             ) from error
         call_in_child(self)
 
     def on_forked(self) -> None:
-        """In a forked child the thread does not exist, so a call here would wait for ever."""
-        self._forked = True
+        self._pid = 0
 
     @property
     def forked(self) -> bool:
-        return self._forked
+        """Whether this is a forked child, in which the thread doesn't exist. A fork from C runs no hooks."""
+        return self._pid != os.getpid()
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine on the event loop, and return its result or raise its error. Raises EngineUnavailable if the portal is
-        closed."""
-        job = self.begin(work)
-        job.wait()
+    def call(self, work: Work[T]) -> T:
+        """Run a coroutine on the event loop, and return its result. Raises EngineUnavailable if the portal is closed."""
+        job = Job(self, work)
+        try:
+            job.start()
+            job.wait()
+        except BaseException:
+            job.cancel_and_wait()
+            raise
         return job.result()
 
-    def each(self, make: Callable[[], AsyncGenerator[T, None]]) -> Generator[T, None, None]:
+    async def call_async(self, work: Coroutine[Any, Any, T]) -> T:
+        """Like `call`, from any event loop."""
+        if self.thread.is_current:
+            return await work
+        job = Job(self, work)
+        try:
+            job.start()
+            await job.wait_async()
+        except BaseException:
+            job.cancel()
+            raise
+        return job.result()
+
+    def each(self, items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
         """Yield the items of an async generator, each awaited by this thread."""
-        items = make()
         try:
             while (item := self.call(_next(items))) is not None:
                 yield item[0]
         finally:
-            with suppress(EngineUnavailable):  # the portal is closed, and has closed the generator
-                self.call(items.aclose())
+            # A closed portal has closed the generator. On its own thread, where the garbage collector may run this, asyncio does.
+            with suppress(EngineUnavailable, Unsupported):
+                self.call(_close(items))
 
     def begin(self, work: Coroutine[Any, Any, T]) -> Job[T]:
-        if self._thread.is_current:
-            work.close()
-            raise Unsupported("a blocking call from the event loop's own thread would wait for itself")
-        if self._forked:  # before the lock, which another thread of the parent may have held at the fork
-            work.close()
-            raise Unsupported(
-                "this cluster object belongs to the parent process; after a fork, call connect() again in the child process"
-            )
-        with self._lock:
-            if not self._closed:
-                return Job(self._loop, work)
-        work.close()
-        raise EngineUnavailable("this cluster object is closed")
+        job = Job(self, work)
+        job.start()
+        return job
 
-    def block(self) -> Block:
-        """Note that the caller's code begins now."""
-        block = Block()
-        self._blocks.add(block)
-        return block
+    def soon(self, callback: Callable[[], object]) -> None:
+        """Call it on the event loop, unless that has ended."""
+        if not self.forked:
+            with suppress(RuntimeError):
+                self.loop.call_soon_threadsafe(callback)
 
-    def end_blocks_here(self) -> None:
-        """The program ends in this thread: the blocks that it never left have ended."""
-        for block in list(self._blocks):
-            if block.thread is threading.current_thread():
-                block.end(None)
+    def stop(self) -> None:
+        """Begin to end the event loop. What still runs is cancelled, but a block that doesn't end keeps the thread alive."""
+        if not self.closed:
+            self.closed = True
+            self.soon(self.loop.stop)
 
     def close(self) -> None:
-        """End the event loop and its thread. What still runs is cancelled. A block that does not end keeps the thread alive."""
-        if self._forked:
-            return
-        with self._lock:
-            if self._closed:
-                return
-            self._closed = True
-            self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join(STOP_S_MAX)
+        """Call `stop`, and wait for the thread."""
+        if not self.closed and not self.forked:
+            self.stop()
+            self.thread.join(STOP_S_MAX)
 
     def _run(self) -> None:
-        asyncio.set_event_loop(self._loop)
+        asyncio.set_event_loop(self.loop)
         try:
-            self._loop.run_forever()
-            tasks = asyncio.all_tasks(self._loop)
+            self.loop.run_forever()
+            tasks = asyncio.all_tasks(self.loop)
             for task in tasks:
                 task.cancel()
-            self._loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
-            self._loop.run_until_complete(self._loop.shutdown_asyncgens())
+            self.loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
+            self.loop.run_until_complete(self.loop.shutdown_asyncgens())
         finally:
-            self._loop.close()
+            self.closed = True
+            self.loop.close()
+            for job in tuple(self.jobs):
+                job.finish()
 
 
 async def _next(items: AsyncGenerator[T, None]) -> tuple[T] | None:
@@ -132,236 +138,134 @@ async def _next(items: AsyncGenerator[T, None]) -> tuple[T] | None:
         return None
 
 
+async def _close(items: AsyncGenerator[Any, None]) -> None:
+    await items.aclose()
+
+
 class Job(Generic[T]):
-    """One coroutine on the event loop, awaited by one thread."""
+    """One coroutine on a portal's event loop, for which the application's threads and tasks can wait."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> None:
-        self._loop = loop
-        self._work = work
+    def __init__(self, portal: Portal, work: Work[T]) -> None:
+        self.portal = portal
+        self.has_ended = False
+        self._work: Work[T] | None = work
         self._task: asyncio.Task[T] | None = None
-        self._ended = threading.Event()
-        loop.call_soon_threadsafe(self._begin)
+        self._waiters: list[Callable[[], object]] = []
 
-    def wait(self, timeout_s: float | None = None) -> None:
-        """Wait until it has ended, or for `timeout_s`. If this thread is interrupted, cancel the coroutine, wait for its end, and
-        let the interruption continue."""
+    def start(self) -> None:
+        """Raises Unsupported if the caller could never get the result."""
+        portal = self.portal
+        if portal.forked or portal.thread.is_current:
+            self.finish()
+            raise Unsupported(
+                "this object belongs to the parent process; after a fork, create it again in the child process"
+                if portal.forked
+                else "a blocking call from the event loop's own thread would wait for itself"
+            )
+        portal.jobs.add(self)  # before the check, so that a portal that closes now finishes this job
+        if portal.closed:
+            self.finish()
+        else:
+            portal.soon(self._begin)
+
+    def wait(self, until: Callable[[], object] = bool, timeout_s: float | None = None) -> None:
+        """Wait until the job has ended or `until` returns true. `notify` makes it check again."""
+        inbox: Inbox[None] = new_inbox()
+        self._waiters.append(wake := partial(inbox.put, None))
+        with suppress(queue.Empty):
+            while not (self.has_ended or until()):
+                inbox.get(timeout=timeout_s)
+        self._waiters.remove(wake)
+
+    async def wait_async(self, until: Callable[[], object] = bool) -> None:
+        """Like `wait`, on the application's event loop."""
+        loop, changed = asyncio.get_running_loop(), asyncio.Event()
+
+        def wake() -> None:
+            with suppress(RuntimeError):  # that loop is closed
+                loop.call_soon_threadsafe(changed.set)
+
+        self._waiters.append(wake)
         try:
-            self._ended.wait(timeout_s)
-        except BaseException:
-            self.cancel()
-            self._ended.wait()
-            raise
+            while not (self.has_ended or until()):
+                await changed.wait()
+                changed.clear()
+        finally:
+            self._waiters.remove(wake)
 
-    @property
-    def has_ended(self) -> bool:
-        return self._ended.is_set()
+    def notify(self) -> None:
+        for wake in tuple(self._waiters):
+            wake()
 
     def cancel(self) -> None:
-        with suppress(RuntimeError):  # the loop is closed, so the coroutine has ended
-            self._loop.call_soon_threadsafe(self._cancel)
+        self.portal.soon(self._cancel)
+
+    def cancel_and_wait(self) -> None:
+        self.cancel()
+        if not self.portal.forked and self in self.portal.jobs:
+            self.wait(lambda: self.portal.closed)
 
     def result(self) -> T:
-        """Return the result. Raises EngineUnavailable if it was cancelled because the portal was closed."""
-        assert self._task is not None
+        """Return the result. Raises EngineUnavailable if the portal was closed first."""
+        if self._task is None or not self._task.done():
+            raise EngineUnavailable("this cluster object is closed")
         try:
             return self._task.result()
         except asyncio.CancelledError as error:
             raise EngineUnavailable("this cluster object was closed") from error
 
-    def when_ended(self, tell: Callable[[], object]) -> None:
-        """Call `tell` once it has ended, on the event loop's thread."""
-        try:
-            self._loop.call_soon_threadsafe(self._when_ended, tell)
-        except RuntimeError:  # the loop is closed, so the coroutine has ended
-            tell()
+    def finish(self, task: asyncio.Task[T] | None = None) -> None:
+        if task is not None and not task.cancelled():
+            task.exception()  # marks the error as retrieved, because an interrupted thread doesn't fetch it
+        work, self._work = self._work, None
+        if isinstance(work, Coroutine):
+            work.close()
+        self.has_ended = True
+        self.portal.jobs.discard(self)
+        self.notify()
 
     def _begin(self) -> None:
-        self._task = self._loop.create_task(self._work)
-        self._task.add_done_callback(self._on_done)
-
-    def _on_done(self, task: asyncio.Task[T]) -> None:
-        if not task.cancelled():
-            task.exception()  # marks the error as retrieved, because an interrupted thread does not ask for it
-        self._ended.set()
+        if self.portal.closed or self._work is None:
+            self.finish()
+        else:
+            work, self._work = self._work, None
+            self._task = self.portal.loop.create_task(work() if callable(work) else work)
+            self._task.add_done_callback(self.finish)
 
     def _cancel(self) -> None:
-        assert self._task is not None
-        self._task.cancel()
-
-    def _when_ended(self, tell: Callable[[], object]) -> None:
-        assert self._task is not None
-        self._task.add_done_callback(lambda _: tell())
+        if self._task is None:
+            self.finish()
+        else:
+            self._task.cancel()
 
 
-class BlockingContext(Generic[T]):
-    """``with BlockingContext(portal, make) as value:`` enters an async context manager for a block in this thread. One task of
-    the event loop enters and leaves it.
+class Outlasted:
+    """Lets the event loop wait for code that it can't cancel, because that runs on another thread."""
 
-    If the manager cancels that task to end the block, the task waits until the block has ended: a thread cannot be cancelled, and
-    the manager must not be left before.
-    """
+    def __init__(self, portal: Portal, is_running: Callable[[], bool]) -> None:
+        self.cancelled = False
+        self.on_cancelled: Callable[[], object] = bool
+        self._portal, self._is_running = portal, is_running
+        self._changed: asyncio.Future[None] | None = None
 
-    def __init__(
-        self,
-        portal: Portal,
-        make: Callable[[], AbstractAsyncContextManager[T]],
-        *,
-        of_one_thread: bool = True,
-    ) -> None:
-        """`make` is called on the event loop. With `of_one_thread` the block ends at the latest with the thread that entered it."""
-        self._portal = portal
-        self._of_one_thread = of_one_thread
-        self._make = make
-        self._entered: Inbox[tuple[T] | None] = new_inbox()
-        self._job: Job[None] | None = None
-        self._block = portal.block()
+    def changed(self) -> None:
+        """Call this from any thread when the code has ended. If the call is skipped, the end is noticed within LOOK_S."""
+        self._portal.soon(self._look)
 
-    def __enter__(self) -> T:
-        self._block.thread = threading.current_thread() if self._of_one_thread else None
-        self._job = job = self._portal.begin(self._hold())
-        job.when_ended(lambda: self._entered.put(None))
-        try:
-            entered = self._entered.get()
-        except BaseException:
-            job.cancel()
-            self._block.end(BlockFailed())
-            job.wait()
-            raise
-        if entered is None:
-            job.result()
-            raise AssertionError("the block ended without being entered and without an error")
-        return entered[0]
-
-    def __exit__(
-        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        self.leave(exc, traceback)
-
-    def leave(
-        self,
-        exc: BaseException | None = None,
-        traceback: TracebackType | None = None,
-        *,
-        within_s: float | None = None,
-    ) -> None:
-        """The block has ended, with `exc`. Waits until the manager was left, or for `within_s`."""
-        if self._portal.forked:
-            return
-        assert self._job is not None
-        self._block.end(exc)
-        self._job.wait(within_s)
-        if not self._job.has_ended:
-            return
-        try:
-            self._job.result()
-        except BlockFailed:
-            return  # the block's own exception continues
-        except Exception as error:
-            if error is not exc:
-                raise
-            error.__traceback__ = traceback  # without the frames of the event loop
-
-    async def _hold(self) -> None:
-        async with self._make() as value:
-            self._entered.put((value,))
-            await self._block.outlast()
-
-
-class Block:
-    """Code that runs in a thread, as the event loop sees it. It ends by itself or with its thread."""
-
-    def __init__(self) -> None:
-        self.thread: threading.Thread | None = None
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._ended = asyncio.Event()
-        self._error: BaseException | None = None
-        self._lock = threading.Lock()
-        self._over = False
-
-    def end(self, error: BaseException | None) -> None:
-        """Called by its thread at its end, with the exception that it raised."""
-        with self._lock:
-            self._error = error
-            self._over = True
-            loop = self._loop
-        if loop is not None:
-            with suppress(RuntimeError):  # the loop is closed, so no caller waits
-                loop.call_soon_threadsafe(self._ended.set)
-
-    async def outlast(self, on_cancelled: Callable[[], object] = lambda: None) -> None:
-        """Wait until the block has ended. A cancellation that comes meanwhile is raised after that; `on_cancelled` can tell the
-        thread of it.
-
-        Raises what the block raised, or BlockFailed.
-        """
-        with self._lock:
-            self._loop = asyncio.get_running_loop()
-            if self._over:
-                self._ended.set()
-        cancelled = False
-        while not self._ended.is_set():
+    async def wait(self) -> None:
+        """Wait until the code has ended. A cancellation doesn't end the wait, but sets `cancelled`."""
+        portal = self._portal
+        while self._is_running():
+            self._changed = portal.loop.create_future()
+            portal.looks.set(self._look)
             try:
-                async with asyncio.timeout(DEAD_LOOK_S):
-                    await self._ended.wait()
-            except TimeoutError:
-                if self.thread is not None and not self.thread.is_alive() and not self._over:
-                    raise BodyDied("the thread of a block ended without leaving it") from None
+                await self._changed
             except asyncio.CancelledError:
-                cancelled = True
-                on_cancelled()
-        if isinstance(self._error, Exception) and not isinstance(self._error, StopIteration):
-            raise self._error
-        if self._error is not None:
-            raise BlockFailed
-        if cancelled:
-            raise asyncio.CancelledError
+                self.cancelled = True
+                self.on_cancelled()
+            finally:
+                portal.looks.cancel(self._look)
 
-
-class CallingThread:
-    """A thread that waits for a job of the event loop, and meanwhile runs the functions that the job gives to `do`."""
-
-    def __init__(self) -> None:
-        self._orders: Inbox[Callable[[], None] | None] = new_inbox()
-        self._error: BaseException | None = None
-        self._thread = threading.current_thread()
-
-    def until_ended(self, job: Job[T]) -> T:
-        """In the waiting thread. Return the job's result. An exception that was raised in this thread continues here."""
-        job.when_ended(lambda: self._orders.put(None))
-        interrupted: BaseException | None = None
-        while True:
-            try:
-                order = self._orders.get()
-            except BaseException as error:  # Ctrl-C while this thread was only waiting
-                interrupted = error
-                job.cancel()
-                continue
-            if order is None:
-                break
-            order()
-        if interrupted is not None:
-            raise interrupted
-        try:
-            return job.result()
-        except BlockFailed:
-            assert self._error is not None
-            raise self._error from None
-
-    async def do(self, work: Callable[[], T]) -> T:
-        """On the event loop. Run `work` in the waiting thread. Returns when it has ended, also if cancelled meanwhile."""
-        block = Block()
-        block.thread = self._thread
-        results: list[T] = []
-
-        def order() -> None:
-            try:
-                results.append(work())
-            except BaseException as error:
-                self._error = error
-                block.end(error)
-            else:
-                block.end(None)
-
-        self._orders.put(order)
-        await block.outlast()
-        return results[0]
+    def _look(self) -> None:
+        if self._changed is not None and not self._changed.done():
+            self._changed.set_result(None)

@@ -9,10 +9,11 @@ from typing import TypeVar
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import EngineUnavailable
-from incumbent.leadership.campaign.campaign import Campaign
+from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.campaign.candidate import BehindAnother
 from incumbent.leadership.campaign.wait_limit import WaitLimit
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.term import Term
 
 T = TypeVar("T")
@@ -56,7 +57,9 @@ async def try_enter(
 
 
 @asynccontextmanager
-async def campaign_at_once(context: ClientContext, campaign: Campaign) -> AsyncGenerator[Term | None, None]:
+async def campaign_at_once(
+    context: ClientContext, campaign: CampaignRun
+) -> AsyncGenerator[Term | None, None]:
     """Give the term, or None if another candidate or an operator is in the way. Raises EngineUnavailable."""
     campaign.only_as_first()
     held_back = False
@@ -74,13 +77,14 @@ async def campaign_at_once(context: ClientContext, campaign: Campaign) -> AsyncG
             await campaign.wait_left()  # or its member would turn away the next process that tries
         else:
             if term is None and not held_back:
-                raise no_answer(context, campaign.election)
+                raise no_answer(context.engine_status, campaign.election)
         yield term
 
 
-def no_answer(context: ClientContext, name: str) -> EngineUnavailable:
+def no_answer(status: EngineStatus, name: str) -> EngineUnavailable:
     """The error for an attempt that the engine has not decided within a TTL."""
-    cause = context.engine_status.last_error
-    error = EngineUnavailable(f"{name}: cannot tell whether it is free: {cause or 'no response in time'}")
+    cause = status.last_error
+    reason = str(cause or "") or "no response in time"
+    error = EngineUnavailable(f"{name}: cannot tell whether it is free: {reason}")
     error.__cause__ = cause
     return error

@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import Any, Final, TypeVar, cast
 
 from incumbent.errors import LeadershipLost
-from incumbent.leadership.campaign.campaign import Campaign
+from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.rules.lease import RELEASED, YIELDED, Reason
 from incumbent.leadership.support.environment import log
@@ -24,7 +24,7 @@ STEADY_TTLS: Final = 2
 
 async def run(
     context: ClientContext,
-    new_campaign: Callable[[], Campaign],
+    new_campaign: Callable[[], CampaignRun],
     work: Callable[[Term], Awaitable[T]],
     standby: Callable[[], Awaitable[object]] | None,
 ) -> T:

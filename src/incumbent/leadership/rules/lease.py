@@ -72,8 +72,8 @@ class Reason(StrEnum):
     ENGINE_RESET = "engine_reset"  # the engine was restored or replaced
     REFUSED = "refused"  # the engine does not confirm the leadership any more, or its answers cannot be read
     UNHEALTHY = "unhealthy"  # the program's `healthy` function failed or did not answer in time
-    STUCK = "stuck"  # the body did not call `Term.beat()` in time
-    BODY_DIED = "body_died"  # the task or thread of the body ended without leaving the block
+    STUCK = "stuck"  # the body did not call `Term.beat()` in time, or held a lock beyond `max_hold`
+    BODY_DIED = "body_died"  # the program dropped the block without leaving it
     FORKED = "forked"  # this is a forked child process; the parent leads
     RENEWER_DIED = "renewer_died"  # a bug in incumbent ended the renewals
 
@@ -274,7 +274,16 @@ class TermLease:
     is a copy of its own: a renewal moves it only while the term holds.
     """
 
-    __slots__ = ("_grace_ns", "_lease", "deadline_ns", "ended_ns", "overdue_ns", "reason", "state")
+    __slots__ = (
+        "_grace_ns",
+        "_lease",
+        "_limit_ns",
+        "deadline_ns",
+        "ended_ns",
+        "overdue_ns",
+        "reason",
+        "state",
+    )
 
     def __init__(self, lease: SessionLease, *, grace_ns: int | None = None) -> None:
         """`grace_ns` is the time that the body has to end after a loss before it is ended by force. The force must act inside the
@@ -282,6 +291,7 @@ class TermLease:
         invariant(grace_ns is None or 0 <= grace_ns <= lease.ttl_ns // 4, "a grace leaves room for renewals")
         self._lease = lease
         self._grace_ns = grace_ns
+        self._limit_ns: int | None = None
         self.state = State.OUT
         self.deadline_ns = 0  # in HELD and JEOPARDY: only rises, and only by a confirmed renewal (P13)
         self.overdue_ns = 0
@@ -311,13 +321,17 @@ class TermLease:
         """The candidate stopped waiting, or its session or member ended. It never leads (P1)."""
         self._take(StateChange.WITHDREW)
 
-    def elected(self, asked_ns: int, now_ns: int) -> None:
-        """The engine confirmed, asked at `asked_ns`, that this candidate is first. The lease must be fresh."""
+    def elected(self, asked_ns: int, now_ns: int, limit_ns: int | None = None) -> None:
+        """The engine confirmed a claim that was sent at `asked_ns`. The lease must be fresh.
+
+        No renewal extends the term beyond `limit_ns`.
+        """
         invariant(
             self._lease.is_claim_fresh(asked_ns, now_ns),
             "a term starts only on a renewal and a claim younger than TTL/3",
         )
         self._take(StateChange.ELECTED)
+        self._limit_ns = limit_ns
         self._copy_deadline()
 
     def renewed(self, now_ns: int) -> bool:
@@ -339,7 +353,10 @@ class TermLease:
         # in JEOPARDY. At 5.988 s it stops, while the engine keeps the lease until 6 s at least.
         if self.leads:
             if now_ns >= self.deadline_ns:
-                self._finish(self._lease.why_over(now_ns, self.deadline_ns), now_ns)
+                at_limit = self.deadline_ns == self._limit_ns
+                self._finish(
+                    Reason.STUCK if at_limit else self._lease.why_over(now_ns, self.deadline_ns), now_ns
+                )
             elif now_ns >= self.overdue_ns and self.state is State.HELD:
                 self._take(StateChange.OVERDUE)
         return not self.leads
@@ -380,6 +397,8 @@ class TermLease:
 
     def _copy_deadline(self) -> None:
         deadline_ns = self._lease.deadline_ns - self._lease.hold_ns + self.lasts_ns
+        if self._limit_ns is not None:
+            deadline_ns = min(deadline_ns, self._limit_ns)
         invariant(deadline_ns >= self.deadline_ns, "a deadline never moves back")
         self.deadline_ns = deadline_ns
         self.overdue_ns = min(self._lease.overdue_ns, deadline_ns)

@@ -26,7 +26,7 @@ THREAD_LOOK_S: Final = 1.0
 
 
 class BodyDied(Exception):
-    """The body's thread has ended without leaving its block."""
+    """The program has dropped a block without leaving it."""
 
 
 class Body:
@@ -49,8 +49,7 @@ class Body:
 
     def __enter__(self) -> None:
         """From now on the work runs in this thread."""
-        with self._lock:
-            self._thread = threading.current_thread()
+        self._thread = threading.current_thread()
 
     def __exit__(self, *_: object) -> None:
         """The work has left this thread, so no exception is raised here from now on. One that is being raised right now is
@@ -66,6 +65,10 @@ class Body:
                 continue
         with suppress(RuntimeError):  # the loop is closed, so no caller waits
             self._loop.call_soon_threadsafe(self._thread_left.set)
+
+    def unmark(self) -> None:
+        """On the event loop: the work in the marked thread has ended, whether or not that thread reported it."""
+        self._thread = None
 
     def _wait_for_force(self) -> None:
         # A separate function, because in Python 3.12 and 3.13 a `try` does not cover the backward jump of a loop in it.

@@ -9,7 +9,7 @@ from typing import Self
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import EngineUnavailable, OutcomeUnknown
-from incumbent.leadership.blocking.portal import BlockingContext, Portal
+from incumbent.leadership.blocking.portal import Portal
 from incumbent.net.tls import TlsFiles
 from incumbent.recipes.standby.client import StandbyClient, StandbyResponse
 from incumbent.recipes.standby.sequencer import StandbyOutput
@@ -34,7 +34,8 @@ class BlockingStandbyClient:
         with ExitStack() as stack:
             portal = Portal()
             stack.callback(portal.close)
-            stack.enter_context(BlockingContext(portal, lambda: self._client, of_one_thread=False))
+            portal.call(self._client.__aenter__())
+            stack.callback(lambda: portal.forked or portal.call(self._client.__aexit__(None, None, None)))
             self._portal, self._stack = portal, stack.pop_all()
         return self
 
@@ -66,7 +67,7 @@ class BlockingStandbyClient:
         Raises:
             EngineUnavailable: Another thread closed the client.
         """
-        return self._open_portal().each(lambda: self._client.outputs(first))
+        return self._open_portal().each(self._client.outputs(first))
 
     def _open_portal(self) -> Portal:
         portal = self._portal

@@ -1,0 +1,94 @@
+"""Runs the application's blocking functions on behalf of a coroutine on the portal's event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
+
+from incumbent.leadership.blocking.portal import BlockFailed, Job, Outlasted, Portal, Work
+
+T = TypeVar("T")
+
+
+class CallingThread:
+    """A thread that waits for a job, and meanwhile runs the functions that the job passes to `do`."""
+
+    def __init__(self) -> None:
+        self._calls = deque[_Call[Any]]()
+        self._job: Job[Any] | None = None
+        self._has_left = False
+        self._error: BaseException | None = None
+
+    def run(self, portal: Portal, work: Work[T]) -> T:
+        """Like `Portal.call`. An exception from one of the functions is raised here."""
+        return self.run_job(Job(portal, work))
+
+    def run_job(self, job: Job[T]) -> T:
+        """Like `run`, for a job that another thread may cancel. It must not have been started."""
+        self._job = job
+        try:
+            job.start()
+            while not job.has_ended:
+                job.wait(lambda: self._calls)
+                if self._calls:
+                    self._calls.popleft().run()
+        except BaseException:  # from a signal handler
+            self._has_left = True
+            job.cancel_and_wait()
+            raise
+        try:
+            return job.result()
+        except BlockFailed:
+            assert self._error is not None
+            raise self._error from None
+
+    async def do(self, work: Callable[[], T]) -> T:
+        """Run `work` in the waiting thread. This only returns when it has ended, even if cancelled meanwhile."""
+        assert self._job is not None
+        call = _Call(self._job.portal, work, lambda: self._has_left)
+        self._calls.append(call)
+        self._job.notify()
+        try:
+            return await call.result()
+        finally:
+            self._error = call.error or self._error
+
+
+async def run_until_cancelled(portal: Portal, standby: Callable[[threading.Event], object]) -> None:
+    """Run `standby` on a new thread until it returns. A cancellation sets its event.
+
+    The thread is a daemon, so that a standby that hangs doesn't keep Python from exiting.
+    """
+    stop = threading.Event()
+    call = _Call(portal, lambda: standby(stop), bool)
+    call.outlasted.on_cancelled = stop.set
+    threading.Thread(target=call.run, name="incumbent-standby", daemon=True).start()
+    await call.result()
+
+
+class _Call(Generic[T]):
+    def __init__(self, portal: Portal, work: Callable[[], T], is_abandoned: Callable[[], bool]) -> None:
+        self.error: BaseException | None = None
+        self._work = work
+        self._results: list[T] = []
+        self.outlasted = Outlasted(portal, lambda: not (self._results or self.error or is_abandoned()))
+
+    def run(self) -> None:
+        try:
+            self._results.append(self._work())
+        except BaseException as error:
+            self.error = error
+        self.outlasted.changed()
+
+    async def result(self) -> T:
+        await self.outlasted.wait()
+        if isinstance(self.error, Exception) and not isinstance(self.error, StopIteration):
+            raise self.error
+        if self.error is not None:
+            raise BlockFailed
+        if self.outlasted.cancelled or not self._results:
+            raise asyncio.CancelledError
+        return self._results[0]

@@ -1,0 +1,187 @@
+"""One process's connection behind a blocking cluster. It is opened by the first call that needs it."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import weakref
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from contextvars import Context
+from random import Random
+from typing import Final, Protocol
+
+from incumbent.errors import EngineUnavailable
+from incumbent.leadership.blocking.portal import Portal
+from incumbent.leadership.campaign.wait_limit import POSTPONE_S_MIN, WaitLimit
+from incumbent.leadership.connect import Cluster, unconnected
+from incumbent.leadership.support.engine_status import EngineStatus, in_words
+from incumbent.leadership.support.environment import TRANSIENT, log, until_answered
+from incumbent.system.clock import BoottimeClock
+from incumbent.system.fork import call_in_child
+
+_open: Final = set["Connection"]()
+"""Keeps connections alive whose program has no reference to them. A forked child keeps its parent's too, because
+collecting them would close what the parent still uses."""
+
+
+class Opener(Protocol):
+    def __call__(
+        self, *, candidate: str, on_response: Callable[[], object]
+    ) -> AbstractAsyncContextManager[Cluster]: ...
+
+
+def open_connections() -> list[Connection]:
+    return [connection for connection in tuple(_open) if not connection.portal.forked]
+
+
+class Connections:
+    """A cluster object's connection in each process."""
+
+    def __init__(self, opener: Opener, ttl: float) -> None:
+        self.closed = False
+        self._opener, self._ttl = opener, ttl
+        self._by_pid: dict[int, Connection] = {}  # a fork from C runs no hooks
+        weakref.finalize(self, _discard_unconnected, self._by_pid).atexit = False
+        call_in_child(self)
+
+    def on_forked(self) -> None:
+        self._by_pid.clear()
+
+    def here(self) -> Connection:
+        pid = os.getpid()
+        if pid not in self._by_pid:
+            connection = Connection(self._opener, self._ttl)
+            connection.closed = self.closed
+            self._by_pid.setdefault(pid, connection)
+        return self._by_pid[pid]
+
+
+def _discard_unconnected(connections: dict[int, Connection]) -> None:
+    """End the thread of a cluster object that the program has dropped after failed attempts."""
+    for connection in connections.values():
+        if connection.cluster is None and connection.is_started and not connection.portal.forked:
+            connection.portal.stop()
+            _open.discard(connection)
+
+
+class Connection:
+    """Creating it starts no thread and opens no file. Its async methods run on the portal's event loop."""
+
+    def __init__(self, opener: Opener, ttl: float) -> None:
+        self.ttl = ttl
+        self.cluster: Cluster | None = None
+        self.status = EngineStatus(BoottimeClock())
+        self.placeholder, self._candidate = unconnected(ttl)
+        self.closed = False
+        self._opener = opener
+        self._portals: dict[None, Portal] = {}
+        self._attempt: asyncio.Future[Cluster] | None = None
+        self._serving: asyncio.Task[None] | None = None
+        self._closing = asyncio.Event()
+        self._responded_s = math.inf
+        self._has_warned = False
+
+    @property
+    def portal(self) -> Portal:
+        """Starts the thread on first use. Raises EngineUnavailable and Unsupported."""
+        if not self._portals:
+            self.check_open()
+            new = Portal()
+            if self._portals.setdefault(None, new) is not new or self.closed:  # another thread was faster
+                new.stop()
+            else:
+                _open.add(self)
+        return self._portals[None]
+
+    @property
+    def is_started(self) -> bool:
+        return bool(self._portals)
+
+    def check_open(self) -> None:
+        if self.closed:
+            raise EngineUnavailable("this cluster object is closed")
+
+    async def attempt(self) -> Cluster:
+        """Return the cluster, after one attempt to connect if necessary. Concurrent callers share that attempt."""
+        if self.cluster is not None:
+            return self.cluster
+        self.check_open()
+        if (attempt := self._attempt) is None:
+            attempt = self._attempt = self.portal.loop.create_future()
+            self._serving = asyncio.create_task(self._serve(attempt), context=Context())
+        await asyncio.wait([attempt])
+        return attempt.result()
+
+    async def wait(self) -> Cluster:
+        """Return the cluster, however long an outage lasts. Raises the errors that are permanent."""
+        if self.cluster is not None:
+            return self.cluster
+        return await until_answered(self._attempt_or_warn, Random(), self.status)
+
+    async def wait_for(self, timeout_s: float, name: str) -> float | None:
+        """Like `wait`, with a timeout. Return how long the engine took to respond, or None if it didn't in time.
+
+        The rest of connecting, such as starting the guardian, is not the engine's delay and doesn't count.
+        """
+        began_s, limit = self.status.now_s(), asyncio.timeout(None)
+
+        def more_s() -> float:
+            return POSTPONE_S_MIN if self._responded_s < math.inf else 0.0
+
+        try:
+            async with limit:
+                with WaitLimit(timeout_s, lambda: limit.reschedule(0), more_s), self.status.waiting(name):
+                    await self.wait()
+        except TimeoutError:
+            return None
+        return max(0.0, self._responded_s - began_s)
+
+    def close(self, within_s: float | None = None) -> None:
+        """End the terms, wait for their blocks, and disconnect."""
+        was_closed, self.closed = self.closed, True
+        if was_closed or not self.is_started:
+            return
+        try:
+            job = self.portal.begin(self._disconnect())
+            job.wait(timeout_s=within_s)
+            if job.has_ended and not self.portal.closed:
+                job.result()
+        finally:
+            self.portal.close()
+            _open.discard(self)
+
+    async def _attempt_or_warn(self) -> Cluster:
+        try:
+            return await self.attempt()
+        except TRANSIENT as error:
+            if self.closed:
+                raise asyncio.CancelledError from error
+            if not self._has_warned:  # immediately, because the address may be wrong
+                self._has_warned = True
+                log.warning("cannot connect to the engine, retrying: %s", in_words(error))
+            raise
+
+    async def _serve(self, attempt: asyncio.Future[Cluster]) -> None:
+        def on_response() -> None:
+            self._responded_s = self.status.now_s()
+
+        try:
+            async with self._opener(candidate=self._candidate, on_response=on_response) as cluster:
+                self.cluster = cluster
+                attempt.set_result(cluster)
+                await self._closing.wait()
+        except Exception as error:
+            if attempt.done():
+                raise
+            self._attempt, self._responded_s = None, math.inf
+            attempt.set_exception(error)
+            attempt.exception()  # every caller may have timed out
+        finally:
+            attempt.cancel()
+
+    async def _disconnect(self) -> None:
+        self._closing.set()
+        if self._serving is not None and self.cluster is not None:
+            await self._serving

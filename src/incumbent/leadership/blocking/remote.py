@@ -1,0 +1,202 @@
+"""Gives the application access to an election or a recipe that lives on a blocking cluster's event loop.
+
+The object is created again in each process, and each kind of call treats the first connection like any other outage.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
+from functools import wraps
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeAlias, TypeVar
+
+from incumbent.durations import Duration, seconds
+from incumbent.leadership.blocking.calling_thread import CallingThread
+from incumbent.leadership.blocking.connection import Connection
+from incumbent.leadership.blocking.shared_hold import SharedHold
+from incumbent.leadership.campaign.enter_within import no_answer
+from incumbent.leadership.connect import Cluster
+from incumbent.leadership.hold import Request
+from incumbent.leadership.rules.leader import UNKNOWN, Unknown
+
+P = ParamSpec("P")
+R = TypeVar("R")
+R_contra = TypeVar("R_contra", contravariant=True)
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+U = TypeVar("U")
+
+BeforeBlock: TypeAlias = Callable[[], Callable[[], None] | None]
+
+
+class TryBlock(Protocol[R_contra, T_co]):
+    def __call__(
+        self, inner: R_contra, timeout: Duration, /, *, raise_on_outage: bool
+    ) -> AbstractAsyncContextManager[T_co | None]: ...
+
+
+class Remote(Generic[R]):
+    """`make` creates the object. It is also called immediately, without connecting, so that invalid arguments raise here.
+
+    See `SharedHold` for the other arguments.
+    """
+
+    def __init__(
+        self,
+        connection: Callable[[], Connection],
+        make: Callable[[Cluster], R],
+        *,
+        before_block: BeforeBlock | None = None,
+        marks_thread: bool = False,
+    ) -> None:
+        self.connection, self._make = connection, make
+        self._before_block, self._marks_thread = before_block, marks_thread
+        self._made: dict[Cluster, R] = {}
+        here = connection()
+        here.check_open()
+        self.on(here.cluster or here.placeholder)
+
+    @property
+    def inner(self) -> R:
+        """The object, which can't reach the engine before this process has connected."""
+        connection = self.connection()
+        return self.on(connection.cluster or connection.placeholder)
+
+    def on(self, cluster: Cluster) -> R:
+        """Return the object that belongs to this async cluster."""
+        if cluster not in self._made:
+            self._made.setdefault(cluster, self._make(cluster))
+        return self._made[cluster]
+
+    def call(self, method: Callable[[R], Awaitable[T]]) -> T:
+        """Call a method that raises during an outage."""
+        connection = self.connection()
+
+        async def there() -> T:
+            return await method(self.on(await connection.attempt()))
+
+        return connection.portal.call(there)
+
+    def run(self, method: Callable[[R, CallingThread], Awaitable[T]]) -> T:
+        """Call a method that waits during an outage, and that may run functions in this thread."""
+        connection, here = self.connection(), CallingThread()
+
+        async def there() -> T:
+            return await method(self.on(await connection.wait()), here)
+
+        return here.run(connection.portal, there)
+
+    def read(self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:
+        """Call a method that returns `unknown` after a TTL without a response."""
+        connection = self.connection()
+        return connection.portal.call(self._read(connection, read, unknown))
+
+    async def read_async(self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:
+        connection = self.connection()
+        return await connection.portal.call_async(self._read(connection, read, unknown))
+
+    async def _read(self, connection: Connection, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:
+        if connection.cluster is None and await connection.wait_for(connection.ttl, "connect") is None:
+            return unknown
+        return await read(self.on(await connection.wait()))
+
+    def each(self, follow: Callable[[R], AsyncGenerator[T, None]]) -> Generator[T, None, None]:
+        """Yield from a method that waits during an outage."""
+        connection = self.connection()
+
+        async def there() -> AsyncGenerator[T, None]:
+            async with aclosing(follow(self.on(await connection.wait()))) as items:
+                async for item in items:
+                    yield item
+
+        yield from connection.portal.each(there())
+
+    def each_or_unknown(
+        self, follow: Callable[[R], AsyncGenerator[T, None]]
+    ) -> Generator[T | Unknown, None, None]:
+        """Yield from a method that yields UNKNOWN after a TTL without a response."""
+        connection = self.connection()
+        if (
+            connection.cluster is None
+            and connection.portal.call(connection.wait_for(connection.ttl, "connect")) is None
+        ):
+            yield UNKNOWN
+        yield from self.each(follow)
+
+    def hold(self, request: Request, block: Callable[[R], AbstractAsyncContextManager[T]]) -> SharedHold[T]:
+        """Return the context manager for a block that waits during an outage."""
+
+        @asynccontextmanager
+        async def after_connecting(connection: Connection) -> AsyncGenerator[T, None]:
+            async with block(self.on(await connection.wait())) as value:
+                yield value
+
+        def make(connection: Connection) -> AbstractAsyncContextManager[T]:
+            cluster = connection.cluster
+            return after_connecting(connection) if cluster is None else block(self.on(cluster))
+
+        return self._shared(request, make)
+
+    def try_hold(
+        self, request: Request, block: TryBlock[R, T], timeout: Duration, *, raise_on_outage: bool
+    ) -> SharedHold[T | None]:
+        """Return the context manager for a block with the rules of `Election.try_campaign`."""
+
+        @asynccontextmanager
+        async def after_connecting(connection: Connection) -> AsyncGenerator[T | None, None]:
+            timeout_s = seconds("timeout", timeout, least=0)
+            raises = raise_on_outage or not timeout_s
+            waited_s = await connection.wait_for(timeout_s + (connection.ttl if raises else 0), request.name)
+            if waited_s is None and raises:
+                raise no_answer(connection.status, request.name)
+            if waited_s is None or (waited_s >= timeout_s and not raises):
+                yield None
+                return
+            inner = self.on(await connection.wait())
+            async with block(inner, max(0.0, timeout_s - waited_s), raise_on_outage=raise_on_outage) as value:
+                yield value
+
+        def make(connection: Connection) -> AbstractAsyncContextManager[T | None]:
+            if connection.cluster is None:
+                return after_connecting(connection)
+            return block(self.on(connection.cluster), timeout, raise_on_outage=raise_on_outage)
+
+        return self._shared(request, make)
+
+    def _shared(
+        self, request: Request, make: Callable[[Connection], AbstractAsyncContextManager[T]]
+    ) -> SharedHold[T]:
+        return SharedHold(
+            self.connection, request, make, before_block=self._before_block, marks_thread=self._marks_thread
+        )
+
+
+class BlockingWrapper(Generic[R]):
+    """The base of the blocking classes whose methods only call an async one."""
+
+    def __init__(self, remote: Remote[R]) -> None:
+        self._remote = remote
+
+    @property
+    def portal(self) -> Any:
+        """The portal to the event loop. Connects if necessary."""
+        connection = self._remote.connection()
+        connection.portal.call(connection.attempt())
+        return connection.portal
+
+    @property
+    def inner(self) -> R:
+        """The async object."""
+        return self._remote.inner
+
+
+def called(
+    method: Callable[Concatenate[R, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[BlockingWrapper[R], P], T]:
+    """Make a method that waits for the result. It copies the signature and docstring, so they must be true for threads too."""
+
+    @wraps(method)
+    def here(wrapper: BlockingWrapper[R], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return wrapper._remote.call(lambda inner: method(inner, *args, **kwargs))  # noqa: SLF001
+
+    return here

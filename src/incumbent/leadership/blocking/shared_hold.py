@@ -1,0 +1,289 @@
+"""Blocks of a blocking cluster: in any thread, or on any event loop of the application.
+
+A task on the portal's event loop enters the real context manager, and leaves it when the application's block has
+ended or can no longer be left. If the term ends first, that task waits for the block, and cancels it if it is async.
+"""
+
+# ruff: noqa: SLF001  - nested blocks read each other's state
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+import weakref
+from asyncio import events
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
+from types import TracebackType
+from typing import Any, TypeVar, cast
+
+from incumbent.errors import Unsupported
+from incumbent.leadership.blocking.connection import Connection
+from incumbent.leadership.blocking.portal import BlockFailed, Job, Outlasted, Portal
+from incumbent.leadership.hold import Hold, Key, Request, current_runner
+from incumbent.leadership.supervision.body import BodyDied
+from incumbent.leadership.support.cancellation import Cancellation
+from incumbent.leadership.support.environment import log
+from incumbent.leadership.term import Term, body_of
+
+T_co = TypeVar("T_co", covariant=True)
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+class User:
+    """One block of the application, as the portal sees it. It has no strong reference to the context manager."""
+
+    def __init__(self, hold: Hold[Any], statement: weakref.ref[Any] | None) -> None:
+        self.has_left = False
+        self.error: BaseException | None = None
+        self.thread = threading.current_thread()
+        self.loop = events._get_running_loop()
+        self.task = None if self.loop is None else asyncio.current_task(self.loop)
+        self.is_async = False
+        self._hold, self._statement = weakref.ref(hold), statement
+
+    def can_leave(self) -> bool:
+        if self.has_left:
+            return False
+        if self._statement is not None:
+            return self._statement() is not None
+        # Programs call `hold().__enter__()` to hold a lock for the rest of a thread or task, so that counts too.
+        if self.is_async and self.task is not None:
+            return self._hold() is not None if self.task.done() else not self.task.get_loop().is_closed()
+        return self._hold() is not None or self.thread.is_alive()
+
+
+class Block(Job[None]):
+    """One acquisition. It has several users if a lock is reentered."""
+
+    def __init__(
+        self, portal: Portal, name: str, make: Callable[[], AbstractAsyncContextManager[Any]], user: User
+    ) -> None:
+        super().__init__(portal, partial(self._hold, make))
+        self.name = name
+        self.users = [user]
+        self.entered: tuple[Any] | None = None
+        self.outlasted = Outlasted(portal, partial(_can_leave, self.users))
+
+    async def _hold(self, make: Callable[[], AbstractAsyncContextManager[Any]]) -> None:
+        async with make() as value:
+            self.entered = (value,)
+            self.notify()
+            await self.outlasted.wait()
+            if isinstance(value, Term):
+                body_of(value).unmark()  # its thread may have been interrupted before it could
+            if not all(user.has_left for user in self.users):
+                log.error("%s: a block was dropped without being left, so it is released", self.name)
+                raise BodyDied
+            if self.users[0].error is not None:
+                raise BlockFailed
+            if self.outlasted.cancelled:
+                raise asyncio.CancelledError
+
+
+def _can_leave(users: list[User]) -> bool:
+    return any(map(User.can_leave, tuple(users)))
+
+
+def blocks_of(portal: Portal) -> list[Block]:
+    return [job for job in tuple(portal.jobs) if isinstance(job, Block)]
+
+
+class _TrackedExit:
+    """A descriptor for `__exit__` that shows whether a ``with`` statement is still running.
+
+    A signal handler can raise at the last line of `__enter__` or the first of `__exit__`, where no ``try`` helps, and
+    the traceback then keeps the context manager alive. But the statement looks up `__exit__` before it enters, and
+    drops the result when it ends. So this returns a new object each time, and keeps a weak reference to it.
+    """
+
+    def __init__(self, method: Callable[..., None]) -> None:
+        self._method = method
+
+    def __get__(self, hold: SharedHold[Any] | None, _: type | None = None) -> Callable[..., None]:
+        if hold is None:
+            return self._method
+        bound = partial(self._method, hold)
+        hold._statements[threading.get_ident()] = weakref.ref(bound)
+        return bound
+
+
+def _tracked(method: F) -> F:
+    return cast(F, _TrackedExit(method))
+
+
+class SharedHold(Hold[T_co]):
+    """`make` returns the real context manager, and is called on the portal's event loop.
+
+    `before_block` is called when a blocking block is entered, and its result, if any, after the release. With
+    `marks_thread`, the value is a `Term`, and ``on_stuck="raise"`` applies to the thread that enters.
+    """
+
+    def __init__(
+        self,
+        connection: Callable[[], Connection],
+        request: Request,
+        make: Callable[[Connection], AbstractAsyncContextManager[T_co]],
+        *,
+        before_block: Callable[[], Callable[[], None] | None] | None = None,
+        marks_thread: bool = False,
+    ) -> None:
+        super().__init__(request)
+        self._connection, self._make = connection, make
+        self._before_block, self._after_block = before_block, cast("Callable[[], None] | None", None)
+        self._marks_thread = marks_thread
+        self._statements: dict[int, weakref.ref[Any]] = {}
+        self._held: tuple[Block, User] | None = None
+        self._cancellation: Cancellation | None = None
+
+    def __enter__(self) -> T_co:
+        self._use()
+        statement = self._statements.get(threading.get_ident())
+        user = User(self, statement if statement and statement() else None)
+        try:
+            key, block = self._request_block(user)
+            block.wait(lambda: block.entered)
+            value = self._entered_value(block)
+            if value is not None or self._request.waits:
+                self._began(key, value, current_runner(sys._getframe(1)))
+                if self._before_block is not None and block.users[0] is user:
+                    self._after_block = self._before_block()
+                if self._marks_thread:
+                    cast(Term, value).in_this_thread().__enter__()
+            return value
+        except BaseException as error:
+            if block_to_end := self._leave(error):
+                block_to_end.cancel_and_wait()
+            raise
+
+    @_tracked
+    def __exit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        try:
+            if self._marks_thread and self._value is not None:
+                self._value.in_this_thread().__exit__()
+        finally:
+            block = self._leave(exc)
+        # The garbage collector can close a generator on any thread, including the portal's own.
+        if block is None or block.portal.thread.is_current:
+            return
+        block.wait()
+        if self._after_block is not None:
+            self._after_block()
+        if exc is None:
+            _raise_if_lost(block)
+
+    async def __aenter__(self) -> T_co:
+        self._use()
+        user = User(self, None)
+        user.is_async = True
+        try:
+            key, block = self._request_block(user)
+            await block.wait_async(lambda: block.entered)
+            value = self._entered_value(block)
+        except BaseException as error:
+            if block_to_end := self._leave(error):
+                block_to_end.cancel()
+            raise
+        if value is not None or self._request.waits:
+            self._began(key, value, user.task)
+        if block.users[0] is user:
+            self._cancellation = Cancellation()
+            block.outlasted.on_cancelled = interrupt = partial(_interrupt, user, self._cancellation)
+            if block.outlasted.cancelled:
+                interrupt()
+        return value
+
+    async def __aexit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        cancellation, self._cancellation = self._cancellation, None
+        if cancellation is not None and cancellation.withdraw(exc):
+            exc = None
+        block = self._leave(exc)
+        # A coroutine that is being closed must not await, and its task may be gone.
+        if block is None or (isinstance(exc, GeneratorExit) and events._get_running_loop() is None):
+            return
+        await block.wait_async()
+        if exc is None:
+            _raise_if_lost(block)
+
+    def _runs(self) -> bool:
+        held = self._held
+        return held is not None and held[1].can_leave()
+
+    def _request_block(self, user: User) -> tuple[Key, Block]:
+        connection, request = self._connection(), self._request
+        key = (id(connection), request.name)
+        shared, ahead = self._outer(key)
+        if shared is not None and (held := shared._held) is not None:
+            block = held[0]
+            self._held = block, user
+            block.users[1:] = [*filter(User.can_leave, block.users[1:]), user]
+            shared._check_shared_term()
+            return key, block
+        portal, make = connection.portal, partial(self._make, connection)
+        if user.loop is not None and not user.is_async and request.waits:
+            self._check_not_blocking_holder(portal, user.loop)
+        block = Block(
+            portal, request.name, make if ahead is None else lambda: ahead._warning_while_behind(make()), user
+        )
+        self._held = block, user
+        block.start()
+        return key, block
+
+    def _check_not_blocking_holder(self, portal: Portal, loop: asyncio.AbstractEventLoop) -> None:
+        name = self._request.name
+        ahead = sum(
+            block.name == name
+            and block.entered != (None,)
+            and any(user.loop is loop and user.can_leave() for user in tuple(block.users))
+            for block in blocks_of(portal)
+        )
+        if ahead >= self._request.slots:
+            raise Unsupported(
+                f"{name}: waiting would block the event loop, on which another task holds it or is next; "
+                "use `async with` in async code"
+            )
+
+    def _entered_value(self, block: Block) -> T_co:
+        if block.entered is None:
+            block.result()
+            raise AssertionError("the block ended without being entered and without an error")
+        (value,) = block.entered
+        if isinstance(term := getattr(value, "term", value), Term):
+            term.check()  # this thread or task may have been slow to wake up
+        return cast(T_co, value)
+
+    def _leave(self, error: BaseException | None) -> Block | None:
+        """Record the end of this block. Return the acquisition if that now ends too."""
+        if self._held is None:
+            return None
+        block, user = self._held
+        user.error, user.has_left = error and BlockFailed(), True
+        self._held = self._runner = None
+        if block.portal.forked:
+            return None
+        if _can_leave(block.users):
+            if error is None:
+                self._check_shared_term()
+            return None
+        block.outlasted.changed()
+        return block
+
+
+def _raise_if_lost(block: Block) -> None:
+    with suppress(BlockFailed, BodyDied):  # of another block that shared the lock
+        block.result()
+
+
+def _interrupt(user: User, cancellation: Cancellation) -> None:
+    def send() -> None:
+        if not user.has_left:
+            cancellation.send()
+
+    with suppress(RuntimeError):  # the application's loop is closed
+        cancellation.task.get_loop().call_soon_threadsafe(send)

@@ -1,0 +1,266 @@
+"""The context managers of locks, semaphores, campaigns and memberships, as applications use them.
+
+Whatever is held, the same rules apply:
+
+- A context manager is entered once.
+- A block lasts for as long as it can still be left, whichever thread or task leaves it.
+- A block that would wait for an enclosing block raises an error or, if it is reentrant, shares its lock.
+
+`LoopHold` applies them on the cluster's own event loop, and `blocking.shared_hold.SharedHold` everywhere else.
+"""
+
+# ruff: noqa: SLF001  - nested blocks read each other's state
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import sys
+import weakref
+from asyncio import events
+from collections.abc import AsyncGenerator, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from contextvars import ContextVar
+from types import FrameType, TracebackType
+from typing import Any, Final, Generic, NamedTuple, Self, TypeAlias, TypeVar, cast
+
+from incumbent.errors import InvalidInput, Unsupported
+from incumbent.leadership.supervision.body import BodyDied
+from incumbent.leadership.support.environment import log
+from incumbent.leadership.term import Term
+
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+F = TypeVar("F", bound=Callable[..., Any])
+
+NESTED_WARNING_S: Final = 5.0
+"""How long a block waits silently for a lock that the code which started it holds."""
+
+Key: TypeAlias = tuple[int, str]
+_entered: ContextVar[dict[Key, tuple[weakref.ref[Hold[Any]], ...]]] = ContextVar("incumbent_holds")
+"""The blocks that this context has entered, by cluster and name. Contexts share the dictionary, so it is never changed."""
+
+
+class Request(NamedTuple):
+    """What a block requests, as far as the rules for nesting need to know."""
+
+    name: str
+    waits: bool = True  # without a time limit
+    slots: int = 1
+    reentrant: bool = False
+
+
+class Hold(Generic[T_co]):
+    """The context manager of a lock or a semaphore. It can be entered once.
+
+    It works with ``async with``. If its cluster is from `incumbent.blocking.connect`, it also works with
+    ``with``.
+    """
+
+    def __init__(self, request: Request) -> None:
+        self._request = request
+        self._unused = [None]  # `pop` is atomic, so only one thread can enter
+        self._runner: asyncio.Task[Any] | FrameType | None = None  # set while the block runs
+        self._value: Any = None
+
+    def __enter__(self) -> T_co:
+        raise Unsupported(
+            f"{self._request.name}: a cluster from incumbent.connect() needs `async with`; "
+            "for blocking code, use incumbent.blocking.connect()"
+        )
+
+    def __exit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        raise NotImplementedError
+
+    async def __aenter__(self) -> T_co:
+        raise NotImplementedError
+
+    async def __aexit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        raise NotImplementedError
+
+    def _use(self) -> None:
+        try:
+            self._unused.pop()
+        except IndexError:
+            raise Unsupported(
+                f"{self._request.name}: this context manager was entered before; keep the lock or the election "
+                "instead, and call its method in each `with` statement"
+            ) from None
+
+    def _runs(self) -> bool:
+        return self._runner is not None
+
+    def _outer(self, key: Key) -> tuple[Self | None, Self | None]:
+        """Return the block whose lock this one shares, and a block for which it may wait forever.
+
+        Raises InvalidInput if it certainly would.
+        """
+        references = _entered.get({}).get(key)
+        if not references:
+            return None, None
+        request = self._request
+        running = cast("list[Self]", [hold for each in references if (hold := each()) and hold._runs()])
+        enclosing = [hold for hold in running if _is_running_here(hold._runner)]
+        if enclosing and request.reentrant:
+            return enclosing[-1], None
+        if request.waits and len(enclosing) >= request.slots:
+            raise InvalidInput(
+                "name",
+                f"{request.name!r} is held by the caller, which would wait forever",
+                "don't nest these blocks, or create a lock with reentrant=True",
+            )
+        return None, running[-1] if request.waits and len(running) >= request.slots else None
+
+    def _began(self, key: Key, value: Any, runner: asyncio.Task[Any] | FrameType | None) -> None:
+        self._value, self._runner = value, runner
+        entered = dict(_entered.get({}))
+        # A block can end in another context, so finished ones are removed here: whenever the size has doubled.
+        for each in tuple(entered) if len(entered).bit_count() == 1 else entered.keys() & {key}:
+            entered[each] = tuple(ref for ref in entered[each] if (hold := ref()) and hold._runs())
+            if not entered[each]:
+                del entered[each]
+        entered[key] = (*entered.get(key, ()), weakref.ref(self))
+        _entered.set(entered)
+
+    def _check_shared_term(self) -> None:
+        cast(Term, self._value).check()
+
+    @asynccontextmanager
+    async def _warning_while_behind(self, manager: AbstractAsyncContextManager[T]) -> AsyncGenerator[T, None]:
+        """Enter `manager` on the cluster's event loop, and log a warning if this block keeps it waiting."""
+
+        def warn() -> None:
+            if self._runs():
+                log.warning(
+                    "%s: waiting for %g s, because the code that started this task or call holds it. If that code "
+                    "waits for the result, this is a deadlock: lock only once, in the outer function",
+                    self._request.name,
+                    NESTED_WARNING_S,
+                )
+
+        async with AsyncExitStack() as stack:
+            timer = asyncio.get_running_loop().call_later(NESTED_WARNING_S, warn)
+            try:
+                value = await stack.enter_async_context(manager)
+            finally:
+                timer.cancel()
+            yield value
+
+
+def current_runner(frame: FrameType | None) -> asyncio.Task[Any] | FrameType | None:
+    """Return what identifies the code of a block that `frame` enters: its task, or else its function call.
+
+    A thread would not do, because a pool's thread can enter a block in a generator and then serve somebody else.
+    """
+    if (loop := events._get_running_loop()) and (task := asyncio.current_task(loop)):
+        return task
+    while frame is not None and (
+        frame.f_code.co_flags & inspect.CO_GENERATOR or frame.f_code.co_name in ("__enter__", "enter_context")
+    ):
+        frame = frame.f_back
+    return frame
+
+
+def _is_running_here(runner: object) -> bool:
+    frame: FrameType | None = sys._getframe()
+    if isinstance(here := current_runner(frame), asyncio.Task):
+        return runner is here
+    while frame is not None and frame is not runner:
+        frame = frame.f_back
+    return frame is not None
+
+
+class LoopHold(Hold[T_co]):
+    """A block on the event loop of a cluster from `incumbent.connect`."""
+
+    def __init__(self, cluster: object, request: Request, manager: AbstractAsyncContextManager[T_co]) -> None:
+        super().__init__(request)
+        self._key = (id(cluster), request.name)
+        self._manager = manager
+        self._user: _LoopUser | None = None
+
+    def __call__(self, function: F) -> F:
+        """Decorate an async function, if the underlying context manager can."""
+        return cast(F, cast(Any, self._manager)(function))
+
+    async def __aenter__(self) -> T_co:
+        self._use()
+        shared, ahead = self._outer(self._key)
+        if shared is not None and shared._user is not None:
+            shared._check_shared_term()
+            value, manager, users = shared._value, shared._user.manager, shared._user.users
+        else:
+            manager = self._manager if ahead is None else ahead._warning_while_behind(self._manager)
+            value, users = await manager.__aenter__(), set()
+        self._user = user = _LoopUser(self, self._request.name, manager, users)
+        if value is not None or self._request.waits:
+            self._began(self._key, value, user.task)
+        return cast(T_co, value)
+
+    async def __aexit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        user, self._user, self._runner = self._user, None, None
+        if user is None:
+            return
+        if not user.leave():
+            if exc is None:
+                self._check_shared_term()
+            return
+        leaving = user.manager.__aexit__(exc_type, exc, traceback)
+        loop = user.task.get_loop()
+        if events._get_running_loop() in (loop, None):
+            await leaving
+        else:
+            await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(leaving, loop))
+
+
+_abandoned: Final = set[asyncio.Task[None]]()
+
+
+class _LoopUser:
+    """One of the blocks that share an acquisition. It releases that if the application drops the block."""
+
+    __slots__ = ("_hold", "_name", "manager", "task", "users")
+
+    def __init__(
+        self, hold: Hold[Any], name: str, manager: AbstractAsyncContextManager[Any], users: set[_LoopUser]
+    ) -> None:
+        self._hold, self._name = weakref.ref(hold), name
+        self.manager, self.users = manager, users
+        task = asyncio.current_task()
+        assert task is not None
+        self.task = task
+        users.add(self)
+        task.add_done_callback(self._on_task_done)
+
+    def leave(self) -> bool:
+        """Return whether this was the last block."""
+        self.task.remove_done_callback(self._on_task_done)
+        self.users.discard(self)
+        return not self.users
+
+    def _on_task_done(self, _: object) -> None:
+        # Another task can still leave the block, as with an exit stack that is closed at shutdown.
+        if (hold := self._hold()) is None:
+            self._abandon()
+        else:
+            weakref.finalize(hold, self._on_dropped).atexit = False
+
+    def _on_dropped(self) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            self.task.get_loop().call_soon_threadsafe(self._abandon)
+
+    def _abandon(self) -> None:
+        if self in self.users and self.leave():
+            log.error("%s: a block was dropped without being left, so it is released", self._name)
+            task = self.task.get_loop().create_task(self._release())
+            _abandoned.add(task)
+            task.add_done_callback(_abandoned.discard)
+
+    async def _release(self) -> None:
+        await self.manager.__aexit__(BodyDied, BodyDied(), None)

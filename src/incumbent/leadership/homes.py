@@ -1,0 +1,59 @@
+"""Lets one lock or semaphore class work with both kinds of cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Generic, Protocol, TypeVar, cast
+
+from incumbent.durations import Duration
+from incumbent.leadership.blocking import blocking
+from incumbent.leadership.blocking.remote import BeforeBlock, Remote, TryBlock
+from incumbent.leadership.campaign.campaign import CampaignRun
+from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.election import Campaign
+from incumbent.leadership.hold import Hold, LoopHold, Request
+
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+T = TypeVar("T")
+U = TypeVar("U")
+
+
+class Home(Protocol[R_co]):
+    """Provides access to an object that lives on a cluster's event loop. See `Remote` for the methods."""
+
+    def hold(self, request: Request, block: Callable[[R_co], AbstractAsyncContextManager[T]]) -> Hold[T]: ...
+
+    def try_hold(
+        self, request: Request, block: TryBlock[R_co, T], timeout: Duration, *, raise_on_outage: bool
+    ) -> Hold[T | None]: ...
+
+    async def read_async(self, read: Callable[[R_co], Awaitable[T]], unknown: U) -> T | U: ...
+
+
+def home_of(
+    cluster: Cluster | blocking.Cluster, make: Callable[[Cluster], R], before_block: BeforeBlock
+) -> Home[R]:
+    """Create an object with `make`, for either kind of cluster."""
+    if isinstance(cluster, blocking.Cluster):
+        return Remote(blocking.connection_of(cluster), make, before_block=before_block)
+    return _Local(context_of(cluster), make(cluster))
+
+
+class _Local(Generic[R]):
+    def __init__(self, context: object, inner: R) -> None:
+        self._context, self.inner = context, inner
+
+    def hold(self, request: Request, block: Callable[[R], AbstractAsyncContextManager[T]]) -> Hold[T]:
+        manager = block(self.inner)
+        kind: Any = Campaign if issubclass(type(manager), CampaignRun) else LoopHold
+        return cast("Hold[T]", kind(self._context, request, manager))
+
+    def try_hold(
+        self, request: Request, block: TryBlock[R, T], timeout: Duration, *, raise_on_outage: bool
+    ) -> Hold[T | None]:
+        return LoopHold(self._context, request, block(self.inner, timeout, raise_on_outage=raise_on_outage))
+
+    async def read_async(self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:  # noqa: ARG002
+        return await read(self.inner)
