@@ -41,7 +41,7 @@ class Body:
         self._thread: threading.Thread | None = None
         self._thread_left = asyncio.Event()  # set on the loop
         self._ended = False
-        self._is_raising = False
+        self._is_raising = self._was_raised = False
 
     @property
     def running(self) -> bool:
@@ -59,7 +59,8 @@ class Body:
             try:
                 self._thread = None
                 self._wait_for_force()
-                _raise_in(threading.get_ident(), None)
+                if self._was_raised:  # in Python 3.11, a needless withdrawal hangs a thread that is being traced
+                    _raise_in(threading.get_ident(), None)
                 break
             except LeadershipLost:
                 continue
@@ -111,7 +112,7 @@ class Body:
                 case OnStuck.KILL:  # the other process does this first, unless it has died
                     os.kill(os.getpid(), KILL)
                 case OnStuck.RAISE:
-                    self._is_raising = True
+                    self._is_raising = self._was_raised = True
                     try:
                         self._raise(reason)
                     finally:
