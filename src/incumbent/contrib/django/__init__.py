@@ -1,8 +1,9 @@
-"""Elections on a Django project's own database, and the ``manage.py lead`` command.
+"""Locks and elections on a Django project's own database, and the ``manage.py lead`` command.
 
-Add ``"incumbent.contrib.django"`` to `INSTALLED_APPS`, and connect with::
+For example::
 
-    with incumbent.blocking.connect(engine_url()) as cluster:
+    with transaction.atomic():
+        term = lock_until_commit(f"account-{account_id}", timeout=5)
         ...
 """
 
@@ -16,11 +17,18 @@ from urllib.parse import quote, unquote, urlencode, urlsplit
 from django.conf import settings
 from django.db import connections
 
+from incumbent.contrib.django.engine_for_tests import is_under_test, temporary_url
+from incumbent.contrib.django.transaction_locks import locks_of
+from incumbent.durations import Duration
 from incumbent.engines.postgres.settings import LIBPQ_OPTIONS
 from incumbent.errors import InvalidInput
+from incumbent.leadership.blocking.blocking import Cluster
+from incumbent.leadership.connect import checked_opener
+from incumbent.leadership.term import Term
+from incumbent.recipes.blocking import Lock
 from incumbent.text import get_logger
 
-__all__ = ["engine_url"]
+__all__ = ["cluster", "engine_url", "lock_until_commit"]
 
 logger = get_logger(__name__)
 
@@ -29,7 +37,58 @@ DRIVER_ARGUMENTS: Final = frozenset({
     "row_factory",
 })  # fmt: skip
 """Connection parameters that configure Django's driver, and do not affect where or as whom it connects."""
+TTL_S: Final = 5.0
 SET_URL: Final = "set INCUMBENT_URL, in the settings or the environment, to an engine's URL"
+
+
+def _connect(**arguments: Any) -> Any:
+    """Read the settings only now: at import time they may be incomplete, and the test runner changes them later."""
+    private = is_under_test() and not getattr(settings, "INCUMBENT_URL", None)
+    url = temporary_url() if private else engine_url()
+    opener = checked_opener(url, ttl=TTL_S, require=(), guardian=None, resume=None, engine=None, world=None)
+    return opener(**arguments)
+
+
+cluster: Final = Cluster(_connect, TTL_S)
+"""The process's `incumbent.blocking.Cluster` on `engine_url`. It reads the settings and connects on first use.
+
+In tests it uses a temporary directory instead, unless the settings have an INCUMBENT_URL.
+"""
+
+
+def lock_until_commit(
+    name: str,
+    *,
+    timeout: Duration | None = None,
+    using: str | None = None,
+    fenced: bool = False,
+    cluster: Cluster = cluster,
+) -> Term:
+    """Acquire a lock, and hold it until the current transaction has committed or rolled back.
+
+    It is the same lock as ``Lock(cluster, name)``. Requesting it again in the transaction returns the same term.
+    If the lock is lost before the commit, the transaction is rolled back, and the outermost ``atomic()``
+    raises `LeadershipLost`.
+
+    Args:
+        name: The lock's name.
+        timeout: How long to wait. The default is no limit. With 0, the lock is acquired only if it is free.
+        using: The alias of the database whose transaction holds the lock.
+        fenced: Pass True if every write checks the fencing token. See `incumbent.recipes.Lock`.
+        cluster: A result of `incumbent.blocking.connect` to use instead of the project's cluster.
+
+    Returns:
+        The lock's term, which has the fencing token.
+
+    Raises:
+        TransactionManagementError: There is no transaction, or it is already marked for rollback.
+        LockTaken: The lock was still taken after `timeout`.
+        EngineUnavailable: There is a `timeout`, and the engine is unreachable.
+        LeadershipLost: The transaction acquired this lock earlier, and has lost it.
+    """
+    lock = Lock(cluster, name, fenced=fenced, reentrant=True)  # another database's transaction may hold it
+    hold = lock.hold() if timeout is None else lock.try_hold(timeout, raise_on_outage=True)
+    return locks_of(_connection("default" if using is None else using)).acquire((cluster, name), name, hold)
 
 
 def engine_url(database: str = "default") -> str:
@@ -45,9 +104,7 @@ def engine_url(database: str = "default") -> str:
     if given := getattr(settings, "INCUMBENT_URL", None):
         _warn_if_selected(database, "setting")
         return str(given)
-    if database not in connections:
-        raise InvalidInput("DATABASES", f"has no alias {database!r}", f"use one of {', '.join(connections)}")
-    connection, variable = connections[database], os.environ.get("INCUMBENT_URL")
+    connection, variable = _connection(database), os.environ.get("INCUMBENT_URL")
     if connection.vendor == "postgresql":
         url = _postgres_url(connection)
         # Preferring the variable would give two leaders during a rolling upgrade from 0.2.0.
@@ -66,6 +123,12 @@ def engine_url(database: str = "default") -> str:
     raise InvalidInput(
         "DATABASES", f"{database!r} is neither PostgreSQL nor SQLite, so it cannot hold elections", SET_URL
     )
+
+
+def _connection(alias: str) -> Any:
+    if alias not in connections:
+        raise InvalidInput("DATABASES", f"has no alias {alias!r}", f"use one of {', '.join(connections)}")
+    return connections[alias]
 
 
 def _warn_if_selected(database: str, source: str) -> None:

@@ -1,0 +1,216 @@
+"""The views in the Django guide run as pasted, on real servers and under Django's test runner."""
+
+from __future__ import annotations
+
+import http.client
+import os
+import re
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+
+import pytest
+
+from tests.contrib.server import SRC, Server
+from tests.examples import ROOT, blocks
+from tests.servers.postgres import PRIMARY, USER, postgres
+from tests.surroundings.programs import PACKAGES, installed
+
+REQUESTS = 24
+FILES = {
+    "bank/__init__.py": "",
+    "bank/migrations/__init__.py": "",
+    "bank/models.py": """
+from django.db import models
+
+class Account(models.Model):
+    balance = models.IntegerField()
+""",
+    "bank/migrations/0001_initial.py": """
+from django.db import migrations, models
+
+class Migration(migrations.Migration):
+    operations = [
+        migrations.CreateModel("Account", [("id", models.AutoField(primary_key=True)), ("balance", models.IntegerField())]),
+        migrations.RunSQL("insert into bank_account values (1, 0), (2, 10000)"),
+    ]
+""",
+    "urls.py": """
+import time
+from asgiref.sync import sync_to_async
+from django.db import connection, transaction
+from django.db.backends.signals import connection_created
+from django.http import JsonResponse
+from django.urls import path
+from bank import plain_views, views
+from bank.models import Account
+from incumbent.contrib.django import cluster, lock_until_commit
+from incumbent.recipes.blocking import Lock
+
+LOCKS = [Lock(cluster, "account-1"), Lock(cluster, "account-2")]
+
+def commit_slowly(connection, **_):
+    commit = connection._commit
+    connection._commit = lambda: (time.sleep(0.005), commit())
+
+connection_created.connect(commit_slowly)
+
+def unfenced(request):
+    lock_until_commit("account-1")
+    account = Account.objects.get(pk=1)
+    account.balance += 1
+    account.save()
+    return JsonResponse({})
+
+@transaction.non_atomic_requests
+async def asynchronous(request):
+    return await sync_to_async(transaction.atomic(unfenced))(request)
+
+def lost(request):
+    response, term = views.deposit(request, 1), lock_until_commit("account-1")
+    cluster.election(term.election).operations.evict(term.candidate, force=True)
+    while term.is_valid:
+        time.sleep(0.01)
+    return response
+
+def stale(request):
+    with connection.cursor() as cursor:
+        cursor.execute("update incumbent_fence set token = 9223372036854775807")
+    return views.deposit(request, 1)
+
+def state(request):
+    balances = Account.objects.order_by("pk").values_list("balance", flat=True)
+    return JsonResponse([*balances, *(lock.holder() is None for lock in LOCKS)], safe=False)
+
+urlpatterns = [
+    path("deposit/<int:pk>", views.deposit),
+    path("interest/<int:pk>", plain_views.add_interest),
+    *(path(view.__name__, view) for view in (unfenced, asynchronous, lost, stale, state)),
+]
+""",
+    "bank/tests.py": """
+from django.test import TestCase, TransactionTestCase
+
+class Deposits:
+    def test_deposits(self):
+        self.client.post("/deposit/1", {"amount": 2})
+        self.client.post("/deposit/1", {"amount": 3})
+        self.client.post("/interest/2")
+        self.assertEqual(self.client.get("/state").json(), [5, 10100, True, True])
+
+class Wrapped(Deposits, TestCase): pass
+class Committed(Deposits, TransactionTestCase): pass
+""",
+}
+WSGI = "gunicorn --bind 127.0.0.1:0 --workers 2 django.core.wsgi:get_wsgi_application()"
+HOSTS = {
+    "threads": f"{WSGI} --threads 4",
+    "gevent": f"{WSGI} --worker-class gevent",
+    "asgi": "uvicorn --port 0 --factory django.core.asgi:get_asgi_application",
+}
+
+
+@pytest.fixture(scope="module")
+def database():
+    with postgres(fsync="off") as server:
+        yield server
+
+
+@pytest.fixture
+def project(request, vendor, tmp_path):
+    settings = {"ENGINE": f"django.db.backends.{vendor}", "NAME": "db", "ATOMIC_REQUESTS": True}
+    if vendor == "postgresql":
+        server = request.getfixturevalue("database")
+        server.ask(f'create database "{tmp_path.name}"')
+        host, port = server.addresses[PRIMARY]
+        settings |= {"NAME": tmp_path.name, "USER": USER, "HOST": host, "PORT": port}
+    files = FILES | {
+        "settings.py": f"""
+DATABASES = {{"default": {settings}}}
+INSTALLED_APPS = ["incumbent.contrib.django", "bank"]
+MIDDLEWARE = ["bank.middleware.LockErrorMiddleware"]
+DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
+ROOT_URLCONF, ALLOWED_HOSTS, SECRET_KEY = "urls", ["*"], "x"
+import logging; logging.basicConfig()
+"""
+    }
+    for text in blocks(ROOT / "docs/frameworks/django.md", "python")[1:]:
+        name = text.split()[1]
+        files[f"bank/migrations/{name}" if name[0].isdigit() else f"bank/{name}"] = text
+    (tmp_path / "bank/migrations").mkdir(parents=True)
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    return Server(tmp_path, INCUMBENT_URL="", DJANGO_SETTINGS_MODULE="settings")
+
+
+def manage(project, *words):
+    with project.running("django", *words) as process:
+        assert process.wait(60) == 0, project.log
+
+
+@contextmanager
+def serving(project, host):
+    """Yield a function that posts to a path, and returns the status and the body."""
+    paths = [SRC, *([installed(PACKAGES)] if host == "gevent" else [])]
+    address = re.compile(r"http://127\.0\.0\.1:(\d+)")
+
+    def post(path):
+        with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+            connection.request(
+                "POST", path, "amount=1", {"Content-Type": "application/x-www-form-urlencoded"}
+            )
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+
+    with project.running(*HOSTS[host].split(), PYTHONPATH=os.pathsep.join(map(str, paths))):
+        project.wait(lambda _: address.search(project.log))
+        port = int(address.search(project.log)[1])
+        yield post
+
+
+@pytest.mark.timeout(180)
+@pytest.mark.parametrize(
+    ("vendor", "host"),
+    [
+        pytest.param("postgresql", "threads", marks=pytest.mark.slow),
+        pytest.param("sqlite3", "threads", marks=pytest.mark.long),
+        pytest.param("postgresql", "gevent", marks=pytest.mark.long),
+        pytest.param("postgresql", "asgi", marks=pytest.mark.long),
+    ],
+)
+def test_concurrent_requests_lose_no_update(project, host) -> None:
+    manage(project, "migrate")
+    # Django's async views don't work under gevent.
+    unfenced = ["/unfenced"] if host == "gevent" else ["/unfenced", "/asynchronous"]
+    with serving(project, host) as post, ThreadPoolExecutor(6) as clients:
+        # Separately, because the fence's row lock would hide a lock that is released too early.
+        for paths in (unfenced, ["/deposit/1"], ["/interest/2"]):
+            responses = clients.map(post, paths * (REQUESTS // len(paths)))
+            assert {status for status, _ in responses} == {200}, project.log
+        assert post("/stale") == post("/lost") == (503, "Please try again."), project.log
+        savings = 10000
+        for _ in range(REQUESTS):
+            savings += savings // 100
+        assert post("/state") == (200, f"[{2 * REQUESTS}, {savings}, true, true]")
+    assert "released before the transaction" not in project.log
+
+
+@pytest.mark.timeout(180)
+@pytest.mark.long
+@pytest.mark.parametrize("vendor", ["sqlite3", "postgresql"])
+def test_test_runner_passes_and_drops_its_database(project, vendor, request) -> None:
+    manage(project, "test", "--noinput")
+    assert "Ran 2 tests" in project.log
+    assert "released before the transaction" not in project.log
+    assert not (project.directory / "db.incumbent").exists()
+    if vendor == "postgresql":
+        query = "select from pg_database where datname = %s"
+        assert request.getfixturevalue("database").ask(query, f"test_{project.directory.name}") == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("vendor", ["sqlite3"])
+def test_test_runner_uses_the_engine_in_the_settings(project) -> None:
+    with (project.directory / "settings.py").open("a") as settings:
+        settings.write(f"INCUMBENT_URL = {project.url!r}")
+    manage(project, "test")
+    assert (project.directory / "election").is_dir()

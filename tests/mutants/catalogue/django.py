@@ -1,0 +1,60 @@
+"""Mutants of the locks that follow a Django transaction."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutants.mutant import Mutant, suite
+
+LOCKS: Final = "contrib/django/transaction_locks.py"
+
+
+def mutant(name: str, old: str, new: str, test: str, file: str = LOCKS) -> Mutant:
+    return Mutant(name, file, old, new, (suite(f"tests/contrib/test_django_locks.py::{test}"),))
+
+
+DJANGO: Final[tuple[Mutant, ...]] = (
+    mutant(
+        "a Django lock is released before the commit",
+        "        self._check(self._abort)\n",
+        "        self._check(self._abort)\n        self._release()\n",
+        "test_lock_is_held_until_the_commit_has_finished[sqlite3]",
+    ),
+    mutant(
+        "a Django transaction commits after its lock was lost",
+        "        self._check(self._abort)\n",
+        "",
+        "test_lost_lock_rolls_back_and_releases_the_others[sqlite3]",
+    ),
+    mutant(
+        "a Django transaction stays open after its lock was lost",
+        "            roll_back()\n",
+        "",
+        "test_lost_lock_rolls_back_a_manual_transaction[sqlite3]",
+    ),
+    mutant(
+        "a Django lock is released with an inner block",
+        "self._in_test_case and outermost_block(self._connection) is None",
+        "True",
+        "test_lock_outlasts_an_inner_block[sqlite3-True]",
+    ),
+    mutant(
+        "a Django lock outlives an interrupted commit",
+        "        if not (autocommit and self._holds):\n",
+        "        if True:\n",
+        "test_exception_at_any_line_leaves_no_lock[commit-sqlite3]",
+    ),
+    mutant(
+        "a Django lock outlives its connection",
+        '            "close": self._close,\n',
+        "",
+        "test_closing_the_connection_releases_the_lock[sqlite3]",
+    ),
+    mutant(
+        "a lock that is released inside a Django transaction does not warn",
+        "    return warn_if_still_open\n",
+        "    return None\n",
+        "TestPlainLocks",
+        "recipes/open_transaction.py",
+    ),
+)
