@@ -10,15 +10,16 @@ from __future__ import annotations
 import sys
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
+from types import FrameType
 from typing import Any
 
 from django.db import Error
 from django.db.transaction import TransactionManagementError
 
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken
-from incumbent.leadership.hold import Hold, current_runner
+from incumbent.leadership.hold import Hold
 from incumbent.leadership.term import Term
 from incumbent.recipes.open_transaction import outermost_block, without_transaction_check
 from incumbent.text import get_logger
@@ -41,7 +42,8 @@ def locks_of(connection: Any) -> TransactionLocks:
 def _extend_to_thread(hold: Hold[Any]) -> None:
     """Count all later code of this thread as nested in `hold`, so that it never waits for its own transaction."""
     *_, (outermost, _) = traceback.walk_stack(sys._getframe())  # noqa: SLF001
-    hold._runner = current_runner(outermost)  # noqa: SLF001
+    if isinstance(hold._runner, FrameType):  # noqa: SLF001  - otherwise a task
+        hold._runner = outermost  # noqa: SLF001
 
 
 class TransactionLocks:
@@ -69,13 +71,15 @@ class TransactionLocks:
             blocks = self._connection.atomic_blocks
             self._manual = not (blocks and self._connection.commit_on_exit)
             self._in_test_case = bool(blocks) and blocks[0] is not outermost_block(self._connection)
+            holding = self._holding(key, name, hold)
             # Recorded before it starts, so that no exception can come between acquiring and recording.
-            self._holds.append(self._holding(key, name, hold))
-            without_transaction_check(partial(next, self._holds[-1]))
+            self._holds.append(holding.gen)
+            without_transaction_check(holding.__enter__)
         term = self._terms[key]
         term.check()
         return term
 
+    @contextmanager
     def _holding(self, key: object, name: str, hold: Hold[Term | None]) -> Iterator[None]:
         with hold as term:
             if term is None:
