@@ -15,7 +15,7 @@ import incumbent
 from incumbent import UNKNOWN, Reason
 from incumbent.engines import registry
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, NotAllowed, Unsupported
-from incumbent.leadership import hold
+from incumbent.leadership import dropped_generators, hold
 from incumbent.leadership.blocking import portal
 from incumbent.leadership.campaign import active_term
 from incumbent.recipes import Lock, Membership, Schedule, Semaphore, blocking, held_term, locked
@@ -198,6 +198,45 @@ def test_a_lock_that_was_entered_by_hand_lasts_as_long_as_its_thread(cluster, ot
     Lock(cluster, "x").hold().__enter__()
     gc.collect()
     assert not is_free(other, 0.1)
+
+
+@pytest.fixture
+def no_automatic_collection(monkeypatch):
+    monkeypatch.setattr(dropped_generators, "INTERVAL_S", 0.01)
+    monkeypatch.setattr(dropped_generators, "PAUSE_FACTOR", 1)
+    gc.disable()
+    yield
+    gc.enable()
+
+
+@pytest.mark.usefixtures("no_automatic_collection")
+def test_a_generator_that_is_dropped_in_a_cycle_releases_its_lock(cluster, other):
+    def stream():
+        with Lock(cluster, "x").hold():
+            yield
+
+    response = [stream()]
+    response.append(response)
+    next(response[0])
+    assert not is_free(other, 0.05)
+    del response
+    assert is_free(other, PATIENCE_S)
+
+
+@pytest.mark.usefixtures("no_automatic_collection")
+def test_an_async_generator_that_is_dropped_in_a_cycle_releases_its_lock(run, other):
+    async def main(cluster):
+        async def stream():
+            async with Lock(cluster, "x").hold():
+                yield
+
+        response = [stream()]
+        response.append(response)
+        await anext(response[0])
+        del response
+        assert await asyncio.to_thread(is_free, other, PATIENCE_S)
+
+    run(main)
 
 
 def test_the_garbage_collector_may_end_a_block_on_the_clusters_own_thread(cluster, other):

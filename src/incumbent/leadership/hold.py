@@ -14,7 +14,6 @@ Whatever is held, the same rules apply:
 from __future__ import annotations
 
 import asyncio
-import inspect
 import sys
 import weakref
 from asyncio import events
@@ -25,6 +24,7 @@ from types import FrameType, TracebackType
 from typing import Any, Final, Generic, NamedTuple, Self, TypeAlias, TypeVar, cast
 
 from incumbent.errors import InvalidInput, Unsupported
+from incumbent.leadership.dropped_generators import caller_of, collecting
 from incumbent.leadership.supervision.body import BodyDied
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term
@@ -60,7 +60,9 @@ class Hold(Generic[T_co]):
     def __init__(self, request: Request) -> None:
         self._request = request
         self._unused = [None]  # `pop` is atomic, so only one thread can enter
-        self._runner: asyncio.Task[Any] | FrameType | None = None  # set while the block runs
+        # The task or function call that runs the block. A thread would not do, because a pool's thread can enter a
+        # block in a generator and then serve somebody else.
+        self._runner: asyncio.Task[Any] | FrameType | None = None
         self._value: Any = None
 
     def __enter__(self) -> T_co:
@@ -151,24 +153,15 @@ class Hold(Generic[T_co]):
             yield value
 
 
-def current_runner(frame: FrameType | None) -> asyncio.Task[Any] | FrameType | None:
-    """Return what identifies the code of a block that `frame` enters: its task, or else its function call.
-
-    A thread would not do, because a pool's thread can enter a block in a generator and then serve somebody else.
-    """
-    if (loop := events._get_running_loop()) and (task := asyncio.current_task(loop)):
-        return task
-    while frame is not None and (
-        frame.f_code.co_flags & inspect.CO_GENERATOR or frame.f_code.co_name in ("__enter__", "enter_context")
-    ):
-        frame = frame.f_back
-    return frame
+def current_task() -> asyncio.Task[Any] | None:
+    loop = events._get_running_loop()
+    return None if loop is None else asyncio.current_task(loop)
 
 
 def _is_running_here(runner: object) -> bool:
+    if (task := current_task()) is not None:
+        return runner is task
     frame: FrameType | None = sys._getframe()
-    if isinstance(here := current_runner(frame), asyncio.Task):
-        return runner is here
     while frame is not None and frame is not runner:
         frame = frame.f_back
     return frame is not None
@@ -195,6 +188,8 @@ class LoopHold(Hold[T_co]):
             value, manager, users = shared._value, shared._user.manager, shared._user.users
         else:
             manager = self._manager if ahead is None else ahead._warning_while_behind(self._manager)
+            if caller_of(sys._getframe(1))[1]:
+                manager = collecting(manager)
             value, users = await manager.__aenter__(), set()
         self._user = user = _LoopUser(self, self._request.name, manager, users)
         if value is not None or self._request.waits:

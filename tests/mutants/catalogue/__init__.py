@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.catalogue.blocks import BLOCKS
 from tests.mutants.catalogue.celery import CELERY
 from tests.mutants.catalogue.disks import DISKS
 from tests.mutants.catalogue.elections import ELECTIONS
@@ -45,6 +46,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *LEASES,
     *REQUESTS,
     *LEADERS,
+    *BLOCKS,
     *PROGRAMS,
     *PROGRESS,
     *FRAMEWORKS,

@@ -22,7 +22,8 @@ from typing import Any, TypeVar, cast
 from incumbent.errors import Unsupported
 from incumbent.leadership.blocking.connection import Connection
 from incumbent.leadership.blocking.portal import BlockFailed, Job, Outlasted, Portal
-from incumbent.leadership.hold import Hold, Key, Request, current_runner
+from incumbent.leadership.dropped_generators import caller_of, collecting
+from incumbent.leadership.hold import Hold, Key, Request, current_task
 from incumbent.leadership.supervision.body import BodyDied
 from incumbent.leadership.support.cancellation import Cancellation
 from incumbent.leadership.support.environment import log
@@ -40,7 +41,7 @@ class User:
         self.error: BaseException | None = None
         self.thread = threading.current_thread()
         self.loop = events._get_running_loop()
-        self.task = None if self.loop is None else asyncio.current_task(self.loop)
+        self.task = current_task()
         self.is_async = False
         self._hold, self._statement = weakref.ref(hold), statement
 
@@ -143,11 +144,12 @@ class SharedHold(Hold[T_co]):
         statement = self._statements.get(threading.get_ident())
         user = User(self, statement if statement and statement() else None)
         try:
-            key, block = self._request_block(user)
+            caller, in_generator = caller_of(sys._getframe(1))
+            key, block = self._request_block(user, in_generator=in_generator)
             block.wait(lambda: block.entered)
             value = self._entered_value(block)
             if value is not None or self._request.waits:
-                self._began(key, value, current_runner(sys._getframe(1)))
+                self._began(key, value, user.task or caller)
                 if self._before_block is not None and block.users[0] is user:
                     self._after_block = self._before_block()
                 if self._marks_thread:
@@ -181,7 +183,7 @@ class SharedHold(Hold[T_co]):
         user = User(self, None)
         user.is_async = True
         try:
-            key, block = self._request_block(user)
+            key, block = self._request_block(user, in_generator=caller_of(sys._getframe(1))[1])
             await block.wait_async(lambda: block.entered)
             value = self._entered_value(block)
         except BaseException as error:
@@ -215,7 +217,7 @@ class SharedHold(Hold[T_co]):
         held = self._held
         return held is not None and held[1].can_leave()
 
-    def _request_block(self, user: User) -> tuple[Key, Block]:
+    def _request_block(self, user: User, *, in_generator: bool) -> tuple[Key, Block]:
         connection, request = self._connection(), self._request
         key = (id(connection), request.name)
         shared, ahead = self._outer(key)
@@ -225,12 +227,15 @@ class SharedHold(Hold[T_co]):
             block.users[1:] = [*filter(User.can_leave, block.users[1:]), user]
             shared._check_shared_term()
             return key, block
-        portal, make = connection.portal, partial(self._make, connection)
+        portal, real = connection.portal, self._make
+
+        def make() -> AbstractAsyncContextManager[Any]:
+            manager = real(connection) if ahead is None else ahead._warning_while_behind(real(connection))
+            return collecting(manager) if in_generator else manager
+
         if user.loop is not None and not user.is_async and request.waits:
             self._check_not_blocking_holder(portal, user.loop)
-        block = Block(
-            portal, request.name, make if ahead is None else lambda: ahead._warning_while_behind(make()), user
-        )
+        block = Block(portal, request.name, make, user)
         self._held = block, user
         block.start()
         return key, block

@@ -1,0 +1,74 @@
+"""Faults in how an application's block holds its lock."""
+
+from tests.mutants.mutant import Mutant, suite
+
+HOLD = "leadership/hold.py"
+SHARED = "leadership/blocking/shared_hold.py"
+
+
+def application(test):
+    return (suite(f"tests/recipes/test_application_cluster.py::{test}"),)
+
+
+BLOCKS = (
+    Mutant(
+        "block: a context manager is entered again",
+        HOLD,
+        "            self._unused.pop()\n",
+        "            pass\n",
+        (suite("tests/recipes/test_sharing.py::test_blocks_are_exclusive_however_they_are_shared[0]"),),
+    ),
+    Mutant(
+        "block: a lock ends with the thread that entered it",
+        SHARED,
+        "            return self._statement() is not None\n",
+        "            return self._statement() is not None and self.thread.is_alive()\n",
+        application("test_a_lock_outlasts_the_thread_that_entered_it"),
+    ),
+    Mutant(
+        "block: a lock ends with the task that entered it",
+        HOLD,
+        "        if (hold := self._hold()) is None:\n",
+        "        if (hold := None) is None:\n",
+        application("test_a_lock_outlasts_the_task_that_entered_it"),
+    ),
+    Mutant(
+        "block: an interrupted with statement keeps its lock",
+        SHARED,
+        "statement if statement and statement() else None",
+        "None",
+        (
+            suite(
+                "tests/recipes/test_interrupted.py::test_an_exception_at_any_line_leaves_nothing_held[hold]"
+            ),
+        ),
+    ),
+    Mutant(
+        "block: anybody who inherits the context reenters",
+        HOLD,
+        "[hold for hold in running if _is_running_here(hold._runner)]",
+        "running",
+        application("test_a_pool_thread_does_not_reenter_another_requests_lock"),
+    ),
+    Mutant(
+        "block: the first block to end releases a reentered lock",
+        HOLD,
+        "        return not self.users\n",
+        "        return True\n",
+        application("test_a_reentrant_lock_belongs_to_one_task"),
+    ),
+    Mutant(
+        "block: a task on another loop is not cancelled",
+        SHARED,
+        "            cancellation.send()\n",
+        "            pass\n",
+        application("test_an_async_block_is_cancelled_when_its_term_ends"),
+    ),
+    Mutant(
+        "block: a term promises time beyond max_hold",
+        "leadership/rules/lease.py",
+        "        self._limit_ns = limit_ns\n",
+        "",
+        application("test_max_hold_releases_the_lock_of_a_hung_thread"),
+    ),
+)
