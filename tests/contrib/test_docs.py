@@ -26,7 +26,7 @@ def test_the_tests_of_a_leader_pass(tmp_path) -> None:
 
 @pytest.mark.slow
 def test_one_worker_cleans_up(tmp_path) -> None:
-    (program,) = programs(GUIDES / "fastapi.md")
+    program = next(programs(GUIDES / "fastapi.md"))
     program.save(tmp_path)
     server = Server(tmp_path)
     with server.running(*UVICORN.split(), "shop:app") as process:

@@ -28,7 +28,7 @@ class Lock:
 
     A lock is the election ``lock/NAME``, with the same queue, lease and token. It is held for one piece of
     work, so it has no `run` method and no preferences: processes acquire it in the order in which they
-    requested it.
+    joined its queue.
 
     As with any lock based on a lease, a paused holder can resume after it has lost the lock. Only a resource
     that checks the fencing token can reject its late writes.

@@ -1,0 +1,42 @@
+# bank.py
+import os
+
+import psycopg
+from fastapi import FastAPI
+from fastapi.responses import JSONResponse
+
+import incumbent.blocking
+from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, StaleToken
+from incumbent.fencing.sql import Check
+from incumbent.recipes import held_term, locked
+
+DATABASE_URL = os.environ["DATABASE_URL"]
+cluster = incumbent.blocking.connect(DATABASE_URL)
+app = FastAPI()
+
+
+@app.post("/accounts/{number}/deposits")
+@locked(cluster, "account-{number}", if_taken="raise", timeout=5, fenced=True)
+async def deposit(number: int, amount: int):
+    term = held_term()
+    check = Check(term.election, paramstyle="pyformat")
+    async with await psycopg.AsyncConnection.connect(DATABASE_URL) as db:  # commits at the end
+        cursor = await db.execute(check.text, check.parameters(term.token))
+        check.read(await cursor.fetchone(), term.token)
+
+        await cursor.execute("select balance from account where number = %s", [number])
+        balance = (await cursor.fetchone())[0] + amount
+        await cursor.execute("update account set balance = %s where number = %s", [balance, number])
+    return {"balance": balance}
+
+
+@app.exception_handler(LockTaken)
+@app.exception_handler(EngineUnavailable)
+@app.exception_handler(StaleToken)
+async def not_done(request, error):
+    return JSONResponse({"detail": "Please try again."}, 503, {"Retry-After": "1"})
+
+
+@app.exception_handler(LeadershipLost)
+async def maybe_done(request, error):
+    return JSONResponse({"detail": "The deposit may have been made. Check the balance."}, 500)
