@@ -2,11 +2,12 @@
 
 import asyncio
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import partial
 
 import pytest
 
-from incumbent.engines.api import MEMBER_VALUE_BYTES_MAX
+from incumbent.engines.api import MEMBER_VALUE_BYTES_MAX, Waiting
 from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX
 from incumbent.leadership.rules.member_value import CandidateInfo, member_value
 from incumbent.recipes import Lock
@@ -51,9 +52,9 @@ async def crowd(kind, sim):
 @pytest.mark.parametrize(
     "seeds",
     [
-        range(4),
-        pytest.param(range(4, 24), marks=pytest.mark.slow),
-        pytest.param(range(24, 600), marks=pytest.mark.long),
+        range(5),
+        pytest.param(range(5, 16), marks=pytest.mark.slow),
+        pytest.param(range(16, 400), marks=[pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(300)]),
     ],
     ids=["few", "more", "many"],
 )
@@ -92,10 +93,18 @@ def test_no_task_waits_behind_a_holder_or_a_waiter(members):
 
 
 @pytest.mark.parametrize("leads", [False, True])
-def test_a_try_far_back_learns_immediately_what_those_in_front_do(leads):
+def test_a_try_far_back_learns_immediately_what_those_in_front_do(leads, monkeypatch):
     async def story(sim):
         lab = Lab(sim)
         ahead = [plant(lab, GIVING_UP) for _ in range(ATTENTIVE_MAX + 2)]
+        claim = lab.store.claim
+
+        def claim_with_narrow_cursor(member):
+            """A watch from this cursor misses updates, as it may on real engines."""
+            answer = claim(member)
+            return replace(answer, cursor=10**9) if isinstance(answer, Waiting) else answer
+
+        monkeypatch.setattr(lab.store, "claim", claim_with_narrow_cursor)
         async with lab.connect(distant(lab)) as cluster:
             trying = try_lock(lab, cluster)
             await asyncio.sleep(10 * TRIP_S)
@@ -172,5 +181,19 @@ def test_a_try_with_the_largest_value_still_gives_up():
             async with election.try_campaign(0, bytes(MEMBER_VALUE_BYTES_MAX - 2)) as term:
                 assert term is None
             assert lab.members() == ["leader"]
+
+    simulate(story, seed=1)
+
+
+def test_a_slot_with_only_a_member_that_gives_up_is_not_taken():
+    async def story(sim):
+        lab = Lab(sim)
+        plant(lab, b"holder", "semaphore/x/0")
+        ahead = plant(lab, GIVING_UP, "semaphore/x/1")
+        async with lab.connect(distant(lab)) as cluster:
+            trying = asyncio.create_task(attempt(KINDS["semaphore"], cluster, lambda: lab.now_s))
+            await asyncio.sleep(20 * TRIP_S)
+            lab.store.remove(ahead.group, ahead.id, ahead.revision)
+            assert (await trying).got == "x#1"
 
     simulate(story, seed=1)

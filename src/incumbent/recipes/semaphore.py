@@ -31,6 +31,7 @@ from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.election import as_lock, new_run, try_run
 from incumbent.leadership.hold import Hold, Request
 from incumbent.leadership.homes import home_of
+from incumbent.leadership.rules.giving_up import is_taken
 from incumbent.leadership.rules.leader import UNKNOWN, Sighting
 from incumbent.leadership.rules.lease import NS_PER_S
 from incumbent.leadership.term import Term
@@ -191,7 +192,7 @@ class SlotElections:
 
     @asynccontextmanager
     async def _spare_slots(self) -> AsyncGenerator[list[int], None]:
-        """Give the slots that are free or whose holder may be dead, minus one for each process in the queue."""
+        """Give the slots that are free or may be about to be, minus one for each process in the queue."""
         context = self._context
         context.check_open()
         await self._agree()
@@ -202,12 +203,10 @@ class SlotElections:
         rosters = await context.ask_in(lane, self._look, continues=True)
         waiting = sum(member.expires_in is None for member in queue.members)
         free = [number for number, roster in enumerate(rosters) if not roster.members]
-        dying = [
-            number
-            for number, roster in enumerate(rosters)
-            if roster.members and all_expire_in(roster.members) is not None
+        clearing = [
+            number for number, roster in enumerate(rosters) if roster.members and not is_taken(roster.members)
         ]
-        yield [*free, *dying][waiting:]
+        yield [*free, *clearing][waiting:]
 
     def _using(self) -> AbstractContextManager[None]:
         if not self._idle.has_kept(self._queue.name):

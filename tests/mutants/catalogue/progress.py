@@ -47,6 +47,13 @@ PROGRESS = (
         (suite(f"{OF_FREE_LOCK}::test_a_try_far_back_learns_immediately_what_those_in_front_do"),),
     ),
     Mutant(
+        "free lock: a slot counts as taken by a member that is giving up",
+        "recipes/semaphore.py",
+        "not is_taken(roster.members)",
+        "all_expire_in(roster.members) is not None",
+        (suite(f"{OF_FREE_LOCK}::test_a_slot_with_only_a_member_that_gives_up_is_not_taken"),),
+    ),
+    Mutant(
         "free lock: an old response turns away a later task",
         "leadership/campaign/candidate.py",
         "queue_lock.turn_away(askers)",
