@@ -12,17 +12,18 @@ from typing import Final
 from msgspec.structs import replace
 
 from incumbent.engines.api import Claimed
-from incumbent.errors import Overloaded
+from incumbent.errors import IncumbentError, Overloaded
+from incumbent.leadership.campaign.candidacy import Candidacy
 from incumbent.leadership.campaign.handover import HandoverProcedure, LeadingCampaign
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.results import Handover, ResultCode
 from incumbent.leadership.rules.control import NOTHING_SAID, Control, LeaderReply, LeaderRequest
 from incumbent.leadership.rules.lease import EVICTIONS, NS_PER_S, Reason
+from incumbent.leadership.rules.member_value import CandidateInfo, member_value
 from incumbent.leadership.rules.preference import (
     REASONS,
     DecisionReason,
     KeepPlace,
-    Preference,
     Yield,
     decide_as_leader,
     named,
@@ -35,6 +36,10 @@ ROOM_S: Final = 1.0
 """A leader that makes room for a named successor waits this long for the candidates between them to step back. A candidate that
 has not stepped back by then does so when it becomes first."""
 
+PUBLISH_START_S: Final = 1.0
+"""A lock without a history shows its start once it has been held this long, so that short holds need no write."""
+NS_PER_MS: Final = 1_000_000
+
 
 class LeaderPolicy:
     """The decisions of one leader in one term."""
@@ -42,17 +47,17 @@ class LeaderPolicy:
     def __init__(
         self,
         context: ClientContext,
-        election: str,
+        candidacy: Candidacy,
         claimed: Claimed,
-        preference: Preference,
         campaign: LeadingCampaign,
         *,
         lane: Lane,
     ) -> None:
         self._context = context
-        self._election = election
+        self._candidacy = candidacy
+        self._election = candidacy.election
         self._claimed = claimed
-        self._preference = preference
+        self._preference = candidacy.preference
         self._campaign = campaign
         self._lane = lane
         self._elected_ns = context.environment.clock.now_ns()
@@ -139,6 +144,22 @@ class LeaderPolicy:
         await self._change(lambda c: replace(c, answer=answer, ask=None if c.ask == ask else c.ask))
 
     # --- telling --------------------------------------------------------------------------------------------------
+
+    async def publish_start(self) -> None:
+        """Store the start of a long term in the member, unless the history has it. Cancel this when the term ends."""
+        context, candidacy = self._context, self._candidacy
+        if candidacy.history:
+            return
+        environment = context.environment
+        led_ns = environment.clock.now_ns() - self._elected_ns
+        # Only locks have no history, and their members have no preference or other value to keep.
+        info = CandidateInfo(since_ms=environment.wall_ms() - led_ns // NS_PER_MS)
+        await asyncio.sleep(PUBLISH_START_S - led_ns / NS_PER_S)
+        value = member_value(candidacy.candidate, candidacy.value, info)
+        try:
+            await context.ask_in(self._lane, lambda: context.engine.update(self._claimed.member, value))
+        except IncumbentError as error:
+            log.info("%s: the time of acquisition was not stored: %r", self._election, error)
 
     def _tell(self, alter: Callable[[Control], Control]) -> None:
         self._context.tasks.spawn(self._change(alter), f"incumbent-tell-{self._election}")

@@ -76,6 +76,9 @@ class TermMonitor:
         if not self._term_state.over:
             name = f"incumbent-monitor-{self._election}"
             self._tasks.append(self._context.tasks.spawn(self._ask_engine(), name))
+            self._tasks.append(
+                self._context.tasks.spawn(self._leader_policy.publish_start(), f"{name}-start")
+            )
 
     def stop(self) -> None:
         self._starts.cancel(self._begin)

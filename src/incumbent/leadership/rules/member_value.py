@@ -43,9 +43,8 @@ class CandidateInfo(msgspec.Struct, frozen=True, omit_defaults=True):
     ready: str = ""  # the id of the hand-over for which it is warm
     failed: str = ""  # the id of the hand-over for which its warm-up failed
     waits: bool = False  # it is first and does not lead, because the election is paused or it is drained
-    gives_up: bool = (
-        False  # it may leave instead of waiting, and does not lead while this is set; see `giving_up`
-    )
+    gives_up: bool = False  # it may leave instead of waiting; see `giving_up`
+    since_ms: int | None = None  # when it acquired a lock that has no history, by its wall clock
 
 
 UNSAID: Final = CandidateInfo()

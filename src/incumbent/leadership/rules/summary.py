@@ -15,7 +15,7 @@ from incumbent.leadership.rules.control import CONTROL_CELL, NOTHING_SAID, Contr
 from incumbent.leadership.rules.explanation import Statement, StatementCode, explain
 from incumbent.leadership.rules.history import HISTORY_CELL, Record
 from incumbent.leadership.rules.leader import leader_of
-from incumbent.leadership.rules.preference import queue_of
+from incumbent.leadership.rules.preference import QueueEntry, queue_of
 from incumbent.leadership.rules.scheduled import ONCE_PER_CELL, RUN_CELLS, ScheduledJob, read_jobs
 
 
@@ -65,7 +65,8 @@ class ElectionSummary:
     since_ms: int | None
     """When the current term began or, without a leader, when the last one ended.
 
-    This is in wall-clock milliseconds since 1970, or None if unknown.
+    This is in wall-clock milliseconds since 1970, or None if unknown. A lock without a history shows it
+    once it has been held for a second.
     """
     candidates: tuple[str, ...]
     """The candidates' names in queue order, including the leader."""
@@ -94,7 +95,7 @@ def summary_of(
         unreadable = Statement(StatementCode.ENGINE, str(error))
     leader = None if kind is ElectionKind.MEMBERSHIP else leader_of(roster, control, records)
     if leader is not None:
-        since_ms = next((record.began_ms for record in records if record.token == leader.token), None)
+        since_ms = _leads_since_ms(queue[0], leader.token, records)
     else:
         since_ms = records[-1].ended_ms if records else None
     jobs = read_jobs(values, records, now_ms)
@@ -118,6 +119,13 @@ def summary_of(
         problem=unreadable or problem,
         jobs=jobs,
     )
+
+
+def _leads_since_ms(leader: QueueEntry, token: int, records: tuple[Record, ...]) -> int | None:
+    # The member comes first, because a lock's record may begin only when an operator first used a command on it.
+    if leader.info is not None and leader.info.since_ms is not None:
+        return leader.info.since_ms
+    return next((record.began_ms for record in records if record.token == token), None)
 
 
 def _no_leader(roster: Roster, control: Control, records: tuple[Record, ...]) -> Statement | None:
