@@ -1,0 +1,76 @@
+"""The FastAPI routes that take the lock in a thread."""
+
+import asyncio
+import os
+import random
+import threading
+import time
+from typing import Annotated
+
+import account
+from anyio._backends._asyncio import WorkerThread
+from fastapi import Depends, FastAPI
+from fastapi.concurrency import run_in_threadpool
+from fastapi.responses import PlainTextResponse, StreamingResponse
+
+AFTER_RETIREMENT_S = 0.7
+"""Release 0.3.0 gave up a lock within half a second of the end of its thread."""
+
+app = FastAPI(default_response_class=PlainTextResponse)
+
+if os.environ.get("RETIRE_IDLE_THREADS"):
+    WorkerThread.MAX_IDLE_TIME = 0  # instead of 10 seconds
+
+
+def holding():
+    with account.lock.hold():
+        yield threading.current_thread()
+
+
+@app.get("/block")
+def block():
+    account.deposit()
+    return "done"
+
+
+@app.get("/decorated")
+@account.locked(account.cluster, "account")
+def decorated():
+    account.add_one()
+    return "done"
+
+
+@app.get("/dependency", dependencies=[Depends(holding)])
+def dependency():
+    account.add_one()
+    return "done"
+
+
+@app.get("/retired-thread")
+async def retired_thread(entered_by: Annotated[threading.Thread, Depends(holding)]):
+    balance = account.read()
+    while entered_by.is_alive():  # the pool only retires a thread when it gives work to another one
+        await asyncio.gather(*(run_in_threadpool(time.sleep, random.random() / 100) for _ in range(2)))
+    await asyncio.sleep(AFTER_RETIREMENT_S)
+    account.write(balance + 1)
+    return "done"
+
+
+def deposit_in_chunks(endless):
+    balance = account.read()
+    yield "do"
+    time.sleep(account.WORK_S)
+    while endless:
+        yield "."
+        time.sleep(account.WORK_S)
+    account.write(balance + 1)
+    yield "ne"
+
+
+@app.get("/stream")
+def stream(*, endless: bool = False):
+    def chunks():
+        with account.lock.hold():
+            yield from deposit_in_chunks(endless)
+
+    return StreamingResponse(chunks())
