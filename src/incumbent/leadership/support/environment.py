@@ -50,7 +50,8 @@ def log_aside(level: int, text: str, *values: object) -> None:
     Example: the leader's body hangs while it writes a log line to a pipe that is not read. It holds the log's lock, and the
     alarm's thread must still end the term in time.
     """
-    BackgroundThread("incumbent-log", partial(log.log, level, text, *values)).join(LOG_S_MAX)
+    telling = BackgroundThread("incumbent-log", partial(log.log, level, text, *values))
+    telling.join(LOG_S_MAX)
 
 
 def tell_here(listener: Listener, event: TermEvent) -> None:
