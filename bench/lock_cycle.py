@@ -1,0 +1,104 @@
+"""Measures an uncontended lock cycle from async and from blocking code, against a release in the same run.
+
+Each version runs in its own process. They take turns in short rounds, so that other load slows both alike.
+"""
+
+from __future__ import annotations
+
+import os
+import statistics
+import subprocess
+import sys
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).parent.parent
+sys.path.insert(0, str(ROOT))
+
+from bench.report import case, parser, show  # noqa: E402  - the path comes first
+from tests.releases.trees import released_env, releases  # noqa: E402
+from tests.servers.every import EVERY, on_each  # noqa: E402
+
+CYCLES = 50
+"""Cycles in one round."""
+WARM_UP_ROUNDS = 3
+PROGRAMS = {
+    "async": """
+import asyncio, sys, time, incumbent
+from incumbent.recipes import Lock
+
+async def main(url, cycles):
+    async with incumbent.connect(url, ttl=30) as cluster:
+        while await asyncio.to_thread(sys.stdin.readline):
+            began = time.perf_counter()
+            for _ in range(cycles):
+                async with Lock(cluster, "cycle").hold():
+                    pass
+            print((time.perf_counter() - began) * 1000 / cycles, flush=True)
+
+asyncio.run(main(sys.argv[1], int(sys.argv[2])))
+""",
+    "blocking": """
+import sys, time, incumbent.blocking
+from incumbent.recipes.blocking import Lock
+
+cycles = int(sys.argv[2])
+with incumbent.blocking.connect(sys.argv[1], ttl=30) as cluster:
+    while sys.stdin.readline():
+        began = time.perf_counter()
+        for _ in range(cycles):
+            with Lock(cluster, "cycle").hold():
+                pass
+        print((time.perf_counter() - began) * 1000 / cycles, flush=True)
+""",
+}
+
+
+def one_round(process: subprocess.Popen[str]) -> float:
+    print(file=process.stdin, flush=True)
+    return float(process.stdout.readline())
+
+
+def measure(engine: str, url: str, *, release: str, rounds: int) -> list[dict[str, Any]]:
+    environments = (os.environ | {"PYTHONPATH": str(ROOT / "src")}, released_env(release))
+    rows = []
+    for kind, program in PROGRAMS.items():
+        command = [sys.executable, "-c", program, url, str(CYCLES)]
+        with ExitStack() as stack:
+            ours, theirs = (
+                stack.enter_context(
+                    subprocess.Popen(
+                        command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+                    )
+                )
+                for env in environments
+            )
+            pairs = [(one_round(ours), one_round(theirs)) for _ in range(WARM_UP_ROUNDS + rounds)]
+        pairs = pairs[WARM_UP_ROUNDS:]
+        rows.append(
+            case(
+                f"{engine}, {kind}",
+                [now for now, _ in pairs],
+                release_ms=round(statistics.median(then for _, then in pairs), 3),
+                ratio=round(statistics.median(now / then for now, then in pairs), 3),
+            )
+        )
+    return rows
+
+
+def main() -> None:
+    arguments = parser(__doc__)
+    arguments.add_argument("--engine", action="append", choices=EVERY, help="repeatable; the default is all")
+    arguments.add_argument(
+        "--release", default=releases()[-1], help="the baseline; the default is the latest"
+    )
+    arguments.add_argument("--rounds", type=int, default=100, help="rounds for each version (default 100)")
+    options = arguments.parse_args()
+    rows = on_each(options.engine, partial(measure, release=options.release, rounds=options.rounds))
+    show("lock_cycle", rows, as_json=options.json)
+
+
+if __name__ == "__main__":
+    main()
