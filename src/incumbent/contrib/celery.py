@@ -63,8 +63,10 @@ class Scheduler:
 
     def __new__(cls, app: Any, **options: Any) -> Any:
         wrapped = _wrapped_class(app)
-        on_database = any(base.__module__ == "django_celery_beat.schedulers" for base in wrapped.__mro__)
-        mixin = _DatabaseBeat if on_database else _LeaderBeat
+        mixins = {"django_celery_beat.schedulers": _DatabaseBeat, "redbeat.schedulers": _RedisBeat}
+        mixin = next(
+            (mixins[base.__module__] for base in wrapped.__mro__ if base.__module__ in mixins), _LeaderBeat
+        )
         return type(wrapped.__name__, (mixin, wrapped), {})(app=app, **options)
 
 
@@ -72,6 +74,8 @@ class _LeaderBeat(beat.Scheduler):
     """The mixin. Celery's `tick` calls `populate_heap`, `is_due`, `reserve` and `apply_entry` in turn."""
 
     def __init__(self, app: Any, *, lazy: bool = False, **options: Any) -> None:
+        if not lazy:  # first, because an ignored setting may be why the rest fails
+            _warn_about_unknown_settings(app)
         self._term: Term | None = None  # the term for which the heap was built
         self._names = frozenset[str]()
         self._unpredictable = frozenset[str]()  # tasks for which `_next_run` has logged a warning
@@ -92,7 +96,6 @@ class _LeaderBeat(beat.Scheduler):
         )
         super().__init__(app=app, lazy=lazy, **options)
         if not lazy:  # Celery creates a lazy instance only to print its banner
-            _warn_about_unknown_settings(app)
             self._broker.check()
             tasks = {str(dict(entry).get("task")) for entry in app.conf.beat_schedule.values()}
             self._leader.start(app.main or "", tasks - {"celery.backend_cleanup"})
@@ -195,7 +198,14 @@ class _LeaderBeat(beat.Scheduler):
             if name not in self._names:
                 self._leader.amend(name, at, REMOVED)
         for entry in entries:
-            last = self._leader.last(entry.name, self._zone)
+            last, before_removal = (self._leader.last(entry.name, each) for each in (self._zone, REMOVED))
+            if last is None and before_removal is not None and before_removal < _timestamp(entry.last_run_at):
+                logger.warning(
+                    "%s was not in an earlier leader's schedule, so runs due between %s and %s are skipped",
+                    entry.name,
+                    datetime.fromtimestamp(before_removal, UTC),
+                    entry.last_run_at,
+                )
             if last is None or entry.total_run_count:
                 last = _timestamp(entry.last_run_at)
             self._leader.amend(entry.name, last, self._zone)
@@ -286,6 +296,23 @@ class _DatabaseBeat(_LeaderBeat):
         return (not entry.model.one_off and _clocked_time(entry)) or super()._run_time(entry)
 
 
+class _RedisBeat(_LeaderBeat):
+    """The mixin for RedBeat, which keeps one schedule in Redis for all beats."""
+
+    def setup_schedule(self) -> None:
+        """Leave Redis alone until elected. RedBeat would delete the tasks that only the leader's version has."""
+        if self.app.redbeat_conf.lock_key:
+            raise InvalidInput(
+                "redbeat_lock_key",
+                "RedBeat's own lock would keep a new leader from sending tasks",
+                "set app.conf.redbeat_lock_key = None",
+            )
+
+    def _take_over(self) -> None:
+        super()._take_over()
+        super().setup_schedule()
+
+
 class _StaysDue(Exception):
     """Aborts Celery's `tick` before it advances a task that cannot be sent now."""
 
@@ -372,7 +399,12 @@ def _warn_about_unknown_settings(app: Any) -> None:
     for key in app.conf:
         if "incumbent_" in str(key).lower() and key not in known:
             valid = ", ".join(each[0] for each in spellings)
-            logger.warning("beat ignores the setting %s; its settings are %s", key, valid)
+            logger.warning(
+                "beat ignores the setting %s; its settings are %s. You can also set them on the Celery app, "
+                "as in app.conf.incumbent_scheduler",
+                key,
+                valid,
+            )
 
 
 def _wrapped_class(app: Any) -> type:

@@ -15,7 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import aclosing, contextmanager
-from typing import Final
+from typing import Final, NamedTuple
 
 from incumbent.contrib.tick_record import LastTick, TickCell, TickRecord, digest
 from incumbent.durations import Duration, seconds
@@ -26,6 +26,7 @@ from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, connect, porta
 from incumbent.leadership.blocking.portal import CallingThread, Job
 from incumbent.leadership.connect import context_of
 from incumbent.leadership.election import RELEASE_DELAY_S, Election
+from incumbent.leadership.rules.lease import RELEASED, Reason
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S, in_words
 from incumbent.leadership.support.instruments import declare_election
 from incumbent.leadership.term import Term
@@ -50,6 +51,15 @@ CAUGHT_UP_S: Final = 10.0
 """A tick that an idle scheduler has not begun this long after it was expected is no longer scheduled."""
 TASKS_SHOWN_MAX: Final = 16
 NAME_SHOWN_MAX: Final = 64
+_STILL_FIRST: Final = RELEASED | {None, Reason.MAINTENANCE, Reason.FAULTY}
+"""With these values of `Term.reason`, no other process can lead until this one has left the queue."""
+
+
+class Deployed(NamedTuple):
+    """When a process's scheduler was started, as a Unix time, and a digest of the jobs that it declared."""
+
+    at: float = 0.0
+    version: str = ""
 
 
 class JobLeader:
@@ -58,7 +68,7 @@ class JobLeader:
     The callbacks run on other threads, and all but the first must not block:
 
     - `on_elected` is called at the start of each term, after the record is loaded and before any step.
-    - `is_idle` returns False while jobs run. Leadership is not handed over until they have finished.
+    - `running` returns the jobs that are running. A handover waits up to `handover_s` for them.
     - `obstacle` returns why the scheduler cannot work, or None. It only campaigns while there is none.
     - `scheduled` returns the jobs whose entries must be kept when the record is full.
 
@@ -73,7 +83,8 @@ class JobLeader:
         ttl: Duration = 5.0,
         fenced: bool = False,
         on_elected: Callable[[], object] = lambda: None,
-        is_idle: Callable[[], bool] = lambda: True,
+        running: Callable[[], Collection[str]] = tuple,
+        handover_s: float = 0.0,
         obstacle: Callable[[], str | None] = lambda: None,
         scheduled: Callable[[], Collection[str]] = tuple,
         setting: str = "election",
@@ -84,11 +95,12 @@ class JobLeader:
             check_url(url)
         self._cluster = connect(url, ttl=ttl)
         # How long a failover can take. Some engines notice an expired lease up to one TTL late.
-        self.failover_s: Final = 2 * seconds("ttl", ttl) + RELEASE_DELAY_S + RETRY_S
+        self.failover_s: Final = max(2 * seconds("ttl", ttl), handover_s) + RELEASE_DELAY_S + RETRY_S
         self._fenced, self._setting = fenced, setting
-        self._on_elected, self._is_idle, self._obstacle = on_elected, is_idle, obstacle
-        self._scheduled = scheduled
-        self._application, self._tasks = "", set[str]()
+        self._on_elected, self._running, self._obstacle = on_elected, running, obstacle
+        self._scheduled, self._handover_s = scheduled, handover_s
+        self._application, self._tasks, self._deployed = "", set[str](), Deployed()
+        self._is_leaving = False
 
         self._record = TickRecord(election, scheduled)
         self._record_lock = threading.RLock()
@@ -109,20 +121,29 @@ class JobLeader:
         self._error: Exception | None = None
         self._logged = ("", 0.0)  # the last error in the log, and when
 
-    def start(self, application: str = "", tasks: Collection[str] = ()) -> None:
+    def start(
+        self,
+        application: str = "",
+        tasks: Collection[str] = (),
+        deployed: Deployed | None = None,
+        *,
+        wait: bool = True,
+    ) -> None:
         """Campaign on a background thread. Call it once, outside `acting`.
 
         A standby logs a warning if the leader has another `application` name or none of the same `tasks`.
         Raises InvalidInput, Unsupported or NotAllowed if the engine rejects the configuration. An engine
-        that is unreachable is retried in the background.
+        that is unreachable is retried in the background. Without `wait`, a rejection is logged and retried too.
         """
         self._application, self._tasks = application[:NAME_SHOWN_MAX], {digest(task) for task in tasks}
-        self._pid = os.getpid()
+        self._pid, self._deployed = os.getpid(), deployed or Deployed()
         self._record = TickRecord(self._name, self._scheduled)  # forked workers must not share a writer id
         declare_election(self._name)
         self._thread = threading.Thread(target=self._run, name=f"incumbent-jobs-{self._name}", daemon=True)
         self._thread.start()
         atexit.register(self._close_at_exit)
+        if not wait:
+            return
         deadline_s, backoff = time.monotonic() + START_S_MAX, Backoff(min_s=0.002, max_s=LOOK_S)
         while not self._attempted.wait(backoff.next_s()):
             if self._is_accepted() or time.monotonic() >= deadline_s:
@@ -132,14 +153,13 @@ class JobLeader:
             raise error
 
     def close(self, *, wait: bool = True) -> None:
-        """Begin no more ticks, and leave the election once running jobs have finished. Idempotent.
+        """Begin no more ticks, and leave the election after waiting for running jobs. Idempotent.
 
         Never waits when called inside `acting`, as a signal handler may be.
         """
         if os.getpid() != self._pid:
             return
         self._stopped.set()
-        self.term = None
         if self._cell is None and self._campaign is not None:
             self._campaign.cancel()
         step = self._step
@@ -153,9 +173,21 @@ class JobLeader:
 
     @property
     def leads(self) -> bool:
-        """Whether this process leads at this moment."""
+        """Whether this process may begin ticks at this moment."""
         term = self.term
-        return term is not None and term.is_valid and not self._stopped.is_set()
+        return term is not None and term.is_valid and not (self._is_leaving or self._stopped.is_set())
+
+    def newer_versions(self) -> set[str] | None:
+        """Return the versions of the standbys that were started after this process, or None if unknown."""
+        if (term := self.term) is None:
+            return None
+        portal, cluster = portal_of(self._cluster)
+        try:
+            queue = portal.call(asyncio.wait_for(cluster.election(self._name).candidates(), term.remaining()))
+        except (IncumbentError, TimeoutError):  # the campaign reports engine errors
+            return None
+        standbys = (_deployed(each.value) for each in queue if not each.drained)
+        return {each.version for each in standbys if each.at > self._deployed.at}
 
     @contextmanager
     def acting(self) -> Iterator[bool]:
@@ -333,7 +365,11 @@ class JobLeader:
                 pass
             return
         election, here = cluster.election(self._name, fenced=self._fenced), CallingThread()
-        identity = {"application": self._application, "tasks": sorted(self._tasks)[:TASKS_SHOWN_MAX]}
+        identity = {
+            "application": self._application,
+            "tasks": sorted(self._tasks)[:TASKS_SHOWN_MAX],
+            "deployed": self._deployed,
+        }
 
         async def campaign() -> None:
             try:
@@ -398,9 +434,9 @@ class JobLeader:
             with self._between_steps():
                 with self._record_lock:
                     self._collect_finished()
-                    self._record.load(stored)
+                    self._record.load(stored, self._running())
                 self._on_elected()
-                self.term = term
+                self.term, self._is_leaving = term, False
             self._attempted.set()
             logger.info("%s: this process is the leader (token %d)", self._name, term.token)
             self._hold(term)
@@ -409,17 +445,36 @@ class JobLeader:
             raise
         finally:
             with self._between_steps():
-                self.term = None
-            while not self._is_idle():
-                time.sleep(LOOK_S)
+                self._is_leaving = True
+            if self.term is not None:
+                self._wait_for_jobs(term)
             self._flush(term)
-            self._cell = None
+            self.term = self._cell = None
+
+    def _wait_for_jobs(self, term: Term) -> None:
+        """Keep the next leader waiting while jobs run, but only for a limited time and while that is possible."""
+        deadline_s = time.monotonic() + self._handover_s
+        if term.reason in _STILL_FIRST and (jobs := self._running()):
+            logger.warning(
+                "%s: waiting up to %g s for running jobs before the handover: %s",
+                self._name,
+                self._handover_s,
+                _listed(jobs),
+            )
+        while self._running() and term.reason in _STILL_FIRST and time.monotonic() < deadline_s:
+            time.sleep(LOOK_S)
+        if jobs := self._running():
+            logger.warning(
+                "%s: these jobs are still running, and may overlap with the next leader's runs: %s",
+                self._name,
+                _listed(jobs),
+            )
 
     def _hold(self, term: Term) -> None:
         """Return when this process should stop leading. Raises LeadershipLost."""
         while not (self._stopped.wait(LOOK_S) or term.handover_requested):
             term.check()
-            if (problem := self._problem()) and self._is_idle():
+            if problem := self._problem():
                 logger.warning("%s: resigning: %s", self._name, problem)
                 return
             self._flush(term)
@@ -435,6 +490,19 @@ class JobLeader:
         finally:
             if held:
                 self._step_lock.release()
+
+
+def _deployed(value: bytes) -> Deployed:
+    try:
+        at, version = json.loads(value)["deployed"]
+        return Deployed(float(at), str(version))
+    except (ValueError, KeyError, TypeError):  # releases before 0.4.0 don't publish it
+        return Deployed()
+
+
+def _listed(jobs: Collection[str]) -> str:
+    more = len(jobs) - TASKS_SHOWN_MAX
+    return ", ".join(sorted(jobs)[:TASKS_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
 class _Withdrawn(Exception):

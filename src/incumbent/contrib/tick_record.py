@@ -60,8 +60,11 @@ class TickRecord:
         self._writer = secrets.token_hex(8)
         self._reported_full = False
 
-    def load(self, value: bytes | None) -> None:
-        """Take over the stored record, and log the ticks that the previous leader may have lost."""
+    def load(self, value: bytes | None, running: Collection[str] = ()) -> None:
+        """Take over the stored record, and log the ticks that the previous leader may have lost.
+
+        `running` are the jobs that this process began in an earlier term and has not finished.
+        """
         if value is None:
             return
         content = json.loads(value)
@@ -79,7 +82,8 @@ class TickRecord:
             }
             self._open = set(content["open"])
             self._previous.clear()
-        for job in sorted(self._open):
+            running = ()  # the open ticks are another process's
+        for job in sorted(self._open.difference(running)):
             self.finish(job)  # so that the next leader does not report it again
             logger.warning(
                 "%s: the tick of %s at %s may be lost: its leader ended",

@@ -8,11 +8,16 @@ The guide's accepted differences appear here as follows:
 - A crash between recording runs and starting them loses them. Each must be logged.
 - While there is no leader for longer than a failover, the plain scheduler is not stepped either.
 - Restarts do not reset an unchanged job, so the plain scheduler is never restarted.
+- While two versions run side by side, the plain scheduler changes when the new version first leads. Only the
+  jobs that it adds to a shared store take effect as soon as it starts.
 """
 
+import asyncio
+import itertools
 import logging
 import pickle
 import random
+import threading
 from collections import Counter
 from datetime import datetime, timedelta
 from importlib.metadata import version
@@ -24,10 +29,11 @@ from apscheduler.events import EVENT_JOB_EXECUTED, EVENT_JOB_MISSED
 from apscheduler.executors.debug import DebugExecutor
 from apscheduler.jobstores.base import BaseJobStore
 from apscheduler.jobstores.memory import MemoryJobStore
+from apscheduler.schedulers import asyncio as on_asyncio
 from apscheduler.schedulers import blocking
 
 from incumbent.contrib import job_leader
-from incumbent.contrib.apscheduler import BlockingScheduler, dispatch
+from incumbent.contrib.apscheduler import AsyncIOScheduler, BlockingScheduler, dispatch
 from incumbent.contrib.pytest import election_engine
 from incumbent.leadership.campaign import run
 from tests.contrib.differential import ZONES, seeds, start_time, until
@@ -58,12 +64,38 @@ def remind(label):
     return label
 
 
-class SharedStore(BaseJobStore):
-    """Behaves like a database: it outlives schedulers, and each read returns a copy."""
+def new_function(name, *, is_async):
+    """Return a function of this module that only some versions of the program have."""
 
-    def __init__(self, rows):
-        self.rows = rows
+    async def coroutine(label):
+        await asyncio.sleep(0)
+        return label
+
+    function = globals()[name] = coroutine if is_async else lambda label: label
+    function.__name__ = function.__qualname__ = name
+    return function
+
+
+class SharedStore(BaseJobStore):
+    """Behaves like APScheduler's databases: each read returns a copy, and deletes the jobs that it can't load."""
+
+    def __init__(self, rows, functions):
+        self.rows, self.functions = rows, functions
         self.fail_next_write = False
+
+    def _reconstitute_job(self, state):
+        if state["func"].partition(":")[2] not in self.functions:
+            raise LookupError(state["func"])
+        return self._copy(self.rows.lookup_job(state["id"]))
+
+    def _load(self, jobs):
+        loaded = []
+        for job in jobs:
+            try:
+                loaded.append(self._reconstitute_job(job.__getstate__()))
+            except LookupError:
+                self.rows.remove_job(job.id)
+        return loaded
 
     def _copy(self, job):
         job = pickle.loads(pickle.dumps(job))
@@ -77,13 +109,13 @@ class SharedStore(BaseJobStore):
         return self.rows
 
     def lookup_job(self, job_id):
-        return (job := self.rows.lookup_job(job_id)) and self._copy(job)
+        return (job := self.rows.lookup_job(job_id)) and self._reconstitute_job(job.__getstate__())
 
     def get_due_jobs(self, now):
-        return [self._copy(job) for job in self.rows.get_due_jobs(now)]
+        return self._load(self.rows.get_due_jobs(now))
 
     def get_all_jobs(self):
-        return [self._copy(job) for job in self.rows.get_all_jobs()]
+        return self._load(self.rows.get_all_jobs())
 
     def get_next_run_time(self):
         return self.rows.get_next_run_time()
@@ -110,7 +142,19 @@ class Ours(BlockingScheduler, Plain):
     pass
 
 
+class PlainOnLoop(on_asyncio.AsyncIOScheduler):
+    def wakeup(self):
+        """The test calls `_process_jobs`."""
+
+
+class OursOnLoop(AsyncIOScheduler):
+    def _wake(self):
+        """The test calls `_process_jobs`, from another thread than the loop's as the scheduler would."""
+
+
 class Trial:
+    plain_class, our_class, has_coroutines = Plain, Ours, False
+
     def __init__(self, seed, engine, traveller, caplog):
         self.rng = random.Random(seed)
         self.engine, self.traveller, self.caplog = engine, traveller, caplog
@@ -120,13 +164,16 @@ class Trial:
         self.rows = MemoryJobStore() if seed % 2 else None
         self.expected, self.actual = Counter(), Counter()
         self.history, self.hosts, self.used = [], [], []
-        self.plain = self.prepare(Plain(timezone=self.zone), self.expected, MemoryJobStore())
+        self.old_hosts, self.change = [], None  # during a rollout
+        self.plain = self.prepare(self.plain_class(timezone=self.zone), self.expected, MemoryJobStore())
         self.declared = {f"job-{number}": self.new_job() for number in range(self.rng.randint(2, 5))}
         # Its phase depends on when a process starts, and the first run fixes it for all.
         self.declared["steady"] = {"func": report, "trigger": "interval", "hours": 3, "default_id": False}
+        self.numbers = itertools.count()
+        self.declared |= dict(self.job_with_new_function() for _ in range(2))
         for label in self.declared:
             self.declare(self.plain, label)
-        self.plain.start()
+        self.call(self.plain.start)
 
     # Schedules
 
@@ -138,6 +185,10 @@ class Trial:
             "misfire_grace_time": self.rng.choice(GRACE_TIMES),
             **self.new_trigger(),
         }
+
+    def job_with_new_function(self):
+        name = f"own_{next(self.numbers)}"
+        return name, self.new_job() | {"func": new_function(name, is_async=self.has_coroutines)}
 
     def new_trigger(self):
         rng = self.rng
@@ -179,28 +230,44 @@ class Trial:
 
     # Processes and time
 
+    def call(self, function):
+        """Call a method that must run on the scheduler's event loop, if it has one."""
+        return function()
+
+    def process_jobs(self, scheduler):
+        scheduler._process_jobs()
+
     def prepare(self, scheduler, runs, store):
         def note(event):
             label = event.retval if event.code == EVENT_JOB_EXECUTED else "a misfire"
             runs[label, event.scheduled_run_time.timestamp()] += 1
 
-        scheduler.add_executor(DebugExecutor())
+        if not self.has_coroutines:
+            scheduler.add_executor(DebugExecutor())
         scheduler.add_jobstore(store)
         scheduler.add_listener(note, EVENT_JOB_EXECUTED | EVENT_JOB_MISSED)
         return scheduler
 
     def start_host(self):
-        host = Ours(self.engine.url, "jobs", ttl=TTL_S, fenced=True, timezone=self.zone)
-        self.prepare(host, self.actual, SharedStore(self.rows) if self.rows else MemoryJobStore())
+        host = self.our_class(self.engine.url, "jobs", ttl=TTL_S, fenced=True, timezone=self.zone)
+        functions = {
+            "report",
+            "clean_up",
+            "remind",
+            *(job["func"].__name__ for job in self.declared.values()),
+        }
+        self.prepare(host, self.actual, SharedStore(self.rows, functions) if self.rows else MemoryJobStore())
         for label in self.declared:
             self.declare(host, label)
-        host.start()
+        self.call(host.start)
+        until(host._leader._is_accepted)
         self.hosts.append(host)
 
     def stop_hosts(self, *hosts):
         for host in hosts:
             self.hosts.remove(host)
-            host.shutdown()
+            self.call(host.shutdown)
+            host._leader.close()
 
     def leader(self):
         return until(lambda: next((host for host in self.hosts if host._leader.leads), None))
@@ -217,11 +284,24 @@ class Trial:
 
     def step(self):
         """Let every scheduler work, and compare all runs so far, so that a late run is a difference too."""
-        self.plain._process_jobs()
-        self.leader()
-        for host in self.hosts:
-            host._process_jobs()
+        while self.leader_resigns():
+            pass
+        if self.change and self.leader() not in self.old_hosts:
+            self.change()
+            self.change = None
+        self.process_jobs(self.plain)
         assert self.actual == self.expected, (self.zone, self.history, self.declared)
+
+    def leader_resigns(self):
+        """Step all hosts, and return whether the leader has handed over because of a job that it can't load."""
+        leader = self.leader()
+        for host in self.hosts:
+            self.process_jobs(host)
+        resigned = [host._leader for host in self.hosts if host._leader._resigned[0]]
+        for each in resigned:
+            until(lambda each=each: each.term is None)
+            each.resign("", 0)
+        return resigned or not leader._leader.leads
 
     def run_until(self, end):
         while self.next_due() < end:
@@ -235,7 +315,7 @@ class Trial:
     def fall_due(self):
         """A run becomes due, and only the plain scheduler gets to start it on time."""
         self.move_to_next_run()
-        self.plain._process_jobs()
+        self.process_jobs(self.plain)
         self.move_to(self.now + self.rng.randint(2, TTL_S))
 
     def expire_leases(self):
@@ -279,6 +359,39 @@ class Trial:
             self.start_host()
             self.stop_hosts(host)
 
+    def rollout(self):
+        """A version that adds, renames or removes a job runs next to the old one for several hours."""
+        self.move_to(self.now + 0.001)
+        own = [label for label in self.declared if label.startswith("own")]
+        kind = self.rng.choice(("add", "rename", "move", "remove")) if own else "add"
+        self.history.append(kind)
+        label, job = self.job_with_new_function()
+        gone = None if kind == "add" else self.rng.choice(own)
+        if kind == "rename":
+            job = self.declared[gone] | {"func": job["func"]}
+        if kind == "move" and not self.declared[gone]["default_id"]:  # the id stays, so the schedule does too
+            self.declared[gone]["func"], gone = job["func"], None
+        elif kind != "remove":
+            self.declared[label] = job
+        self.declared.pop(gone, None)
+        first_run = None
+        if label in self.declared:
+            self.declare(self.plain, label)
+            if not self.rows and (first_run := self.plain.get_job(label).next_run_time):
+                self.plain.pause_job(label)
+
+        def change():
+            if gone and self.plain.get_job(gone):
+                self.plain.remove_job(gone)
+            if first_run:
+                self.plain.modify_job(label, next_run_time=first_run)
+
+        self.old_hosts, self.change = list(self.hosts), change
+        self.start_host()
+        self.start_host()
+        self.run_until(self.slot(1, 60).timestamp() + SLOT_S / 2 + 0.25)
+        self.stop_hosts(*self.old_hosts)
+
     def short_outage(self):
         """The engine fails just as the leader records a run."""
         self.fall_due()
@@ -314,7 +427,7 @@ class Trial:
 
         with host._leader._record_lock:  # so that it hits no background write
             cell.write = interrupted
-            host._process_jobs()
+            self.process_jobs(host)
             cell.write = write
 
     def long_outage(self):
@@ -322,14 +435,15 @@ class Trial:
             self.expire_leases()
             self.move_to(self.slot(1, 40).timestamp() + SLOT_S / 2 + 0.25)
             for host in self.hosts:
-                host._process_jobs()
+                self.process_jobs(host)
             assert self.actual == self.expected
 
     def store_fails(self):
         self.fall_due()
-        self.leader()._jobstores["default"].fail_next_write = True
-        self.leader()._process_jobs()
-        self.leader()._jobstores["default"].fail_next_write = False
+        leader = self.leader()
+        leader._jobstores["default"].fail_next_write = True
+        self.process_jobs(leader)
+        leader._jobstores["default"].fail_next_write = False
 
     def one_off_jobs_added(self):
         for number in range(3):
@@ -369,6 +483,8 @@ class Trial:
             self.leader_pauses,
             self.deployment,
             self.deployment,
+            self.rollout,
+            self.rollout,
             self.short_outage,
             self.long_outage,
             self.crash_after_recording,
@@ -387,16 +503,55 @@ class Trial:
         self.run_until(end)
 
 
+class TrialOnLoop(Trial):
+    plain_class, our_class, has_coroutines = PlainOnLoop, OursOnLoop, True
+
+    def __init__(self, loop, *args):
+        self.loop = loop
+        super().__init__(*args)
+
+    def call(self, function):
+        async def on_loop():
+            function()
+            await asyncio.sleep(0)  # for `shutdown`
+
+        asyncio.run_coroutine_threadsafe(on_loop(), self.loop).result()
+
+    def process_jobs(self, scheduler):
+        if scheduler is self.plain:
+            self.call(scheduler._process_jobs)
+        else:
+            scheduler._process_jobs()
+        if scheduler._executors["default"]._instances:
+            until(lambda: not scheduler._executors["default"]._instances)
+        self.call(lambda: None)  # the listeners have returned
+
+
+@pytest.fixture
+def new_trial(seed):
+    if seed % 4 < 2:
+        yield Trial
+        return
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        loop = runner.get_loop()
+        thread = threading.Thread(target=loop.run_forever)
+        thread.start()
+        yield lambda *args: TrialOnLoop(loop, *args)
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join()
+
+
 @pytest.mark.parametrize("seed", seeds(24))
-def test_runs_match_plain_apscheduler(seed, election_engine, monkeypatch, caplog):
+def test_runs_match_plain_apscheduler(seed, new_trial, election_engine, monkeypatch, caplog):
     """P78."""
     monkeypatch.setattr(job_leader, "LOOK_S", 0.02)
     monkeypatch.setattr(run, "STAND_AGAIN_S_MAX", 0.02)
+    monkeypatch.setattr(dispatch, "HAND_OVER_AGAIN_S", 0)
     # Start-up is measured in real time. Here it ends when `start` returns.
     monkeypatch.setattr(dispatch.DispatchingScheduler, "_is_starting_up", lambda self: not self.running)
     caplog.set_level(logging.WARNING)
     with time_machine.travel(0, tick=False) as traveller:
-        trial = Trial(seed, election_engine, traveller, caplog)
+        trial = new_trial(seed, election_engine, traveller, caplog)
         try:
             trial.run()
         finally:

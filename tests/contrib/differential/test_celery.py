@@ -5,6 +5,8 @@ fail over, lose their files and crash. The guide documents the accepted differen
 
 - The run between recording and sending is lost in a crash, and must be logged.
 - Restarting a plain django-celery-beat postpones tasks that have never run, so that one is not restarted.
+- While two versions run side by side, the old leader's schedule applies. The plain beat is deployed at the end,
+  but an added task counts from when the new version started.
 - Before 5.7, an outdated heap can make a task late, which a failover corrects. Both sides rebuild theirs.
 - Celery 5.7 can send in an endless loop during a repeated hour. Such a schedule is replayed without that hour.
 """
@@ -32,6 +34,7 @@ EVENTS = {
     "none": 40,
     "edit": 4,
     "deploy": 1,
+    "rollout": 2,
     "failover": 3,
     "restart": 1,
     "crash": 1,
@@ -47,9 +50,12 @@ class Step(NamedTuple):
 
 
 def generate_steps(rng, at, count):
+    overlaps = 0
     for _ in range(count):
         at += rng.choice([60, 600, 1800, 3600, 3600, 7200, rng.randrange(60, 6 * 3600)])
-        yield Step(at, rng.choices(list(EVENTS), EVENTS.values())[0], rng.getrandbits(32))
+        event = "overlap" if overlaps else rng.choices(list(EVENTS), EVENTS.values())[0]
+        overlaps = rng.randrange(4) if event == "rollout" else max(overlaps - 1, 0)
+        yield Step(at, event, rng.getrandbits(32))
 
 
 def cron_fields(rng):
@@ -80,6 +86,15 @@ class InSettings:
             self.tasks[name] = {"task": name, "schedule": crontab(**cron_fields(rng))}
         else:
             self.tasks[name] = {"task": name, "schedule": schedule(interval_s(rng), rng.random() < 0.2)}
+
+    def names(self):
+        return sorted(self.tasks)
+
+    def rename(self, old, new):
+        self.tasks[new] = {"task": new, "schedule": self.tasks.pop(old)["schedule"]}
+
+    def remove(self, name):
+        del self.tasks[name]
 
     def refresh(self):
         """Nothing changes while a beat runs."""
@@ -124,6 +139,17 @@ class InDatabase:
             row.clocked = models.ClockedSchedule.objects.create(clocked_time=at)
         row.save()
 
+    def names(self):
+        return sorted(self.models.PeriodicTask.objects.values_list("name", flat=True))
+
+    def rename(self, old, new):
+        row = self.models.PeriodicTask.objects.get(name=old)
+        row.name = row.task = new
+        row.save()
+
+    def remove(self, name):
+        self.models.PeriodicTask.objects.get(name=name).delete()
+
     def refresh(self):
         """Version 2.8.0 loads only the tasks that are due soon, and never reloads without a change."""
         if not hasattr(symbol_by_name(DATABASE), "_last_full_sync"):
@@ -135,9 +161,34 @@ def rebuild_outdated_heap(beat):
         beat._heap, beat._asleep = None, (0, 0)
 
 
+def change_tasks(source, rng):
+    """Add a task, and rename and remove others, as a new version of the application does."""
+    source.edit(rng, f"added-{rng.getrandbits(32)}")
+    for change in (source.remove, lambda name: source.rename(name, f"renamed-{rng.getrandbits(32)}")):
+        if (names := [name for name in source.names() if name != "often"]) and rng.random() < 0.5:
+            change(rng.choice(names))
+
+
 class Plain:
     def __init__(self, app):
         self.app, self.file, self.beat = app, {}, None
+        self.rollout_at = None
+
+    def begin_rollout(self):
+        self.rollout_at = self.app.now()
+
+    def end_rollout(self):
+        if self.rollout_at and self.app.conf.incumbent_scheduler != DATABASE:
+            tasks = self.app.conf.beat_schedule
+            added = [task for name, task in tasks.items() if name not in self.beat.schedule]
+            for task in added:
+                task["last_run_at"] = self.rollout_at
+            self.step("deploy", None)
+            for task in added:
+                del task["last_run_at"]
+        elif self.rollout_at:
+            self.step("none", None)
+        self.rollout_at = None
 
     def step(self, event, rng):
         if event == "deploy" and not (self.beat and self.app.conf.incumbent_scheduler == DATABASE):
@@ -154,6 +205,19 @@ class Plain:
 class Ours:
     def __init__(self, app, beats, caplog):
         self.app, self.beats, self.caplog, self.lost = app, beats, caplog, []
+        self.old = []
+
+    def begin_rollout(self):
+        leader = self.beats.leader()
+        self.old = sorted(self.beats.running, key=lambda beat: beat is leader)
+        for _ in self.old:
+            self.beats.start(self.app)
+
+    def end_rollout(self):
+        if self.old:
+            while self.old:
+                self.beats.stop(self.old.pop(0))
+            self.step("none", None)
 
     def step(self, event, rng):
         beats = self.beats
@@ -226,6 +290,14 @@ def play(seed, beats, make_side, skip):
         if skip and step.seed and is_repeated(step.at):
             continue
         choices = random.Random(step.seed)
+        if step.event != "overlap":
+            beats.clock.shift(0.5)
+            side.end_rollout()
+        if step.event == "rollout":
+            beats.clock.move_to(step.at - 10)  # a beat reads the database every 5 seconds
+            side.step("none", choices)
+            change_tasks(source, choices)
+            side.begin_rollout()
         beats.clock.move_to(step.at - 1)
         if step.event == "edit":
             for name in choices.sample(NAMES, 2):

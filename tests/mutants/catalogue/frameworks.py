@@ -35,7 +35,7 @@ FRAMEWORKS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a leader goes while one of its jobs runs",
         JOB_LEADER,
-        "while not self._is_idle()",
+        "while self._running() and term.reason in _STILL_FIRST and time.monotonic() < deadline_s",
         "while False",
         (suite(f"{OF_APSCHEDULER}::test_leadership_waits_for_a_running_job"),),
     ),
@@ -56,8 +56,8 @@ FRAMEWORKS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a scheduler that cannot work keeps leading",
         JOB_LEADER,
-        "(problem := self._problem()) and self._is_idle()",
-        "problem := None",
+        "term.check()\n            if problem := self._problem():",
+        "term.check()\n            if problem := None:",
         (suite(f"{OF_JOB_LEADER}::test_stuck_scheduler_resigns"),),
     ),
     Mutant(

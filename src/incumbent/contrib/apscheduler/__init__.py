@@ -21,17 +21,22 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import Any, Final
 
+from incumbent.contrib.apscheduler import required  # noqa: F401  - must precede the imports that it explains
+
+# isort: split
 from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
 from apscheduler.schedulers import background, blocking
 from apscheduler.util import convert_to_datetime, undefined
 
 from incumbent.contrib.apscheduler.dispatch import DispatchingScheduler, Override, is_shared
+from incumbent.contrib.apscheduler.event_loop import LoopScheduler
 from incumbent.contrib.apscheduler.job_ids import DefaultIds, NewJob
-from incumbent.contrib.apscheduler.triggers import describe, is_in_range, is_one_off
+from incumbent.contrib.apscheduler.stored_jobs import copy_job
+from incumbent.contrib.apscheduler.triggers import describe, is_one_off
 from incumbent.errors import InvalidInput
 from incumbent.text import get_logger
 
-__all__ = ["BackgroundScheduler", "BlockingScheduler"]
+__all__ = ["AsyncIOScheduler", "BackgroundScheduler", "BlockingScheduler"]
 
 logger = get_logger(__name__)
 
@@ -139,6 +144,9 @@ class _LeaderScheduler(DispatchingScheduler):
                     self._forget(job.id)
             if jobstore is None:
                 self._ids.forget(None)
+            self._declared = {
+                key: job for key, job in self._declared.items() if jobstore not in (None, key[0])
+            }
         super().remove_all_jobs(jobstore)
 
     def _memory_stores(self, jobstore: str | None) -> list[Any]:
@@ -156,6 +164,8 @@ class _LeaderScheduler(DispatchingScheduler):
         elif replace_existing and self._is_starting_up():
             self._prepare_redeclared(job, jobstore_alias, store)
         super()._real_add_job(job, jobstore_alias, replace_existing)
+        if is_shared(store) and replace_existing and not self.running:
+            self._declared[jobstore_alias, job.id] = copy_job(job)
 
     def _prepare_in_memory(self, job: Any) -> None:
         chosen = getattr(job, "next_run_time", None)
@@ -187,7 +197,7 @@ class _LeaderScheduler(DispatchingScheduler):
             and stored.next_run_time is not None
             and not hasattr(job, "next_run_time")
             and describe(stored.trigger) == describe(job.trigger)
-            and is_in_range(job.trigger, stored.next_run_time)
+            and self._ranges.contains(job.trigger, stored.next_run_time)
         ):
             job.next_run_time = stored.next_run_time
         if not self.running:  # all declarations are known
@@ -212,6 +222,14 @@ class BlockingScheduler(_LeaderScheduler, blocking.BlockingScheduler):
     """APScheduler's `BlockingScheduler`, running jobs only on the leader.
 
     The first two arguments are the engine's URL and the election's name.
+    """
+
+
+class AsyncIOScheduler(_LeaderScheduler, LoopScheduler):
+    """APScheduler's `AsyncIOScheduler`, running jobs only on the leader.
+
+    The first two arguments are the engine's URL and the election's name. Jobs and listeners run on the event
+    loop as usual. No method waits for the engine, so `start` logs a rejected configuration instead of raising.
     """
 
 

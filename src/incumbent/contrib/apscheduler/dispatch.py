@@ -12,27 +12,29 @@ import logging
 import math
 import os
 import sys
+import threading
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
-from contextlib import suppress
-from datetime import datetime
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 from apscheduler.events import EVENT_JOB_MAX_INSTANCES, EVENT_JOB_SUBMITTED, JobSubmissionEvent
 from apscheduler.executors.base import MaxInstancesReachedError
-from apscheduler.job import Job
-from apscheduler.jobstores.base import JobLookupError
+from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
 from apscheduler.jobstores.memory import MemoryJobStore
 from apscheduler.schedulers import SchedulerAlreadyRunningError
 from apscheduler.schedulers.base import STATE_PAUSED, STATE_RUNNING, BaseScheduler
 
+from incumbent.contrib.apscheduler import forks
 from incumbent.contrib.apscheduler.job_ids import describe_arguments, has_default_id
-from incumbent.contrib.apscheduler.triggers import describe, is_in_range, is_one_off, run_after
-from incumbent.contrib.job_leader import JobLeader
+from incumbent.contrib.apscheduler.stored_jobs import UnloadableJob, copy_job, keep_unloadable_jobs
+from incumbent.contrib.apscheduler.triggers import DateRanges, describe, is_one_off, run_after
+from incumbent.contrib.job_leader import Deployed, JobLeader
 from incumbent.contrib.tick_record import digest
-from incumbent.durations import Duration
+from incumbent.durations import Duration, seconds
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
@@ -46,7 +48,10 @@ FAILURES_MAX: Final = 3
 """The leader resigns after this many failed passes in a row."""
 STARTUP_S: Final = 10.0
 """For this long after `start`, a program is assumed to be setting up the jobs that every process has."""
-_JOB_ATTRIBUTES: Final = tuple(name for name in Job.__slots__ if name != "__weakref__")
+HAND_OVER_AGAIN_S: Final = 60.0
+"""How often a process hands over because of jobs that it cannot run."""
+ABANDONED_AFTER: Final = timedelta(days=1)
+"""A stored job that no process has been able to run for this long is removed."""
 
 
 class Override(NamedTuple):
@@ -71,6 +76,8 @@ def is_shared(store: Any) -> bool:
 class DispatchingScheduler(BaseScheduler):
     """A scheduler that runs jobs only while this process is the leader."""
 
+    _waits_for_engine = True  # in `start` and `shutdown`
+
     def __init__(
         self,
         url: str | os.PathLike[str],
@@ -78,11 +85,15 @@ class DispatchingScheduler(BaseScheduler):
         *,
         ttl: Duration = 5.0,
         fenced: bool = False,
+        handover_timeout: Duration = 8.0,  # less than `incumbent resign` waits for its confirmation
         gconfig: Mapping[str, object] | None = None,
         **options: Any,
     ) -> None:
         """`ttl` is passed to `incumbent.connect`, `fenced` to `Cluster.election`, and the other options to
-        APScheduler. Raises InvalidInput, or Unsupported if the engine's driver is not installed."""
+        APScheduler. A leader that steps down waits up to `handover_timeout` for its running jobs.
+
+        Raises InvalidInput, or Unsupported if the engine's driver is not installed.
+        """
         self._election = election
         self._new_leader = partial(
             JobLeader,
@@ -91,11 +102,13 @@ class DispatchingScheduler(BaseScheduler):
             ttl=ttl,
             fenced=fenced,
             on_elected=self._on_elected,
-            is_idle=self._is_idle,
+            running=self._running_jobs,
+            handover_s=seconds("handover_timeout", handover_timeout, 0.0),
             obstacle=self._obstacle,
             scheduled=self._scheduled,
         )
         self._leader = self._new_leader()
+        self._campaign: Callable[[JobLeader], None] | None = None  # None if this process runs no jobs
         self._started_s = 0.0
         self._starts_paused = False
         self._is_looping = False
@@ -108,6 +121,12 @@ class DispatchingScheduler(BaseScheduler):
         self._overrides = dict[str, Override]()
         self._schedules = dict[str, tuple[Any, str]]()  # trigger and description of each job in memory
         self._running_keys = dict[str, str]()  # by job id, where the key in the record differs from it
+        self._ranges = DateRanges()
+        self._declared = dict[tuple[str, str], Any]()  # by store and id: the stored jobs that `start` wrote
+        self._version = ""
+        self._needs_restore = False
+        self._unrunnable = dict[str, set[str]]()  # by store: the due jobs that this process cannot run
+        self._handed_over_s = -math.inf
         super().__init__(gconfig or {}, **options)
 
     @property
@@ -125,11 +144,21 @@ class DispatchingScheduler(BaseScheduler):
             raise SchedulerAlreadyRunningError
         self._leader, self._ended_by = self._new_leader(), ""
         self._started_s, self._starts_paused, self._is_looping = time.monotonic(), paused, False
+        self._campaign, self._declared, self._needs_restore = None, {}, True
+        forks.watch(self)
         try:
             if reason := _why_no_jobs():
                 logger.info("%s: not campaigning: %s", self._election, reason)
             else:
-                self._leader.start(tasks=[job.id for job in self.get_jobs()])
+                jobs = self.get_jobs()
+                self._version = digest(repr(sorted((job.id, str(job.func_ref)) for job in jobs)))
+                self._campaign = partial(
+                    JobLeader.start,
+                    tasks=[job.id for job in jobs],
+                    deployed=Deployed(time.time(), self._version),
+                    wait=self._waits_for_engine,
+                )
+                self._campaign(self._leader)
             super().start(paused)
         except BaseException:
             if not self.running:
@@ -137,13 +166,47 @@ class DispatchingScheduler(BaseScheduler):
             raise
 
     def shutdown(self, wait: bool = True) -> None:  # noqa: FBT001, FBT002  - APScheduler's signature
-        """Leadership passes on when the running jobs have finished, whether or not this call waits."""
-        try:
-            super().shutdown(wait)
-        except BaseException:
-            self._leader.close(wait=False)
-            raise
-        self._leader.close(wait=wait)
+        """Leadership passes on when the running jobs have finished, or after `handover_timeout`."""
+        self._leader.close(wait=False)  # first, because APScheduler waits for a hung job without a limit
+        super().shutdown(wait)
+        self._leader.close(wait=wait and self._waits_for_engine)
+
+    def add_jobstore(self, jobstore: Any, alias: str = "default", **options: object) -> None:
+        with self._jobstores_lock:
+            super().add_jobstore(jobstore, alias, **options)
+            keep_unloadable_jobs(self._jobstores[alias])
+
+    def _lookup_job(self, job_id: str, jobstore_alias: str | None) -> Any:
+        job, alias = super()._lookup_job(job_id, jobstore_alias)
+        if isinstance(job, UnloadableJob):
+            raise job.error
+        return job, alias
+
+    def _create_trigger(self, trigger: Any, trigger_args: dict[str, Any]) -> Any:
+        created = super()._create_trigger(trigger, trigger_args)
+        has_start = None if created is trigger else bool(trigger_args.get("start_date"))
+        with self._jobstores_lock:
+            self._ranges.note(created, has_start=has_start)
+        return created
+
+    def _on_forked(self, *, campaign: bool) -> None:
+        """Become a standby in a child process, which has none of the parent's threads."""
+        self._leader, self._event = self._new_leader(), threading.Event()
+        self._running_keys.clear()
+        if not campaign or self._ended_by:
+            self._campaign = None
+        if self._campaign is not None:
+            self._started_s, self._starts_paused, self._is_looping = time.monotonic(), False, False
+            self._thread = threading.Thread(target=self._run_in_child, name="APScheduler", daemon=True)
+            self._thread.start()
+
+    def _run_in_child(self) -> None:
+        time.sleep(forks.SETTLE_S)
+        if self.running and self._campaign is not None:
+            forks.renew_pools(self)
+            self._campaign(self._leader)
+            self.wakeup()
+            self._main_loop()
 
     def add_executor(self, executor: Any, alias: str = "default", **options: object) -> None:
         super().add_executor(executor, alias, **options)
@@ -162,8 +225,9 @@ class DispatchingScheduler(BaseScheduler):
         if self.running:
             self.wakeup()
 
-    def _is_idle(self) -> bool:
-        return not any(any(each._instances.copy().values()) for each in self._executors.copy().values())
+    def _running_jobs(self) -> set[str]:
+        counts = (each._instances.copy() for each in self._executors.copy().values())
+        return {job_id for each in counts for job_id, count in each.items() if count > 0}
 
     def _is_starting_up(self) -> bool:
         return not self.running or time.monotonic() - self._started_s < STARTUP_S
@@ -185,9 +249,14 @@ class DispatchingScheduler(BaseScheduler):
         )
 
     def _main_loop(self) -> None:
+        with self._looping():
+            super()._main_loop()
+
+    @contextmanager
+    def _looping(self) -> Iterator[None]:
         self._started_s, self._is_looping = time.monotonic(), True
         try:
-            super()._main_loop()
+            yield
         except BaseException as error:
             self._ended_by = repr(error)
             raise
@@ -207,7 +276,7 @@ class DispatchingScheduler(BaseScheduler):
                 try:
                     if not self._run_due(alias, store, now, events):
                         is_complete = False
-                    elif next_time := self._next_time(store):
+                    elif next_time := self._next_time(alias, store):
                         next_times.append(next_time.timestamp())
                 except Exception as error:
                     errors.append(f"cannot run the jobs of job store {alias!r}: {error!r}")
@@ -224,9 +293,15 @@ class DispatchingScheduler(BaseScheduler):
                 self._dispatch_event(event)
         return max(0.0, min([POLL_S, *(at - time.time() for at in next_times)]))
 
-    def _next_time(self, store: Any) -> Any:
+    def _next_time(self, alias: str, store: Any) -> Any:
         with self._jobstores_lock:
-            return store.get_next_run_time() if self.running else None
+            if not self.running:
+                return None
+            if not self._unrunnable.get(alias):
+                return store.get_next_run_time()
+            # Those jobs stay due, so the store's own result would cause a busy loop.
+            soon = store.get_due_jobs(datetime.now(self.timezone) + timedelta(seconds=POLL_S))
+            return next((job.next_run_time for job in soon if not self._why_unrunnable(job)), None)
 
     def _last_run(self, job: Any) -> float | None:
         """Return the job's last recorded run, unless its trigger was edited since."""
@@ -244,28 +319,111 @@ class DispatchingScheduler(BaseScheduler):
                 if override and last < override.since and now.timestamp() < override.until:
                     continue
                 following = run_after(job.trigger, last, now)
-                if following is None or is_in_range(job.trigger, following):
+                if following is None or self._ranges.contains(job.trigger, following):
                     self._advance(alias, job, following)
 
     def _catch_up_stored(self, alias: str, store: Any, now: datetime) -> None:
         """Continue stored jobs that are behind the record, as they are if each host has its own database."""
         for job in store.get_due_jobs(now):
-            last = self._last_run(job)
+            last = None if self._why_unrunnable(job) else self._last_run(job)
             if last is not None and job.next_run_time.timestamp() < last:
                 following = run_after(job.trigger, last, now)
-                if following is not None and is_in_range(job.trigger, following):
+                if following is not None and self._ranges.contains(job.trigger, following):
                     self._advance(alias, job, following)
         self._compared.add(alias)
 
+    def _why_unrunnable(self, job: Any) -> str | None:
+        """Return why this process cannot run a stored job, which another version of the program may run."""
+        if isinstance(job, UnloadableJob):
+            return repr(job.error)
+        return None if job.executor in self._executors else f"there is no executor {job.executor!r}"
+
+    def _restore_declared(self, now: datetime) -> None:
+        """Add the declared jobs that a process with other code has deleted since `start`.
+
+        This happens once, and is then no different from a restart. A newer version may have deleted them
+        on purpose.
+        """
+        if not self._declared or (newer := self._leader.newer_versions()) is None:
+            return
+        with self._jobstores_lock:
+            for (alias, job_id), job in self._declared.items() if newer <= {self._version} else ():
+                if (store := self._jobstores.get(alias)) and store.lookup_job(job_id) is None:
+                    with suppress(ConflictingIdError):  # another process is starting
+                        self._restore(job, store.add_job, now)
+        self._needs_restore = False
+
+    def _restore(self, declared: Any, write: Callable[[Any], None], now: datetime) -> bool:
+        job = copy_job(declared)
+        if job.next_run_time and (last := self._last_run(job)) is not None:
+            following = run_after(job.trigger, last, now)
+            if following is None or self._ranges.contains(job.trigger, following):
+                job.next_run_time = following
+        if job.next_run_time is None:
+            return False
+        write(job)
+        logger.warning(
+            "%s: restored job %s, which another process had removed or replaced", self._election, job.id
+        )
+        return True
+
+    def _hands_over(self, alias: str, store: Any, reasons: dict[str, str], now: datetime) -> bool:
+        """Deal with the due jobs that this process cannot run, and return whether it resigns for them."""
+        if (newer := self._leader.newer_versions()) is None:
+            return False
+        if newer and time.monotonic() - self._handed_over_s >= HAND_OVER_AGAIN_S:
+            self._handed_over_s = time.monotonic()
+            job_id = min(reasons)
+            self._leader.resign(f"a newer process may be able to run job {job_id} ({reasons[job_id]})")
+            return True
+        with self._jobstores_lock, suppress(JobLookupError):  # another process has removed one
+            abandoned = set() if newer else {job.id for job in store.get_due_jobs(now - ABANDONED_AFTER)}
+            for job_id, reason in reasons.items():
+                declared = None if newer else self._declared.get((alias, job_id))
+                if (
+                    declared
+                    and not self._why_unrunnable(declared)
+                    and self._restore(declared, store.update_job, now)
+                ):
+                    continue
+                if job_id in abandoned:
+                    logger.error(
+                        "%s: removing job %s, which has been due for a day and cannot run: %s",
+                        self._election,
+                        job_id,
+                        reason,
+                    )
+                    super().remove_job(job_id, alias)
+                elif job_id not in self._unrunnable.get(alias, ()):
+                    logger.error(
+                        "%s: job %s is due, but this process cannot run it: %s. It stays in job store %r for "
+                        "a day, for another version of the program. If it is obsolete, call remove_job(%r)",
+                        self._election,
+                        job_id,
+                        reason,
+                        alias,
+                        job_id,
+                    )
+        return False
+
     def _run_due(self, alias: str, store: Any, now: datetime, events: list[Any]) -> bool:
         """Record and submit a store's due jobs. Returns False if some of them have to wait."""
+        if self._needs_restore:
+            self._restore_declared(now)
         with self._jobstores_lock:
             # A job added since the pass began may not have been compared with the record yet.
             if self._needs_catch_up or not self.running:
                 return False
             if is_shared(store) and alias not in self._compared:
                 self._catch_up_stored(alias, store, now)
-            waiting = deque(due for job in store.get_due_jobs(now) if (due := self._due(store, job, now)))
+            jobs = store.get_due_jobs(now)
+            reasons = {job.id: why for job in jobs if is_shared(store) and (why := self._why_unrunnable(job))}
+            runnable = (job for job in jobs if job.id not in reasons)
+            waiting = deque(due for job in runnable if (due := self._due(store, job, now)))
+        # Before any job runs, because the newer version may have replaced one of them with the unknown job.
+        if reasons and self._hands_over(alias, store, reasons, now):
+            return False
+        self._unrunnable[alias] = set(reasons)
         # The lock is released meanwhile, so that a slow engine does not block `add_job`.
         begun = self._leader.begin_all(
             {due.key: due.new_times[-1].timestamp() for due in waiting if due.new_times},
@@ -282,7 +440,11 @@ class DispatchingScheduler(BaseScheduler):
                     job = store.lookup_job(due.job.id)
                     if not self._leader.leads:
                         return False
-                    if job is None or not _is_still_due(job, due):
+                    if (
+                        job is None
+                        or (is_shared(store) and self._why_unrunnable(job))
+                        or not _is_still_due(job, due)
+                    ):
                         continue
                     if job.executor not in self._executors:
                         self._logger.error('Removing job "%s": there is no executor "%s"', job, job.executor)
@@ -346,9 +508,7 @@ class DispatchingScheduler(BaseScheduler):
 
     def _for_executor(self, job: Any, due: _Due) -> Any:
         """Return a copy of the job whose limits allow for the effects of leader election."""
-        copy = Job.__new__(Job)  # `copy.copy` rejects jobs that cannot be serialized
-        for name in _JOB_ATTRIBUTES:
-            setattr(copy, name, getattr(job, name, None))
+        copy = copy_job(job)
         if job.misfire_grace_time is not None:
             delay_s = time.time() - max(due.new_times[0].timestamp(), self._checked_at)
             copy.misfire_grace_time += max(0.0, min(delay_s, self._leader.failover_s))
@@ -359,6 +519,8 @@ class DispatchingScheduler(BaseScheduler):
     def _forget(self, job_id: str) -> None:
         self._overrides.pop(job_id, None)
         self._schedules.pop(job_id, None)
+        for alias in self._jobstores:
+            self._declared.pop((alias, job_id), None)
 
     def _advance(self, alias: str, job: Any, following: datetime | None) -> None:
         with suppress(JobLookupError):  # another process has removed it

@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import re
-from datetime import datetime, time
-from typing import Any
+import time
+from datetime import datetime
+from typing import Any, Final
 
 from apscheduler.triggers.calendarinterval import CalendarIntervalTrigger
-from apscheduler.triggers.combining import BaseCombiningTrigger
+from apscheduler.triggers.combining import AndTrigger, BaseCombiningTrigger
 from apscheduler.triggers.cron import CronTrigger
 from apscheduler.triggers.date import DateTrigger
 from apscheduler.triggers.interval import IntervalTrigger
+
+START_DATES_MAX: Final = 10_000
+"""How many start dates a scheduler remembers. Above that, it forgets those of the earliest jobs."""
+BEFORE_IMPORT_S: Final = 5.0
+"""A program may have created triggers this long before it imported this module."""
+_IMPORTED_S: Final = time.monotonic()
 
 
 def is_one_off(trigger: Any) -> bool:
@@ -25,7 +32,7 @@ def describe(trigger: Any) -> str:
     if isinstance(trigger, CronTrigger):
         return f"{trigger} {trigger.timezone}"
     if isinstance(trigger, IntervalTrigger):
-        start = fixed_start(trigger)
+        start = _fixed_start(trigger)
         phase = None if start is None else start % trigger.interval_length
         return f"interval {trigger.interval_length} {phase}"
     if isinstance(trigger, DateTrigger):
@@ -38,7 +45,7 @@ def describe(trigger: Any) -> str:
     return re.sub(r" at 0x[0-9a-f]+", "", str(trigger))
 
 
-def fixed_start(trigger: Any) -> float | None:
+def _fixed_start(trigger: Any) -> float | None:
     """Return the start date as a Unix time, unless it depends on when the trigger was created."""
     start = getattr(trigger, "start_date", None)
     if isinstance(start, datetime):
@@ -46,16 +53,46 @@ def fixed_start(trigger: Any) -> float | None:
         # microseconds.
         return None if start.microsecond else start.timestamp()
     if isinstance(trigger, CalendarIntervalTrigger):
-        return datetime.combine(trigger.start_date, time(), trigger.timezone).timestamp()
+        return datetime.combine(trigger.start_date, datetime.min.time(), trigger.timezone).timestamp()
     return None
 
 
-def is_in_range(trigger: Any, at: datetime) -> bool:
-    """Whether `at` is between the trigger's start and end dates, which `describe` leaves out."""
-    end = getattr(trigger, "end_date", None)
-    if end is not None and (at if isinstance(end, datetime) else at.date()) > end:
-        return False
-    return at.timestamp() >= (fixed_start(trigger) or 0.0)
+class DateRanges:
+    """Checks times against the start and end dates of triggers, which `describe` leaves out.
+
+    An interval without a start date gets one from the clock. That one must not count, or each restart would
+    postpone the job. Triggers don't remember the difference, so the dates that a program gave are kept here.
+    """
+
+    def __init__(self) -> None:
+        self._given = dict[float, None]()  # an ordered set
+
+    def note(self, trigger: Any, *, has_start: bool | None) -> None:
+        """Call it when a trigger is passed in. `has_start` is None if the program created the object."""
+        if isinstance(trigger, BaseCombiningTrigger):
+            for each in trigger.triggers:
+                self.note(each, has_start=None)
+        elif isinstance(trigger, IntervalTrigger) and _fixed_start(trigger) is None:
+            if has_start is None:
+                age_s = time.time() - (trigger.start_date - trigger.interval).timestamp()
+                has_start = not -0.001 <= age_s <= time.monotonic() - _IMPORTED_S + BEFORE_IMPORT_S
+            if has_start:
+                self._given[trigger.start_date.timestamp()] = None
+                if len(self._given) > START_DATES_MAX:
+                    del self._given[next(iter(self._given))]
+
+    def contains(self, trigger: Any, at: datetime) -> bool:
+        if isinstance(trigger, BaseCombiningTrigger):
+            combine = all if isinstance(trigger, AndTrigger) else any
+            return combine(self.contains(each, at) for each in trigger.triggers)
+        end = getattr(trigger, "end_date", None)
+        if end is not None and (at if isinstance(end, datetime) else at.date()) > end:
+            return False
+        start = getattr(trigger, "start_date", None)
+        is_given = isinstance(start, datetime) and (
+            not isinstance(trigger, IntervalTrigger) or start.timestamp() in self._given
+        )
+        return at.timestamp() >= (start.timestamp() if start and is_given else _fixed_start(trigger) or 0.0)
 
 
 def run_after(trigger: Any, last: float, now: datetime) -> datetime | None:
