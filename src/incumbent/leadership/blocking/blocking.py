@@ -15,7 +15,7 @@ from __future__ import annotations
 import atexit
 import os
 import threading
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack
 from types import TracebackType
 from typing import Final, Generic, Literal, NamedTuple, Self, TypeVar
@@ -28,7 +28,7 @@ from incumbent.leadership import election as elections
 from incumbent.leadership import operations as operate
 from incumbent.leadership.blocking.methods import BlockingWrapper, called
 from incumbent.leadership.blocking.portal import Block, BlockingContext, CallingThread, Portal
-from incumbent.leadership.campaign.run import WorkFinished
+from incumbent.leadership.campaign.work import BlockingWork, LeaderWork
 from incumbent.leadership.events import Listener
 from incumbent.leadership.results import Handover
 from incumbent.leadership.rules.leader import Candidate, Sighting
@@ -37,7 +37,7 @@ from incumbent.leadership.rules.summary import ElectionSummary
 from incumbent.leadership.supervision.options import Healthy
 from incumbent.leadership.support.environment import Environment
 from incumbent.leadership.support.sigterm import end_on_sigterm
-from incumbent.leadership.term import Term, was_told
+from incumbent.leadership.term import Term
 
 AT_EXIT_S_MAX: Final = 2.0
 """How long the end of the program waits for blocks in daemon threads, and for the engine."""
@@ -247,41 +247,38 @@ class Election:
 
     def run(
         self,
-        work: Callable[[Term], T],
+        work: BlockingWork[T],
         *,
         value: bytes | str = b"",
         standby: Callable[[threading.Event], object] | None = None,
+        exit_with_term: bool = False,
     ) -> T:
         """Call ``work(term)`` in this thread as the leader, and campaign again whenever leadership is lost.
 
         Args:
             work: A function that takes the `Term` and calls ``term.check()`` regularly. Its exceptions
-                propagate, except `LeadershipLost` after the term has ended.
+                propagate, except `LeadershipLost` after the term has ended. It can also be a context manager,
+                or a `contextlib.contextmanager` function of the `Term`, which is entered for the length of each
+                term. An async one runs on the background event loop.
             value: A value that observers see.
             standby: A function to run in a separate thread while this candidate waits. It receives a
                 `threading.Event`, and must return when that is set. `work` only starts afterwards.
+            exit_with_term: End the process with its term. See `incumbent.Election.run`.
 
         Returns:
             The result of `work`.
         """
         serving = CallingThread()
-
-        def work_here(term: Term) -> T:
-            with term.in_this_thread():
-                result = work(term)
-            if not was_told(term):
-                raise WorkFinished(result)
-            return result
-
-        async def lead(term: Term) -> T:
-            return await serving.do(lambda: work_here(term))
+        lead: Callable[[Term], Awaitable[T]] = LeaderWork(work, in_thread=serving.do)
 
         async def wait() -> None:
             assert standby is not None
             await _in_a_thread(standby)
 
         job = self._portal.begin(
-            self._election.run(lead, value=value, standby=None if standby is None else wait)
+            self._election.run(
+                lead, value=value, standby=None if standby is None else wait, exit_with_term=exit_with_term
+            )
         )
         return serving.until_ended(job)
 

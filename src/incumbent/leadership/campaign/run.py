@@ -9,10 +9,11 @@ from typing import Any, Final, TypeVar, cast
 
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.campaign.campaign import Campaign
+from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, WorkFinished
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.rules.lease import RELEASED, YIELDED, Reason
+from incumbent.leadership.supervision.options import SupervisionOptions
 from incumbent.leadership.support.environment import log
-from incumbent.leadership.term import Term
 from incumbent.system.backoff import Backoff
 
 T = TypeVar("T")
@@ -25,10 +26,14 @@ STEADY_TTLS: Final = 2
 async def run(
     context: ClientContext,
     new_campaign: Callable[[], Campaign],
-    work: Callable[[Term], Awaitable[T]],
+    work: AsyncWork[T],
     standby: Callable[[], Awaitable[object]] | None,
+    *,
+    supervision: SupervisionOptions,
+    exits: bool,
 ) -> T:
     """See `Election.run`."""
+    leader_work = work if isinstance(work, LeaderWork) else LeaderWork(work)
     clock = context.environment.clock
     backoff = Backoff(context.environment.rng, max_s=STAND_AGAIN_S_MAX)
     while True:
@@ -40,10 +45,12 @@ async def run(
                 elected_ns = clock.now_ns()
                 # Inside the term, so that a standby which does not end cannot outlast the lease (P25).
                 await waiting.stop()
-                result = await work(term)
+                result = await leader_work.lead(
+                    term, campaign, ttl=context.ttl, supervision=supervision, exits=exits
+                )
                 # Work that did not hear of the loss did not stop because of it: it is finished, and is not started again.
                 finished = not campaign.body_was_told
-                return result
+                return cast(T, result)
         except WorkFinished as ended:
             return cast(T, ended.result)
         except LeadershipLost:
@@ -61,13 +68,6 @@ async def run(
         if elected_ns is not None and clock.now_ns() - elected_ns > STEADY_TTLS * context.ttl * 1e9:
             backoff.reset()
         await backoff.pause()
-
-
-class WorkFinished(Exception):
-    """Raised by work in a thread instead of returning: it has finished and was never told that its term was over."""
-
-    def __init__(self, result: object) -> None:
-        self.result = result
 
 
 class WaitingWork:

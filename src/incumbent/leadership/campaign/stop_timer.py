@@ -1,0 +1,79 @@
+"""Gives a leader's work time to stop before the lease expires, and reports work that doesn't stop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from incumbent.leadership.campaign.campaign import Campaign
+from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.supervision.options import GRACE_PARTS, SupervisionOptions
+from incumbent.leadership.support.environment import log
+from incumbent.leadership.term import Term
+
+REPORT_AGAIN_S: Final = 60.0
+CHECK_S_MIN: Final = 0.001
+
+
+class StopTimer:
+    """Checks the term on the event loop while the ``with`` block runs.
+
+    If the block still runs a grace period after the term has ended, this logs a warning and calls `give_up`.
+    `ForcedEnd` doesn't cover that after a resignation, because the lease is still being renewed.
+    """
+
+    def __init__(
+        self,
+        term: Term,
+        campaign: Campaign,
+        name: str,
+        *,
+        ttl: float,
+        supervision: SupervisionOptions,
+        give_up: Callable[[], object] | None,
+    ) -> None:
+        self._term, self._campaign, self._name = term, campaign, name
+        self._grace_s = supervision.grace or ttl / GRACE_PARTS
+        self._ends_early = supervision.uses_force
+        self._give_up = give_up
+        self._reserves = False
+        self._loop = asyncio.get_running_loop()
+        self._handle: asyncio.TimerHandle | None = None
+
+    def __enter__(self) -> None:
+        self._after(self._grace_s, self._check)
+
+    def __exit__(self, *_: object) -> None:
+        if self._handle is not None:
+            self._handle.cancel()
+
+    def reserve_time_to_stop(self) -> None:
+        """If renewals fail, end the term a grace period before the lease. With `on_stuck`, that is already so."""
+        self._reserves = not self._ends_early
+        self._after(0, self._check)
+
+    def _after(self, delay_s: float, callback: Callable[[], None]) -> None:
+        self.__exit__()
+        self._handle = self._loop.call_later(max(delay_s, CHECK_S_MIN), callback)
+
+    def _check(self) -> None:
+        left_s = self._term.remaining() - self._grace_s if self._reserves else self._grace_s
+        if left_s <= 0:
+            self._campaign.end(Reason.RENEW_TIMEOUT)
+        if self._campaign.ended_for is None:
+            self._after(min(left_s, self._grace_s), self._check)
+        else:
+            self._after(self._grace_s, self._report)
+
+    def _report(self) -> None:
+        log.warning(
+            "%s: the term has ended (%s), but %s is still running. Until it stops, this process doesn't "
+            "campaign again, and no other one leads as long as the lease is renewed",
+            self._term.election,
+            self._campaign.ended_for,
+            self._name,
+        )
+        if self._give_up is not None:
+            self._give_up()
+        self._after(REPORT_AGAIN_S, self._report)

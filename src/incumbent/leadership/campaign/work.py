@@ -1,0 +1,244 @@
+"""Runs the work of `Election.run` for one term, and makes sure that it ends with the term.
+
+Work is a function, which is cancelled, or a context manager, which is exited. For work that can't be stopped,
+the process exits. The async API, the blocking API and the integrations all use `LeaderWork`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+import sys
+from collections.abc import Awaitable, Callable
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    AsyncExitStack,
+    ExitStack,
+    _GeneratorContextManagerBase,
+    nullcontext,
+    suppress,
+)
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final, NoReturn, TypeAlias, TypeVar
+
+from incumbent.errors import InvalidInput, LeadershipLost
+from incumbent.leadership.campaign.campaign import Campaign
+from incumbent.leadership.campaign.leftovers import Leftovers, is_our_module
+from incumbent.leadership.campaign.stop_timer import StopTimer
+from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.supervision.body import EXIT_CODE
+from incumbent.leadership.supervision.options import GRACE_PARTS, OnStuck, SupervisionOptions
+from incumbent.leadership.support.environment import log
+from incumbent.leadership.term import Term, was_told
+
+T = TypeVar("T")
+Manager: TypeAlias = AbstractContextManager[object] | AbstractAsyncContextManager[object]
+AsyncWork: TypeAlias = Callable[[Term], Awaitable[T]] | Callable[[Term], Manager] | Manager
+BlockingWork: TypeAlias = Callable[[Term], T] | Manager
+InThread: TypeAlias = Callable[[Callable[[], Any]], Awaitable[Any]]
+
+MANAGERS: Final = (AbstractContextManager, AbstractAsyncContextManager)
+NAMES_MAX: Final = 10
+"""A warning lists at most this many tasks and threads."""
+
+
+class WorkFinished(Exception):
+    """Raised by work in a thread instead of returning: it has finished, and never saw that its term was over."""
+
+    def __init__(self, result: object) -> None:
+        self.result = result
+
+
+def with_forced_exit(supervision: SupervisionOptions, ttl: float) -> SupervisionOptions:
+    """Add ``on_stuck="exit"``, which ends the process in time even if the event loop is blocked."""
+    return replace(
+        supervision,
+        on_stuck=OnStuck.KILL if supervision.on_stuck is OnStuck.KILL else OnStuck.EXIT,
+        grace=supervision.grace if supervision.uses_force else ttl / GRACE_PARTS,
+    )
+
+
+def is_manager(work: object) -> bool:
+    """Whether `work` is a context manager, or is known to return one without calling it."""
+    function = _function_of(work)
+    if isinstance(function, type):
+        return issubclass(function, MANAGERS)
+    if not callable(function):
+        return isinstance(function, MANAGERS)
+    inner = inspect.unwrap(function)
+    is_generator = inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner)
+    return is_generator and inner is not function
+
+
+def _function_of(work: object) -> object:
+    return work.func if isinstance(work, partial) else work
+
+
+class LeaderWork:
+    """The work that a program has passed, and how to run it. Raises InvalidInput.
+
+    Args:
+        work: A function of the term, or a context manager.
+        in_thread: For blocking work: calls a function in the program's thread, and waits for it even if cancelled.
+        stays: Whether to remain the leader after the function has returned.
+        name: What the log calls the work.
+    """
+
+    def __init__(
+        self, work: Any, *, in_thread: InThread | None = None, stays: bool = False, name: str | None = None
+    ) -> None:
+        if isinstance(work, _GeneratorContextManagerBase):
+            raise InvalidInput(
+                "work",
+                "can only be entered once",
+                "pass the function that takes the term, without calling it",
+            )
+        if not callable(work) and not isinstance(work, MANAGERS):
+            raise InvalidInput("work", f"is {work!r}", "pass a function of the term, or a context manager")
+        self._work = work
+        self._in_thread = in_thread
+        self._stays = stays
+        # Our own recipes and schedulers manage and report what they start.
+        self._is_ours = is_our_module(getattr(_function_of(work), "__module__", None))
+        self._is_timed = name is not None or not self._is_ours
+        self._name = name or name_of(work)
+        self.exit_code = EXIT_CODE
+
+    def __call__(self, term: Term) -> Any:
+        return self._work(term) if callable(self._work) else self._work
+
+    async def lead(
+        self, term: Term, campaign: Campaign, *, ttl: float, supervision: SupervisionOptions, exits: bool
+    ) -> Any:
+        """Run the work in this term, and return its result. With `exits`, end the process instead of returning."""
+        exit_now = partial(self._exit, term, campaign) if exits else None
+        timer = StopTimer(term, campaign, self._name, ttl=ttl, supervision=supervision, give_up=exit_now)
+        try:
+            with timer if self._is_timed or exits else nullcontext():
+                return await self._run(term, campaign, timer, exits=exits)
+        except Exception as error:
+            if exits and not (isinstance(error, LeadershipLost) and campaign.ended_for):
+                log.exception("%s: %s failed", term.election, self._name)
+            raise
+        finally:
+            if exit_now is not None:
+                exit_now()
+
+    async def _run(self, term: Term, campaign: Campaign, timer: StopTimer, *, exits: bool) -> Any:
+        leftovers = None if exits or self._is_ours else Leftovers()
+        tracking = nullcontext if leftovers is None else leftovers.tracking
+        stays, cancellation = self._stays or exits, _Cancellation()
+
+        def marked(function: Callable[[], T]) -> T:
+            with term.in_this_thread(), tracking():
+                return function()
+
+        async def call(function: Callable[[], T]) -> Any:
+            return function() if self._in_thread is None else await self._in_thread(partial(marked, function))
+
+        def begin() -> Any:
+            made = self(term)
+            if self._in_thread is None or stays or was_told(term) or self._is_entered(made):
+                return made
+            raise WorkFinished(made)  # unlike a result, an exception outranks a pending cancellation
+
+        try:
+            with tracking():
+                result = await call(begin)
+                if self._is_entered(result):
+                    timer.reserve_time_to_stop()
+                    await _hold(result, call, cancellation)
+                    result = None
+                elif self._in_thread is None:
+                    result = await _awaitable(result)
+        finally:
+            shuts_down = cancellation.is_requested and campaign.ended_for in (None, Reason.CLOSED)
+            if leftovers is not None and not shuts_down:
+                self._warn_about(leftovers.running(), term)
+        if stays:
+            await cancellation.wait()
+        return result
+
+    def _is_entered(self, made: object) -> bool:
+        if self._in_thread is not None:
+            # A blocking function's ordinary result can be a context manager too, such as a file or a response.
+            return isinstance(made, _GeneratorContextManagerBase) or (
+                isinstance(made, MANAGERS) and is_manager(self._work)
+            )
+        return isinstance(made, MANAGERS) and (made is self._work or not inspect.isawaitable(made))
+
+    def _warn_about(self, running: list[str], term: Term) -> None:
+        if running:
+            more = f" and {len(running) - NAMES_MAX} more" if len(running) > NAMES_MAX else ""
+            log.warning(
+                "%s: %s has ended, but left %s running, which will continue when another process leads. Make "
+                "the work a context manager that stops what it starts, or pass exit_with_term=True to end this "
+                "process with its term. Shared resources, such as connection pools, should be created earlier",
+                term.election,
+                self._name,
+                ", ".join(running[:NAMES_MAX]) + more,
+            )
+
+    def _exit(self, term: Term, campaign: Campaign) -> NoReturn:
+        """Exit without leaving the queue, so that no successor starts until this process is dead."""
+        try:
+            reason = campaign.ended_for or "the work was stopped"
+            report = log.warning if self.exit_code else log.info
+            report("%s: this process exits with its term (%s)", term.election, reason)
+            sys.stdout.flush()
+        finally:
+            os._exit(self.exit_code)
+
+
+def name_of(work: object) -> str:
+    function = _function_of(work)
+    return str(getattr(function, "__qualname__", type(function).__qualname__))
+
+
+def _awaitable(made: object) -> Awaitable[object]:
+    if not inspect.isawaitable(made):
+        raise InvalidInput(
+            "work", "did not return an awaitable or a context manager", "call an `async def` function in it"
+        )
+    return made
+
+
+async def _hold(manager: Manager, call: InThread, cancellation: _Cancellation) -> None:
+    """Enter the context manager, and exit it when this task is cancelled.
+
+    It never sees the cancellation, which would skip the code after a ``yield`` that has no ``finally``.
+    """
+    stack, blocking_stack = AsyncExitStack(), ExitStack()
+    try:
+        if isinstance(manager, AbstractAsyncContextManager):
+            await stack.enter_async_context(manager)
+        else:
+            stack.push_async_callback(call, blocking_stack.close)
+            await call(partial(blocking_stack.enter_context, manager))
+        with suppress(asyncio.CancelledError):
+            await cancellation.wait()
+    finally:
+        await stack.aclose()
+    if cancellation.is_requested:  # else it was the manager's own, as from a timeout around its `yield`
+        raise asyncio.CancelledError
+
+
+class _Cancellation:
+    """Whether the current task has been cancelled since now, even if the work has caught that."""
+
+    def __init__(self) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+        self._task, self._before = task, task.cancelling()
+
+    @property
+    def is_requested(self) -> bool:
+        return self._task.cancelling() > self._before
+
+    async def wait(self) -> NoReturn:
+        if not self.is_requested:
+            await asyncio.Event().wait()
+        raise asyncio.CancelledError
