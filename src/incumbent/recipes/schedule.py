@@ -15,17 +15,37 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from datetime import tzinfo
+from datetime import UTC, datetime, tzinfo
 from typing import Final, TypeAlias
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Cell, CellWrite
-from incumbent.errors import IncarnationChanged, InvalidInput, MemberGone, NotFirst, VersionConflict
+from incumbent.errors import (
+    IncarnationChanged,
+    InvalidInput,
+    LeadershipLost,
+    MemberGone,
+    NotFirst,
+    VersionConflict,
+)
+from incumbent.leadership.campaign.work import LeaderWork
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.rules.scheduled import SCHEDULE_CELL
 from incumbent.leadership.term import Term
 from incumbent.recipes.cron import cron_ticks
-from incumbent.recipes.ticks import Mark, Missed, Policy, Tick, Ticks, decode, due, encode, every, next_after
+from incumbent.recipes.ticks import (
+    Mark,
+    Missed,
+    Policy,
+    Tick,
+    Ticks,
+    count_ticks,
+    decode,
+    due,
+    encode,
+    every,
+    next_after,
+)
 from incumbent.system.clock import wall_ms
 from incumbent.text import get_logger
 
@@ -38,6 +58,10 @@ LOOK_S_MIN: Final = 0.001
 RETRY_S: Final = 0.2
 SKEW_S_MAX: Final = 60.0
 """A record that is further ahead of the wall clock is reported."""
+SKIPPED_COUNT_MAX: Final = 1000
+"""A warning counts at most this many skipped ticks."""
+OVERRUN_S_MIN: Final = 60.0
+"""Work that delays the next tick is reported while it runs, but not before it has taken this long."""
 
 Work: TypeAlias = Callable[[Tick, Term], Awaitable[object]]
 
@@ -101,13 +125,9 @@ class Schedule:
         fenced: bool = False,
     ) -> None:
         self.name = name
-        self._ticks = _ticks(every, at, cron, timezone)
-        self._policy = Policy(
-            missed=_missed(missed),
-            on_time=seconds("on_time", on_time),
-            missed_within=seconds("missed_within", missed_within),
-            missed_max=missed_max,
-        )
+        self._ticks = ticks_of(every, at, cron, timezone)
+        self._policy = policy_of(missed, on_time, missed_within, missed_max)
+        self._reported = -math.inf  # skipped ticks up to this time have been logged
         self._at_least_once = at_least_once
         self._wall = wall
         self._context = context_of(cluster)
@@ -128,7 +148,7 @@ class Schedule:
                 await self._step(term, work)
 
         while True:  # after a hand-over, campaign again
-            await self._election.run(lead)
+            await self._election.run(LeaderWork(lead, name="the scheduled work"))
 
     async def last(self) -> Mark | None:
         """Return the last recorded tick, or None if there has never been a leader.
@@ -160,6 +180,7 @@ class Schedule:
         while not term.handover_requested:
             now = self._wall()
             tick = due(self._ticks, last, now, self._policy)
+            self._report_skipped(last, math.nextafter(now, math.inf) if tick is None else tick.at)
             if tick is None:
                 left_s = next_after(self._ticks, max(last, now)) - now
                 with suppress(TimeoutError):
@@ -167,16 +188,57 @@ class Schedule:
                         await term.wait_handover()
                 continue
             if self._at_least_once:
-                term.check()
-                await work(tick, term)
+                await self._run_tick(work, tick, term)
             marked = await self._write(term, version, tick.at)
             if marked is None:
                 await asyncio.sleep(RETRY_S)
                 return
             if not self._at_least_once:
-                term.check()
-                await work(tick, term)
+                await self._run_tick(work, tick, term)
             last, version = tick.at, marked
+
+    async def _run_tick(self, work: Work, tick: Tick, term: Term) -> None:
+        overdue_s = next_after(self._ticks, tick.at) + self._policy.on_time - self._wall()
+        overrun = None
+        if overdue_s < math.inf:
+            overrun = asyncio.get_running_loop().call_later(
+                max(overdue_s, OVERRUN_S_MIN),
+                logger.warning,
+                "schedule %s: the run for %s is still going, and later runs can't start until it ends",
+                self.name,
+                _shown(tick.at),
+            )
+        try:
+            term.check()
+            await work(tick, term)
+        except (asyncio.CancelledError, LeadershipLost):
+            logger.warning(
+                "schedule %s: the run for %s was interrupted (%s) and may be incomplete; %s",
+                self.name,
+                _shown(tick.at),
+                term.reason or "cancelled",
+                "it counts as missed" if self._at_least_once else "it is not repeated",
+            )
+            raise
+        finally:
+            if overrun is not None:
+                overrun.cancel()
+
+    def _report_skipped(self, last: float, before: float) -> None:
+        """Log the ticks between these two times, once."""
+        first = next_after(self._ticks, max(last, self._reported))
+        if count := count_ticks(self._ticks, first, before, SKIPPED_COUNT_MAX):
+            self._reported = math.nextafter(before, -math.inf)
+            logger.warning(
+                "schedule %s: skipped %s%d missed run(s), starting with the one for %s (missed=%s, "
+                "missed_within=%g s). There was no leader, or the previous run took too long",
+                self.name,
+                "at least " if count == SKIPPED_COUNT_MAX else "",
+                count,
+                _shown(first),
+                self._policy.missed,
+                self._policy.missed_within,
+            )
 
     async def _read(self) -> Cell:
         return await self._context.ask(lambda: self._context.engine.read_cell(self._election.name, CELL))
@@ -203,9 +265,14 @@ class Schedule:
         return cell.version
 
 
-def _ticks(
+def _shown(at: float) -> str:
+    return datetime.fromtimestamp(at, UTC).isoformat(" ", "seconds")
+
+
+def ticks_of(
     period: Duration | None, at: Ticks | None, cron: str | None, timezone: str | tzinfo | None
 ) -> Ticks:
+    """Check the arguments of `Schedule` that define its ticks. Raises InvalidInput and Unsupported."""
     if sum(given is not None for given in (period, at, cron)) != 1:
         raise InvalidInput("every", "or `cron` or `at` is needed", "give exactly one")
     if cron is not None:
@@ -219,7 +286,13 @@ def _ticks(
     return at
 
 
-def _missed(policy: Missed | str) -> Missed:
-    if policy not in list(Missed):
-        raise InvalidInput("missed", f"is {policy!r}", f"give one of {', '.join(Missed)}")
-    return Missed(policy)
+def policy_of(missed: Missed | str, on_time: Duration, missed_within: Duration, missed_max: int) -> Policy:
+    """Check the arguments of `Schedule` that concern missed ticks. Raises InvalidInput."""
+    if missed not in list(Missed):
+        raise InvalidInput("missed", f"is {missed!r}", f"give one of {', '.join(Missed)}")
+    return Policy(
+        missed=Missed(missed),
+        on_time=seconds("on_time", on_time),
+        missed_within=seconds("missed_within", missed_within),
+        missed_max=missed_max,
+    )

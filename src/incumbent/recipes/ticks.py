@@ -117,6 +117,14 @@ def due(ticks: Ticks, last: float, now: float, policy: Policy) -> Tick | None:
     return found[0] if found else None
 
 
+def count_ticks(ticks: Ticks, first: float, before: float, most: int) -> int:
+    """Count the ticks from `first`, which is one, up to but excluding `before`. Stops at `most`."""
+    count, at = 0, first
+    while at < before and count < most:
+        count, at = count + 1, next_after(ticks, at)
+    return count
+
+
 def encode(mark: Mark, **details: object) -> bytes:
     """Encode the record, with `details` that only listings read. The token is text, because JSON numbers lose bits above 2**53."""
     return json.dumps({"at": mark.at, "token": str(mark.token), **details}, separators=(",", ":")).encode()
