@@ -1,19 +1,16 @@
 # shop.py
-import asyncio
 import os
 
 from fastapi import FastAPI
 
-from incumbent.contrib.fastapi import leader_lifespan
+from incumbent.contrib.fastapi import schedule_lifespan
 
 
-async def clean_up(term):
-    while True:  # cancelled when this worker no longer leads
-        print("cleaning up, with token", term.token, flush=True)
-        await asyncio.sleep(1)
+async def clean_up(tick, term):
+    print("cleaning up, with token", term.token, flush=True)
 
 
-app = FastAPI(lifespan=leader_lifespan(os.environ["INCUMBENT_URL"], "clean-up", clean_up))
+app = FastAPI(lifespan=schedule_lifespan(os.environ["INCUMBENT_URL"], "clean-up", clean_up, every="1s"))
 
 
 @app.get("/")

@@ -1,4 +1,4 @@
-"""A lifespan for FastAPI, Starlette and other ASGI frameworks that runs a background task on one worker.
+"""Lifespans for FastAPI, Starlette and other ASGI frameworks that run background work on one worker.
 
 For example::
 
@@ -17,18 +17,24 @@ import inspect
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import Final
+from datetime import tzinfo
+from typing import Any, Final, TypeAlias
 
 from incumbent.durations import Duration
 from incumbent.engines.inputs import check_name
 from incumbent.engines.registry import check_url
 from incumbent.errors import InvalidInput, NotAllowed, Unsupported
-from incumbent.leadership.connect import connect
+from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, is_manager
+from incumbent.leadership.connect import Cluster, connect
 from incumbent.leadership.support.instruments import declare_election
 from incumbent.leadership.term import Term
+from incumbent.recipes.schedule import Schedule, policy_of, ticks_of
+from incumbent.recipes.ticks import Missed, Tick, Ticks
 from incumbent.text import get_logger
 
-__all__ = ["leader_lifespan"]
+__all__ = ["leader_lifespan", "schedule_lifespan"]
+
+Lifespan: TypeAlias = Callable[[object], AbstractAsyncContextManager[None]]
 
 logger = get_logger(__name__)
 STAND_AGAIN_S: Final = 2.0
@@ -40,15 +46,18 @@ STARTUP_WAIT_S: Final = 3.0
 def leader_lifespan(
     url: str | os.PathLike[str],
     election: str,
-    work: Callable[[Term], Awaitable[object]],
+    work: AsyncWork[object],
     *,
     ttl: Duration = 5.0,
     fenced: bool = False,
-) -> Callable[[object], AbstractAsyncContextManager[None]]:
+    exit_with_term: bool = False,
+) -> Lifespan:
     """Return a lifespan that runs ``work(term)`` while this worker is the leader.
 
-    - `work` is cancelled when leadership is lost, and called again in the next term.
-    - If `work` returns, this worker remains the leader, so that no other worker repeats it.
+    - `work` is cancelled when leadership is lost, and called again in the next term. A context manager is
+      exited, and entered again.
+    - If `work` returns, this worker remains the leader, so that no other worker repeats it. A warning lists
+      any tasks and threads that it left running.
     - If `work` raises, the error is logged and another worker takes over.
     - An unreachable engine does not prevent the worker from serving requests.
 
@@ -58,26 +67,96 @@ def leader_lifespan(
     Args:
         url: The engine's URL.
         election: The election's name.
-        work: An async function that takes the `Term`.
+        work: An async function that takes the `Term`, or a context manager. See `Election.run`.
         ttl: Passed to `incumbent.connect`.
         fenced: Passed to `Cluster.election`.
+        exit_with_term: For work that can't be stopped. The worker process exits when its term ends, so that
+            the server replaces it. At shutdown, the leader exits when this lifespan ends.
 
     Raises:
         InvalidInput: An argument is invalid.
         Unsupported: The engine's driver is not installed.
     """
-    _check_work(work)
+    leader_work = LeaderWork(work, stays=True)
+    if not is_manager(work):
+        _check_async(work)
+    if callable(work):
+        _check_arguments(work, "term")
+
+    async def run(cluster: Cluster) -> None:
+        await cluster.election(election, fenced=fenced).run(leader_work, exit_with_term=exit_with_term)
+
+    lifespan = _lifespan(url, election, ttl, run)
+
+    @asynccontextmanager
+    async def exiting_lifespan(app: object) -> AsyncIterator[None]:
+        async with lifespan(app):
+            try:
+                yield
+            except Exception:
+                # The leader exits before the server can report this.
+                logger.exception("%s: the application's lifespan failed", election)
+                raise
+            leader_work.exit_code = 0
+
+    return exiting_lifespan if exit_with_term else lifespan
+
+
+def schedule_lifespan(
+    url: str | os.PathLike[str],
+    name: str,
+    work: Callable[[Tick, Term], Awaitable[object]],
+    *,
+    every: Duration | None = None,
+    at: Ticks | None = None,
+    cron: str | None = None,
+    timezone: str | tzinfo | None = None,
+    missed: Missed = Missed.RUN_ONCE,
+    on_time: Duration = 1.0,
+    missed_within: Duration = 3600.0,
+    missed_max: int = 100,
+    at_least_once: bool = False,
+    ttl: Duration = 5.0,
+    fenced: bool = False,
+) -> Lifespan:
+    """Return a lifespan that awaits ``work(tick, term)`` on a schedule, on one worker at a time.
+
+    `url` and `ttl` are passed to `incumbent.connect`, and the other arguments to `incumbent.recipes.Schedule`.
+    Errors are handled as in `leader_lifespan`, so an exception from `work` is logged and the schedule continues.
+
+    Raises:
+        InvalidInput: An argument is invalid.
+        Unsupported: The engine's driver is not installed, or `cron` is used without cronsim.
+    """
+    _check_async(work)
+    _check_arguments(work, "tick", "term")
+    ticks = ticks_of(every, at, cron, timezone)
+    policy_of(missed, on_time, missed_within, missed_max)
+
+    async def run(cluster: Cluster) -> None:
+        await Schedule(
+            cluster,
+            name,
+            at=ticks,
+            missed=missed,
+            on_time=on_time,
+            missed_within=missed_within,
+            missed_max=missed_max,
+            at_least_once=at_least_once,
+            fenced=fenced,
+        ).run(work)
+
+    return _lifespan(url, f"schedule/{check_name('name', name)}", ttl, run)
+
+
+def _lifespan(
+    url: str | os.PathLike[str], election: str, ttl: Duration, run: Callable[[Cluster], Awaitable[None]]
+) -> Lifespan:
+    """Return a lifespan that connects and awaits `run` in the background, and repeats that after any error."""
     check_name("election", election)
     if isinstance(url, str):
         check_url(url)  # unlike `connect`, this also raises for a missing driver
     connect(url, ttl=ttl)  # validates the arguments without connecting
-
-    async def lead(term: Term) -> None:
-        result: object = work(term)
-        if not inspect.isawaitable(result):
-            raise InvalidInput("work", "did not return an awaitable", "call an `async def` function in it")
-        await result
-        await asyncio.Event().wait()
 
     async def campaign(started: asyncio.Future[None]) -> None:
         while True:
@@ -85,7 +164,7 @@ def leader_lifespan(
                 async with connect(url, ttl=ttl) as cluster:
                     if not started.done():
                         started.set_result(None)
-                    await cluster.election(election, fenced=fenced).run(lead)
+                    await run(cluster)
             except Exception as error:
                 if not started.done():
                     if isinstance(error, InvalidInput | NotAllowed | Unsupported):
@@ -111,7 +190,7 @@ def leader_lifespan(
     return lifespan
 
 
-def _check_work(work: Callable[[Term], Awaitable[object]]) -> None:
+def _check_async(work: Any) -> None:
     """Reject what would block the event loop. A lambda's result is only known once it is called."""
     function = work.func if isinstance(work, functools.partial) else work
     forms = (function, inspect.unwrap(function), type(function).__call__)
@@ -121,9 +200,14 @@ def _check_work(work: Callable[[Term], Awaitable[object]]) -> None:
             "is not an `async def` function",
             "pass one, or a lambda that calls one; run blocking code with `asyncio.to_thread`",
         )
+
+
+def _check_arguments(work: Callable[..., object], *names: str) -> None:
     try:
-        inspect.signature(work, follow_wrapped=False).bind(None)
+        inspect.signature(work, follow_wrapped=is_manager(work)).bind(*names)
     except TypeError as error:
         raise InvalidInput(
-            "work", f"cannot be called as work(term): {error}", "make the term its only required argument"
+            "work",
+            f"cannot be called as work({', '.join(names)}): {error}",
+            f"make it accept the {' and the '.join(names)}, and require no other argument",
         ) from error
