@@ -9,6 +9,7 @@ The optional keys `period` and `by` are for listings.
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,7 +18,14 @@ from datetime import UTC, datetime
 from typing import Final
 
 from incumbent.engines.api import CellWrite, Claimed
-from incumbent.errors import IncarnationChanged, InvalidInput, MemberGone, NotFirst, VersionConflict
+from incumbent.errors import (
+    EngineError,
+    IncarnationChanged,
+    InvalidInput,
+    MemberGone,
+    NotFirst,
+    VersionConflict,
+)
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.rules.scheduled import ONCE_PER_CELL
 from incumbent.leadership.term import Term
@@ -33,6 +41,10 @@ RUNS_MAX: Final = 3
 """More than one run is kept, so that a host with a wrong clock does not erase the other hosts' last run."""
 WRITES_MAX: Final = 5
 """Other hosts write only to set `polled`, so a leader's second attempt normally succeeds."""
+WINNER_TTLS: Final = 2
+WINNER_S_MAX: Final = 30.0
+"""How long a host waits for the one ahead of it to record the run: `WINNER_TTLS`, but at most this."""
+POLL_S: Final = 0.1
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,6 +134,26 @@ class OncePer:
             return True
         logger.error("%s: not started, because another process keeps writing %s", self._election, CELL)
         return False
+
+    async def report_if_lost(self) -> None:
+        """Call this after giving up a due run. Logs an error unless another host starts it."""
+        problem = "the engine did not report whether another host has started it"
+        with suppress(TimeoutError, EngineError):
+            async with asyncio.timeout(min(WINNER_TTLS * self._context.ttl, WINNER_S_MAX)):
+                while True:
+                    record, _ = await self._read()
+                    if self._has_run(record):
+                        return
+                    roster = await self._context.ask(lambda: self._context.engine.roster(self._election))
+                    if record.runs and roster.token == record.token:
+                        problem = (
+                            f"the run for {_shown(record.runs[0])} is still going on {record.by or 'another host'}. "
+                            "Use --time-limit to stop runs that hang"
+                        )
+                        break
+                    problem = "no other host has started it. `incumbent why` shows what holds up the election"
+                    await asyncio.sleep(POLL_S)
+        logger.error("%s: a run is due but was not started here, and %s", self._election, problem)
 
     def _has_run(self, record: RunRecord) -> bool:
         # Runs far in the future are ignored: one start with a wrong clock must not stop the job for years.

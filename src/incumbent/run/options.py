@@ -16,9 +16,10 @@ GRACE_PARTS: Final = 4
 """The grace after a loss is taken from the lease, and renewals need the rest. The same bound as in `leadership.supervision`."""
 DEFAULT_GRACE_PARTS: Final = 6
 HEALTH_START_S: Final = 30.0
-ONCE_PER_S_MAX: Final = 3660 * 86400.0
+DURATION_S_MAX: Final = 3660 * 86400.0
 
 EXIT_NOT_LEADING: Final = 75
+EXIT_TIME_LIMIT: Final = 124
 EXIT_OWN_ERROR: Final = 125
 EXIT_CANNOT_EXECUTE: Final = 126
 EXIT_NOT_FOUND: Final = 127
@@ -35,10 +36,12 @@ examples (use the same line on every host):
 COMMAND is stopped with SIGTERM, followed by SIGKILL:
   when leadership is lost  after --grace, before the lease expires
   on SIGTERM               after --stop-grace; the lease is renewed until COMMAND has exited
+  at --time-limit          the same as on SIGTERM
 Other signals are forwarded to COMMAND.
 
 exit codes: COMMAND's own, 128 + N if signal N killed it, or
   {EXIT_NOT_LEADING}   skipped by --once-per, not elected in time, or leadership was lost
+  {EXIT_TIME_LIMIT}  COMMAND was stopped by --time-limit
   {EXIT_OWN_ERROR}  incumbent itself failed, or a value is invalid; 2 for a usage error
   {EXIT_CANNOT_EXECUTE}  COMMAND cannot be executed
   {EXIT_NOT_FOUND}  COMMAND was not found
@@ -62,6 +65,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="S",
         help="give up if not elected within this time; with 0, give up if another host is ahead "
         "(default: no limit, or 0 with --once-per)",
+    )
+    add(
+        "--time-limit",
+        metavar="DURATION",
+        help=f"stop COMMAND when it has run this long; the exit code is {EXIT_TIME_LIMIT} (default: no limit)",
     )
     add("--ttl", metavar="S", help=f"replace an unresponsive leader after this time (default: {TTL_S:g})")
     add(
@@ -119,6 +127,7 @@ class RunOptions:
     command: tuple[str, ...]
     once_per: float | None
     wait: float | None
+    time_limit: float | None
     ttl: float
     grace: float
     stop_grace: float
@@ -144,9 +153,12 @@ class RunOptions:
             )
         once_per = wait = None
         if given.once_per is not None:
-            once_per, wait = seconds("--once-per", given.once_per, most=ONCE_PER_S_MAX), 0.0
+            once_per, wait = seconds("--once-per", given.once_per, most=DURATION_S_MAX), 0.0
             if given.restart:
                 raise InvalidInput("--once-per", "cannot be combined with --restart", "remove one of them")
+        time_limit = None
+        if given.time_limit is not None:
+            time_limit = seconds("--time-limit", given.time_limit, most=DURATION_S_MAX)
         ttl = TTL_S if given.ttl is None else seconds("--ttl", given.ttl)
         grace = _time("--grace", given.grace, ttl / DEFAULT_GRACE_PARTS)
         if grace > ttl / GRACE_PARTS:
@@ -161,6 +173,7 @@ class RunOptions:
             command=tuple(given.program),
             once_per=once_per,
             wait=wait if given.wait is None else seconds("--wait", given.wait, 0.0),
+            time_limit=time_limit,
             ttl=ttl,
             grace=grace,
             stop_grace=_time("--stop-grace", given.stop_grace, STOP_GRACE_S),

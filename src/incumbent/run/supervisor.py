@@ -8,6 +8,7 @@ import os
 import time
 from collections.abc import AsyncIterator
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
+from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from typing import Final
@@ -30,7 +31,13 @@ from incumbent.run.beside import HealthCommand, stand_by
 from incumbent.run.command_tree import LOOK_EVERY_S, CommandTree, TreeEnd
 from incumbent.run.launcher import Launcher
 from incumbent.run.once_per import OncePer
-from incumbent.run.options import EXIT_CANNOT_EXECUTE, EXIT_NOT_FOUND, EXIT_NOT_LEADING, RunOptions
+from incumbent.run.options import (
+    EXIT_CANNOT_EXECUTE,
+    EXIT_NOT_FOUND,
+    EXIT_NOT_LEADING,
+    EXIT_TIME_LIMIT,
+    RunOptions,
+)
 from incumbent.run.restarts import Restarts
 from incumbent.run.service_manager import ServiceManager
 from incumbent.run.terminal import SavedTerminal, has_terminal
@@ -96,6 +103,7 @@ class Supervisor:
         self._gave_up: int | None = (
             None  # the exit code, once this process was told to stop while COMMAND did not run
         )
+        self._waited_in_vain = False  # it was not elected, although the engine works
         self._finished = False  # COMMAND has ended, and its exit code is to be returned
         self._ready = False  # it stands or leads, and was not told to stop
         self._restarts = options.restart
@@ -186,7 +194,7 @@ class Supervisor:
         return WaitLimit(limit_s, partial(self._on_waited, limit_s))
 
     def _on_waited(self, limit_s: float) -> None:
-        if self._began or self._gave_up is not None:
+        if self._began or self._waited_in_vain or self._gave_up is not None:
             return
         error = self._connecting.error if self._cluster is None else self._cluster.last_error
         if error is not None:
@@ -195,6 +203,7 @@ class Supervisor:
             logger.error("not elected within %g s: the engine has not answered yet", limit_s)
         else:
             logger.info("not elected within %g s", limit_s)
+            self._waited_in_vain = True
         self._give_up(EXIT_NOT_LEADING)
 
     def _give_up(self, code: int) -> None:
@@ -255,6 +264,15 @@ class Supervisor:
                 return EXIT_NOT_LEADING
         self._ready = True
         self._manager.say("READY=1", "STATUS=stands in the election")
+        try:
+            return await self._campaign(election)
+        except (BehindAnother, asyncio.CancelledError) as error:
+            if self._once_per is not None and (self._waited_in_vain or isinstance(error, BehindAnother)):
+                self._waited_in_vain = True
+                await self._once_per.report_if_lost()
+            raise
+
+    async def _campaign(self, election: Election) -> int:
         while True:
             try:
                 code = await self._one_term(election)
@@ -405,14 +423,33 @@ class Supervisor:
     async def _until_dead(self, tree: CommandTree, term: Term) -> TreeEnd:
         """Wait until the whole tree is dead, whatever happens: until then this candidate stays in the queue."""
         try:
-            return await asyncio.shield(tree.dead)
+            return await self._within_time_limit(tree)
         except asyncio.CancelledError:
             # The term is over. After a loss the watchdog ends the tree in time by itself. Otherwise the lease is renewed until the
             # tree is dead, so that there is time for the longer grace.
             if term.reason in RELEASED:
+                logger.info(
+                    "%s: stepping down (%s); waiting up to %g s for COMMAND to exit",
+                    self._options.election,
+                    term.reason,
+                    self._options.stop_grace,
+                )
                 tree.stop(self._options.stop_grace)
             await tree.wait_dead()
             raise
+
+    async def _within_time_limit(self, tree: CommandTree) -> TreeEnd:
+        options = self._options
+        await asyncio.wait({tree.dead}, timeout=options.time_limit)
+        if tree.dead.done() or not self._ready:  # a SIGTERM is already stopping it
+            return await asyncio.shield(tree.dead)
+        logger.error(
+            "%s: stopping COMMAND, which has reached its --time-limit of %g s",
+            options.election,
+            options.time_limit,
+        )
+        tree.stop(options.stop_grace)
+        return replace(await asyncio.shield(tree.dead), code=EXIT_TIME_LIMIT)
 
     def _code(self, end: TreeEnd) -> int:
         match end.refused:

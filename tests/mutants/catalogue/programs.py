@@ -63,8 +63,8 @@ PROGRAMS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "once-per: the leader does not check the record again",
         "run/once_per.py",
-        "            if self._has_run(record):\n",
-        "            if False:\n",
+        "if self._has_run(record):\n                return False",
+        "if False:\n                return False",
         (suite("tests/run/test_once_per.py"),),
     ),
     Mutant(
@@ -101,6 +101,13 @@ PROGRAMS: Final[tuple[Mutant, ...]] = (
         "if record.token == term.token and",
         "if False and",
         (suite("tests/run/test_once_per.py"),),
+    ),
+    Mutant(
+        "once-per: a lost run is silent",
+        SUPERVISOR,
+        "await self._once_per.report_if_lost()",
+        "pass",
+        (suite("tests/run/test_lost_runs.py::test_quiet_host_reports_a_run_that_is_lost_behind_a_hung_one"),),
     ),
     Mutant(
         "a standby keeps its dead watchdog",

@@ -1,0 +1,47 @@
+"""The huey recipe in docs/run.md sends a minute's task once, even if the leader dies in that minute."""
+
+from __future__ import annotations
+
+import os
+from contextlib import ExitStack
+
+import pytest
+
+import incumbent
+from tests.contrib.server import PROGRAMS, SRC, Server
+from tests.examples import ROOT, blocks
+from tests.surroundings.programs import installed
+
+HUEY = ("huey==3.5.5",)
+TASKS = """
+import time
+from history import note
+from huey import SqliteHuey, crontab
+
+huey = SqliteHuey(filename="huey.db")
+
+@huey.periodic_task(crontab(minute="*"))
+def report():
+    note("report", detail=int(time.time() // 60))
+"""
+
+
+@pytest.mark.long
+@pytest.mark.timeout(240)
+def test_failover_neither_repeats_nor_skips_a_minute(tmp_path):
+    (recipe,) = (block for block in blocks(ROOT / "docs/run.md", "python") if "huey" in block)
+    (tmp_path / "periodic.py").write_text(recipe)
+    (tmp_path / "tasks.py").write_text(TASKS)
+    server = Server(tmp_path, PYTHONPATH=os.pathsep.join(map(str, [PROGRAMS, SRC, installed(HUEY)])))
+    with ExitStack() as stack:
+        election = stack.enter_context(incumbent.blocking.connect(server.url)).election("schedule/huey")
+        leader = stack.enter_context(server.running("periodic"))
+        server.wait(lambda _: election.leader())
+        stack.enter_context(server.running("periodic"))
+        stack.enter_context(
+            server.running("huey.bin.huey_consumer", "tasks.huey", "--no-periodic", "-m", "1")
+        )
+        server.wait(lambda history: history, 90)
+        leader.kill()
+        first, second = server.wait(lambda history: len(history) == 2, 90)
+    assert int(second.detail) == int(first.detail) + 1
