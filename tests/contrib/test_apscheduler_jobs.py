@@ -10,58 +10,25 @@ import time_machine
 from apscheduler.jobstores.base import ConflictingIdError
 from apscheduler.jobstores.memory import MemoryJobStore
 
-from incumbent.contrib import job_leader
-from incumbent.contrib.apscheduler import BackgroundScheduler, dispatch
+from incumbent.contrib.apscheduler import dispatch
 from incumbent.contrib.pytest import election_engine
 from incumbent.contrib.tick_record import TickCell
 from incumbent.errors import InvalidInput
 from tests.contrib.differential import until
+from tests.contrib.schedulers import leading, new, note, ran
 from tests.releases.trees import released_env
 
-__all__ = ["election_engine"]
+__all__ = ["election_engine", "new"]
 pytestmark = pytest.mark.slow
 
-NOTE = f"{__name__}:note"
+NOTE = f"{note.__module__}:note"
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
 FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
-ran = []
-
-
-def note(label=None):
-    ran.append(label)
 
 
 def meet(label):
     ran.append(label)
     until(lambda: len(ran) == 2)
-
-
-@pytest.fixture
-def new(election_engine, tmp_path, monkeypatch):
-    """Creates schedulers. By default, a busy machine causes no misfires."""
-    monkeypatch.setattr(dispatch, "POLL_S", 0.05)
-    monkeypatch.setattr(dispatch, "STARTUP_S", 60)
-    ran.clear()
-    schedulers = []
-
-    def create(url=election_engine.url, *, shared=False, **options):
-        options.setdefault("job_defaults", {"misfire_grace_time": None})
-        schedulers.append(BackgroundScheduler(url, "jobs", ttl=30, fenced=True, timezone=UTC, **options))
-        if shared:
-            schedulers[-1].add_jobstore("sqlalchemy", url=f"sqlite:///{tmp_path}/jobs")
-        return schedulers[-1]
-
-    yield create
-    for scheduler in schedulers:
-        if scheduler.running:
-            scheduler.shutdown()
-        scheduler._leader.close()
-
-
-def leading(scheduler):
-    scheduler.start()
-    until(lambda: scheduler._leader.leads and not scheduler._needs_catch_up)
-    return scheduler
 
 
 def before_first_write(monkeypatch, action):
@@ -282,8 +249,7 @@ def test_job_can_shut_down_its_scheduler(new, caplog):
     assert "may be lost" not in caplog.text
 
 
-def test_start_raises_if_the_engine_rejects_the_configuration(new, monkeypatch):
-    monkeypatch.setattr(job_leader, "START_S_MAX", 30)
+def test_start_raises_if_the_engine_rejects_the_configuration(new):
     with pytest.raises(InvalidInput, match="locl"):
         new("locl:///jobs")
     scheduler = new("memory://unknown")

@@ -9,6 +9,7 @@ from celery import Celery
 from celery.beat import ScheduleEntry
 from celery.exceptions import OperationalError
 from celery.schedules import crontab
+from celery.utils.imports import symbol_by_name
 from django.db import connection
 from django.test import override_settings
 from django.test.utils import CaptureQueriesContext
@@ -19,6 +20,7 @@ from incumbent.errors import InvalidInput
 from tests.contrib.beats import DATABASE, beats, broker_down, drain
 from tests.contrib.differential import until
 from tests.contrib.django_project import empty_beat_models
+from tests.examples import ROOT, sections
 
 __all__ = ["beats", "election_engine"]
 pytestmark = pytest.mark.slow
@@ -63,6 +65,30 @@ def test_unknown_setting_is_reported(beats, caplog, namespace, valid, unknown):
     beats.start(app)
     assert caplog.text.count("ignores the setting") == 1
     assert f"ignores the setting {unknown};" in caplog.text
+
+
+def test_settings_without_a_namespace(beats, caplog):
+    """The warning comes before the error that the ignored setting causes, and the guide's fix works."""
+    app = Celery("shop", broker="memory://")
+    app.config_from_object(SimpleNamespace(CELERY_INCUMBENT_SCHEDULER="django"))
+    app.conf.update(incumbent_url=beats.engine.url, incumbent_ttl="soon")
+    with pytest.raises(InvalidInput, match="incumbent_ttl"):
+        beats.start(app)
+    assert "ignores the setting CELERY_INCUMBENT_SCHEDULER" in caplog.text
+    assert "app.conf.incumbent_scheduler" in caplog.text
+    exec(sections(ROOT / "docs/frameworks/celery.md")["django-celery-beat"][1], {"app": app})
+    app.conf.incumbent_ttl = 30
+    empty_beat_models()
+    assert isinstance(beats.start(app), symbol_by_name(DATABASE))
+
+
+def test_task_that_starts_afresh_after_an_older_leader_is_reported(beats, caplog):
+    hourly = tasks(added=crontab(minute=0))
+    assert deploy(beats, beat_schedule=hourly) + beats.run(HOUR) == ["added"]
+    assert deploy(beats) + beats.run(HOUR + 60) == []
+    assert "are skipped" not in caplog.text
+    assert deploy(beats, beat_schedule=hourly) + beats.run(HOUR) == ["added"]
+    assert caplog.text.count("added was not in an earlier leader's schedule") == 1
 
 
 def test_failovers_do_not_block_a_frequent_task_behind_an_hourly_one(beats):

@@ -13,6 +13,8 @@ KUBERNETES: Final = "contrib/kubernetes.py"
 OF_JOB_LEADER: Final = "tests/contrib/test_job_leader.py"
 OF_APSCHEDULER: Final = "tests/contrib/test_apscheduler.py"
 OF_BEHAVIOUR: Final = "tests/contrib/test_apscheduler_jobs.py"
+OF_PROGRESS: Final = "tests/contrib/test_apscheduler_progress.py"
+OF_DEPLOYMENTS: Final = "tests/contrib/test_apscheduler_deployments.py"
 DIFFERENTIAL: Final = "tests/contrib/differential/test_apscheduler.py"
 OF_KUBERNETES: Final = "tests/contrib/test_kubernetes.py"
 
@@ -136,6 +138,48 @@ FRAMEWORKS: Final[tuple[Mutant, ...]] = (
         "name if number == 1 else",
         "name if number else",
         (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "a hung job holds up a handover without a limit",
+        JOB_LEADER,
+        " and time.monotonic() < deadline_s:",
+        ":",
+        (suite(f"{OF_PROGRESS}::test_standby_takes_over_from_a_leader_with_a_hung_job[pause]"),),
+    ),
+    Mutant(
+        "a hung job keeps its process from campaigning after a lost lease",
+        JOB_LEADER,
+        "self._running() and term.reason in _STILL_FIRST and",
+        "self._running() and",
+        (suite(f"{OF_PROGRESS}::test_leader_campaigns_again_after_a_lost_lease"),),
+    ),
+    Mutant(
+        "a stored job of another version is deleted",
+        DISPATCH,
+        "keep_unloadable_jobs(self._jobstores[alias])",
+        "pass",
+        (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "a stored job of another version waits behind the old leader",
+        DISPATCH,
+        "if newer and time.monotonic()",
+        "if False and time.monotonic()",
+        (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "a stored job of another version returns after its removal",
+        DISPATCH,
+        "newer <= {self._version}",
+        "True",
+        (suite(OF_DEPLOYMENTS),),
+    ),
+    Mutant(
+        "a start date of the program's is taken for the default",
+        "contrib/apscheduler/triggers.py",
+        "            if has_start:\n",
+        "            if False:\n",
+        (suite(OF_DEPLOYMENTS),),
     ),
     Mutant(
         "a former leader points the Service at itself",

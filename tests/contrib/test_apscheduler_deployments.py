@@ -1,0 +1,187 @@
+"""Two versions of a program share a job store, and a deployment moves a job's start date."""
+
+import pickle
+import sys
+from datetime import UTC, datetime, timedelta
+
+import pytest
+import time_machine
+from apscheduler.jobstores.sqlalchemy import SQLAlchemyJobStore
+from apscheduler.triggers.combining import OrTrigger
+from apscheduler.triggers.cron import CronTrigger
+from apscheduler.triggers.interval import IntervalTrigger
+
+from incumbent.contrib.apscheduler import dispatch
+from incumbent.contrib.pytest import election_engine
+from tests.contrib.differential import until
+from tests.contrib.schedulers import leading, new, note, ran
+
+__all__ = ["election_engine", "new"]
+pytestmark = pytest.mark.slow
+
+NOW = datetime(2030, 1, 1, 12, 0, 30, 500000, UTC)
+HOUR, DAY = timedelta(hours=1), timedelta(days=1)
+
+
+def added_later(_=None):
+    note("new")
+
+
+class Invoice:
+    pass
+
+
+class OldStore(SQLAlchemyJobStore):
+    """The store of a version that has no `added_later`."""
+
+    def _reconstitute_job(self, job_state):
+        if b"added_later" in job_state:
+            raise LookupError("no such function")
+        return super()._reconstitute_job(job_state)
+
+
+@pytest.fixture
+def old(new, tmp_path):
+    return lambda: new(jobstores={"default": OldStore(f"sqlite:///{tmp_path}/jobs")})
+
+
+@pytest.fixture(autouse=True)
+def clock():
+    with time_machine.travel(NOW, tick=False) as traveller:
+        yield traveller
+
+
+def declare(scheduler, func=note, job_id="report", **options):
+    scheduler.add_job(func, "cron", minute=0, id=job_id, replace_existing=True, **options)
+    return scheduler
+
+
+def run_a_pass(scheduler):
+    """Return when the scheduler has dealt with everything that is due."""
+    until(lambda: scheduler._checked_at == datetime.now(UTC).timestamp())
+
+
+@pytest.mark.parametrize("lacks", ["function", "executor"])
+def test_old_leader_hands_over_for_a_job_that_it_cannot_run(new, old, clock, caplog, lacks):
+    leader = leading(old() if lacks == "function" else new(shared=True))
+    clock.shift(1)
+    newer = new(shared=True, executors={"other": {"type": "threadpool"}})
+    declare(newer, added_later, executor="other" if lacks == "executor" else "default").start()
+    leader.get_jobs()  # APScheduler's stores delete here, too
+    clock.shift(HOUR)
+    until(lambda: ran == ["new"])
+    assert "resigning: a newer process may be able to run job report" in caplog.text
+
+
+def test_job_whose_function_has_moved_keeps_its_due_run(new, old, clock):
+    first = declare(new(shared=True), added_later)
+    first.start(paused=True)
+    clock.shift(HOUR)
+    leading(declare(old()))
+    until(lambda: ran == [None])
+
+
+@pytest.mark.parametrize("lacks", ["function", "class"])
+def test_job_that_nobody_can_run_is_reported_and_kept_for_a_day(new, old, clock, monkeypatch, caplog, lacks):
+    writer = new(shared=True)
+    declare(writer, added_later if lacks == "function" else note, "obsolete", args=[Invoice()]).start(
+        paused=True
+    )
+    store = writer._jobstores["default"]
+    if lacks == "class":
+        monkeypatch.delattr(sys.modules[__name__], "Invoice")
+    leader = leading(declare(old()))
+    for count in (1, 2):
+        clock.shift(HOUR)
+        until(lambda count=count: len(ran) == count)
+    assert caplog.text.count("job obsolete is due, but this process cannot run it") == 1
+    assert [job.id for job in leader.get_jobs()] == ["report"]
+    with pytest.raises((LookupError, AttributeError, pickle.UnpicklingError)):
+        leader.get_job("obsolete")
+    assert store.lookup_job("obsolete")
+    assert leader._process_jobs() == dispatch.POLL_S  # no busy loop
+    clock.shift(DAY)
+    until(lambda: not store.lookup_job("obsolete"))
+    assert "removing job obsolete" in caplog.text
+
+
+@pytest.mark.parametrize("damage", ["deleted", "replaced"])
+def test_new_leader_restores_the_jobs_that_it_declared(new, old, clock, caplog, damage):
+    other = leading(new(shared=True))
+    standby = declare(old())
+    standby.start()
+    if damage == "deleted":
+        other.remove_job("report")
+    else:
+        other.modify_job("report", func=added_later)
+    other.shutdown()
+    clock.shift(HOUR)
+    until(lambda: ran == [None])
+    assert "restored job report" in caplog.text
+
+
+def test_old_process_does_not_restore_a_job_that_a_newer_version_removed(new, clock):
+    first, second, newer = declare(new(shared=True)), declare(new(shared=True)), new(shared=True)
+    leading(first)
+    second.start()
+    clock.shift(1)
+    newer.start()
+    newer.remove_job("report")
+    first.shutdown()
+    run_a_pass(second)
+    assert second.get_jobs() == []
+
+
+def test_removed_job_does_not_return_with_a_later_term(new, election_engine, clock):
+    leader, other = leading(declare(new(shared=True))), new(shared=True)
+    run_a_pass(leader)
+    other.start(paused=True)
+    other.remove_job("report")
+    term = leader.term
+    election_engine.pass_time(60)
+    until(lambda: leader._leader.term not in (term, None))
+    clock.shift(1)
+    run_a_pass(leader)
+    assert leader.get_jobs() == []
+
+
+TRIGGERS = {
+    "cron": lambda start: {"trigger": "cron", "minute": 0, "start_date": start},
+    "interval": lambda start: {"trigger": "interval", "hours": 1, "start_date": start},
+    "object": lambda start: {"trigger": IntervalTrigger(hours=1, start_date=start, timezone=UTC)},
+    "combined": lambda start: {"trigger": OrTrigger([CronTrigger(minute=0, start_date=start, timezone=UTC)])},
+}
+
+
+@pytest.mark.parametrize(
+    ("trigger", "delay", "shared"),
+    [*((name, DAY, name == "cron") for name in TRIGGERS), ("cron", DAY, False), ("interval", HOUR, False)],
+)
+def test_job_does_not_run_before_a_start_date_from_the_clock(new, clock, trigger, delay, shared):
+    def deploy(start):
+        scheduler = new(shared=shared)
+        scheduler.add_job(note, replace_existing=True, **TRIGGERS[trigger](start))
+        run_a_pass(leading(scheduler))
+        return scheduler
+
+    first = deploy(None)
+    clock.shift(HOUR)
+    until(lambda: ran)
+    first.shutdown()
+    clock.shift(60)
+    start = datetime.now(UTC) + delay
+    (job,) = deploy(start).get_jobs()
+    assert start <= job.next_run_time <= start + HOUR
+
+
+@pytest.mark.parametrize("trigger", ["interval", "object"])
+def test_default_start_date_does_not_postpone_an_interval(new, clock, trigger):
+    for _ in range(2):
+        scheduler = new()
+        scheduler.add_job(note, **TRIGGERS[trigger](None))
+        run_a_pass(leading(scheduler))
+        clock.shift(0 if ran else HOUR + timedelta(minutes=1))
+        until(lambda: ran)
+        (job,) = scheduler.get_jobs()
+        scheduler.shutdown()
+    assert job.next_run_time == NOW + 2 * HOUR
