@@ -125,7 +125,7 @@ async def test_unreachable_engine_does_not_prevent_startup(hangs, caplog, monkey
                 await asyncio.sleep(0.01)
 
 
-@pytest.mark.parametrize("form", Service.FORMS)
+@pytest.mark.parametrize("form", ["async function", "object", "class"])
 async def test_context_manager_is_exited_at_shutdown(form, tmp_path) -> None:
     service = Service()
     async with leader_lifespan(tmp_path, "e", service.work(form), ttl=30, fenced=True)(None):

@@ -107,7 +107,7 @@ def test_context_manager_is_entered_for_each_term(form, caplog):
     assert caplog.text == ""
 
 
-@pytest.mark.parametrize("form", Service.FORMS)
+@pytest.mark.parametrize("form", ["async function", "object", "class", "lambda"])
 def test_blocking_context_manager_is_exited_when_the_term_ends(form, tmp_path):
     with incumbent.blocking.connect(tmp_path, ttl=30) as cluster:
         election, threads = cluster.election("e", fenced=True), []
