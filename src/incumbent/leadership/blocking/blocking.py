@@ -10,7 +10,7 @@ import asyncio
 import atexit
 import os
 import threading
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Awaitable, Callable, Generator, Iterable
 from functools import partial
 from typing import Final, Literal, Self, TypeVar
 
@@ -25,7 +25,7 @@ from incumbent.leadership.blocking.connection import Connection, Connections, Op
 from incumbent.leadership.blocking.portal import Portal
 from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
 from incumbent.leadership.blocking.shared_hold import blocks_of
-from incumbent.leadership.campaign.run import WorkFinished
+from incumbent.leadership.campaign.work import BlockingWork, LeaderWork
 from incumbent.leadership.events import Listener
 from incumbent.leadership.hold import Hold, Request
 from incumbent.leadership.results import Handover
@@ -35,7 +35,7 @@ from incumbent.leadership.rules.summary import ElectionSummary
 from incumbent.leadership.supervision.options import Healthy
 from incumbent.leadership.support.environment import Environment
 from incumbent.leadership.support.sigterm import end_on_sigterm
-from incumbent.leadership.term import Term, body_of, was_told
+from incumbent.leadership.term import Term
 
 AT_EXIT_S_MAX: Final = 2.0
 """How long the end of the program waits for blocks in daemon threads, and for the engine."""
@@ -235,42 +235,33 @@ class Election:
 
     def run(
         self,
-        work: Callable[[Term], T],
+        work: BlockingWork[T],
         *,
         value: bytes | str = b"",
         standby: Callable[[threading.Event], object] | None = None,
+        exit_with_term: bool = False,
     ) -> T:
         """Call ``work(term)`` in this thread as the leader, and campaign again whenever leadership is lost.
 
         Args:
             work: A function that takes the `Term` and calls ``term.check()`` regularly. Its exceptions
-                propagate, except `LeadershipLost` after the term has ended.
+                propagate, except `LeadershipLost` after the term has ended. It can also be a context manager,
+                or a `contextlib.contextmanager` function of the `Term`, which is entered for the length of each
+                term. An async one runs on the background event loop.
             value: A value that observers see.
             standby: A function to run in a separate thread while this candidate waits. It receives a
                 `threading.Event`, and must return when that is set. `work` only starts afterwards.
+            exit_with_term: End the process with its term. See `incumbent.Election.run`.
 
         Returns:
             The result of `work`.
         """
 
-        def work_here(term: Term) -> T:
-            with term.in_this_thread():
-                result = work(term)
-            if not was_told(term):
-                raise WorkFinished(result)
-            return result
-
         async def run(election: elections.Election, here: CallingThread) -> T:
+            lead: Callable[[Term], Awaitable[T]] = LeaderWork(work, in_thread=here.do)
             portal = self._remote.connection().portal
-
-            async def lead(term: Term) -> T:
-                try:
-                    return await here.do(lambda: work_here(term))
-                finally:
-                    body_of(term).unmark()  # its thread may have been interrupted before it could
-
             wait = None if standby is None else partial(run_until_cancelled, portal, standby)
-            return await election.run(lead, value=value, standby=wait)
+            return await election.run(lead, value=value, standby=wait, exit_with_term=exit_with_term)
 
         return self._remote.run(run)
 

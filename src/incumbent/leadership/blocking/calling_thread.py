@@ -31,19 +31,31 @@ class CallingThread:
         self._job = job
         try:
             job.start()
-            while not job.has_ended:
-                job.wait(lambda: self._calls)
-                if self._calls:
-                    self._calls.popleft().run()
+            self._serve(job, is_stopping=False)
         except BaseException:  # from a signal handler
-            self._has_left = True
-            job.cancel_and_wait()
+            try:
+                job.cancel()
+                if job in job.portal.jobs and not job.portal.forked:
+                    self._serve(job, is_stopping=True)
+            finally:
+                self._has_left = True
             raise
         try:
             return job.result()
         except BlockFailed:
             assert self._error is not None
             raise self._error from None
+
+    def _serve(self, job: Job[T], *, is_stopping: bool) -> None:
+        while not job.has_ended:
+            job.wait(lambda: self._calls)
+            if self._calls:
+                call = self._calls[0]
+                if call.has_begun or (is_stopping and not call.cleans_up):
+                    call.end()
+                else:
+                    call.run()
+                self._calls.popleft()
 
     async def do(self, work: Callable[[], T]) -> T:
         """Run `work` in the waiting thread. This only returns when it has ended, even if cancelled meanwhile."""
@@ -74,13 +86,21 @@ class _Call(Generic[T]):
         self.error: BaseException | None = None
         self._work = work
         self._results: list[T] = []
-        self.outlasted = Outlasted(portal, lambda: not (self._results or self.error or is_abandoned()))
+        self.has_begun = self._has_ended = False
+        task = asyncio.current_task()
+        self.cleans_up = task is not None and task.cancelling() > 0
+        self.outlasted = Outlasted(portal, lambda: not (self._has_ended or is_abandoned()))
 
     def run(self) -> None:
+        self.has_begun = True
         try:
             self._results.append(self._work())
         except BaseException as error:
             self.error = error
+        self.end()
+
+    def end(self) -> None:
+        self._has_ended = True
         self.outlasted.changed()
 
     async def result(self) -> T:
