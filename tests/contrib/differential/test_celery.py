@@ -296,6 +296,10 @@ def play(seed, beats, make_side, skip):
         if step.event == "rollout":
             beats.clock.move_to(step.at - 10)  # a beat reads the database every 5 seconds
             side.step("none", choices)
+            if (
+                source_class is InDatabase
+            ):  # it overlooks a change with the same timestamp as its own last one
+                beats.clock.shift(1)
             change_tasks(source, choices)
             side.begin_rollout()
         beats.clock.move_to(step.at - 1)
