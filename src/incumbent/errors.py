@@ -175,7 +175,7 @@ class LeaseTooShort(IncumbentError):
 
 
 class LockTaken(IncumbentError):
-    """A function with ``@locked(if_taken="raise")`` was not called, because the lock `name` is taken."""
+    """The lock `name` is taken. Raised by ``@locked(if_taken="raise")`` and Django's ``lock_until_commit()``."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name)  # only the name, so that task queues can pickle it

@@ -153,6 +153,12 @@ class Hold(Generic[T_co]):
             yield value
 
 
+def extend_to_thread(hold: Hold[Any]) -> None:
+    """Count all later code of this thread as nested in a block that outlives the call which entered it."""
+    while isinstance(hold._runner, FrameType) and hold._runner.f_back is not None:
+        hold._runner = hold._runner.f_back
+
+
 def current_task() -> asyncio.Task[Any] | None:
     loop = events._get_running_loop()
     return None if loop is None else asyncio.current_task(loop)

@@ -7,6 +7,7 @@ from typing import Final
 from tests.mutants.catalogue.blocks import BLOCKS
 from tests.mutants.catalogue.celery import CELERY
 from tests.mutants.catalogue.disks import DISKS
+from tests.mutants.catalogue.django import DJANGO
 from tests.mutants.catalogue.elections import ELECTIONS
 from tests.mutants.catalogue.engines import ENGINES
 from tests.mutants.catalogue.etcd import ETCD
@@ -47,6 +48,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *REQUESTS,
     *LEADERS,
     *BLOCKS,
+    *DJANGO,
     *PROGRAMS,
     *PROGRESS,
     *FRAMEWORKS,

@@ -45,8 +45,7 @@ def _connect(**arguments: Any) -> Any:
     """Read the settings only now: at import time they may be incomplete, and the test runner changes them later."""
     private = is_under_test() and not getattr(settings, "INCUMBENT_URL", None)
     url = temporary_url() if private else engine_url()
-    opener = checked_opener(url, ttl=TTL_S, require=(), guardian=None, resume=None, engine=None, world=None)
-    return opener(**arguments)
+    return checked_opener(url, ttl=TTL_S)(**arguments)
 
 
 cluster: Final = Cluster(_connect, TTL_S)

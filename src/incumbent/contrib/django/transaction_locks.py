@@ -7,19 +7,16 @@ backend ends a transaction. It changes only the connection objects on which a lo
 
 from __future__ import annotations
 
-import sys
-import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from types import FrameType
 from typing import Any
 
 from django.db import Error
 from django.db.transaction import TransactionManagementError
 
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken
-from incumbent.leadership.hold import Hold
+from incumbent.leadership.hold import Hold, extend_to_thread
 from incumbent.leadership.term import Term
 from incumbent.recipes.open_transaction import outermost_block, without_transaction_check
 from incumbent.text import get_logger
@@ -37,13 +34,6 @@ def locks_of(connection: Any) -> TransactionLocks:
         )
     connection.validate_no_broken_transaction()
     return vars(connection).get("incumbent_locks") or TransactionLocks(connection)
-
-
-def _extend_to_thread(hold: Hold[Any]) -> None:
-    """Count all later code of this thread as nested in `hold`, so that it never waits for its own transaction."""
-    *_, (outermost, _) = traceback.walk_stack(sys._getframe())  # noqa: SLF001
-    if isinstance(hold._runner, FrameType):  # noqa: SLF001  - otherwise a task
-        hold._runner = outermost  # noqa: SLF001
 
 
 class TransactionLocks:
@@ -84,7 +74,7 @@ class TransactionLocks:
         with hold as term:
             if term is None:
                 raise LockTaken(name)
-            _extend_to_thread(hold)
+            extend_to_thread(hold)  # so that it never waits for its own transaction
             try:
                 self._terms[key] = term
                 yield
