@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -82,3 +84,10 @@ def test_what_does_not_fit_is_refused() -> None:
         member_value("a", bytes(room + 1))
     with pytest.raises(InvalidInput, match="tags"):
         member_value("a", b"", CandidateInfo(tags={"t": "x" * 5000}))
+
+
+@pytest.mark.parametrize("info", [CandidateInfo(gives_up=True), CandidateInfo(since_ms=2**41)])
+def test_a_plain_lock_stays_text_for_kazoo(info):
+    encoded = member_value("a", b"", info)
+    assert encoded.decode().startswith("a")
+    assert read_member(SimpleNamespace(value=encoded, ours=True)) == ("a", info, b"")

@@ -9,9 +9,9 @@ A member's value is one of
 
 A value of the caller's that begins like an info gets an empty info in front, so that it is never taken for one.
 
-Both marks are read, and only MARK is written. MARK is not UTF-8, so kazoo's `contenders()` fails on it. But releases that know
-only MARK take TEXT_MARK for the caller's bytes: their observers would get wrong values, and their candidates would make room for
-ones that are not eligible. So TEXT_MARK can be written once no such release is in use.
+Both marks are read. MARK is not UTF-8, so kazoo's `contenders()` fails on it. But releases that know only MARK take TEXT_MARK for
+the caller's bytes: their observers would get wrong values, and their candidates would yield to ones that are not eligible. So
+TEXT_MARK is only written where neither matters: for a member without a value, whose info has only `gives_up` and `since_ms`.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _decoder: Final[msgspec.json.Decoder[CandidateInfo]] = msgspec.json.Decoder(Cand
 
 def member_value(candidate: str, value: bytes, info: CandidateInfo = UNSAID) -> bytes:
     """Encode a member's value. Raises InvalidInput if it is too large."""
-    said = b"" if info == UNSAID and not value.startswith((MARK, TEXT_MARK)) else _said(info)
+    said = b"" if info == UNSAID and not value.startswith((MARK, TEXT_MARK)) else _said(info, value)
     room = MEMBER_VALUE_BYTES_MAX - len(candidate.encode()) - len(SEPARATOR) - len(said)
     if len(value) > room:
         raise InvalidInput(
@@ -101,10 +101,12 @@ def candidate_of(entry: Entry) -> str:
     return entry.value.partition(SEPARATOR)[0].decode(errors="replace")
 
 
-def _said(info: CandidateInfo) -> bytes:
+def _said(info: CandidateInfo, value: bytes) -> bytes:
     encoded = _encoder.encode(info)
     if len(encoded) > STANDING_BYTES_MAX:
         raise InvalidInput(
             "tags", f"need {len(encoded)} bytes", f"with all else, at most {STANDING_BYTES_MAX} fit"
         )
+    if not value and msgspec.structs.replace(info, gives_up=False, since_ms=None) == UNSAID:
+        return b"%s%0*x%s" % (TEXT_MARK, TEXT_SIZE_DIGITS, len(encoded), encoded)
     return MARK + len(encoded).to_bytes(SIZE_BYTES, "big") + encoded
