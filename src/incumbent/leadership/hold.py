@@ -41,7 +41,7 @@ _entered: ContextVar[dict[Key, tuple[weakref.ref[Hold[Any]], ...]]] = ContextVar
 """The blocks that this context has entered, by cluster and name. Contexts share the dictionary, so it is never changed."""
 
 
-class Request(NamedTuple):
+class HoldRequest(NamedTuple):
     """What a block requests, as far as the rules for nesting need to know."""
 
     name: str
@@ -57,7 +57,7 @@ class Hold(Generic[T_co]):
     ``with``.
     """
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: HoldRequest) -> None:
         self._request = request
         self._unused = [None]  # `pop` is atomic, so only one thread can enter
         # The task or function call that runs the block. A thread would not do, because a pool's thread can enter a
@@ -176,7 +176,9 @@ def _is_running_here(runner: object) -> bool:
 class LoopHold(Hold[T_co]):
     """A block on the event loop of a cluster from `incumbent.connect`."""
 
-    def __init__(self, cluster: object, request: Request, manager: AbstractAsyncContextManager[T_co]) -> None:
+    def __init__(
+        self, cluster: object, request: HoldRequest, manager: AbstractAsyncContextManager[T_co]
+    ) -> None:
         super().__init__(request)
         self._key = (id(cluster), request.name)
         self._manager = manager

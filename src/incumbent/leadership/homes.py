@@ -12,7 +12,7 @@ from incumbent.leadership.blocking.remote import BeforeBlock, Remote, TryBlock
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.election import Campaign
-from incumbent.leadership.hold import Hold, LoopHold, Request
+from incumbent.leadership.hold import Hold, HoldRequest, LoopHold
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -23,10 +23,12 @@ U = TypeVar("U")
 class Home(Protocol[R_co]):
     """Provides access to an object that lives on a cluster's event loop. See `Remote` for the methods."""
 
-    def hold(self, request: Request, block: Callable[[R_co], AbstractAsyncContextManager[T]]) -> Hold[T]: ...
+    def hold(
+        self, request: HoldRequest, block: Callable[[R_co], AbstractAsyncContextManager[T]]
+    ) -> Hold[T]: ...
 
     def try_hold(
-        self, request: Request, block: TryBlock[R_co, T], timeout: Duration, *, raise_on_outage: bool
+        self, request: HoldRequest, block: TryBlock[R_co, T], timeout: Duration, *, raise_on_outage: bool
     ) -> Hold[T | None]: ...
 
     async def read_async(self, read: Callable[[R_co], Awaitable[T]], unknown: U) -> T | U: ...
@@ -45,13 +47,13 @@ class _Local(Generic[R]):
     def __init__(self, context: object, inner: R) -> None:
         self._context, self.inner = context, inner
 
-    def hold(self, request: Request, block: Callable[[R], AbstractAsyncContextManager[T]]) -> Hold[T]:
+    def hold(self, request: HoldRequest, block: Callable[[R], AbstractAsyncContextManager[T]]) -> Hold[T]:
         manager = block(self.inner)
         kind: Any = Campaign if issubclass(type(manager), CampaignRun) else LoopHold
         return cast("Hold[T]", kind(self._context, request, manager))
 
     def try_hold(
-        self, request: Request, block: TryBlock[R, T], timeout: Duration, *, raise_on_outage: bool
+        self, request: HoldRequest, block: TryBlock[R, T], timeout: Duration, *, raise_on_outage: bool
     ) -> Hold[T | None]:
         return LoopHold(self._context, request, block(self.inner, timeout, raise_on_outage=raise_on_outage))
 

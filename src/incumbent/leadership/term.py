@@ -8,7 +8,6 @@ thread is.
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from types import TracebackType
@@ -20,6 +19,7 @@ from incumbent.errors import LeadershipLost, LeaseTooShort, invariant
 from incumbent.leadership.rules.lease import NS_PER_S, Reason, State, TermLease
 from incumbent.leadership.supervision.body import Body
 from incumbent.ports import Clock
+from incumbent.system import native
 from incumbent.system.fork import call_in_child
 
 T = TypeVar("T")
@@ -41,7 +41,7 @@ class TermState:
         self._term_lease = term_lease
         self._on_over: Callable[[], object] = on_over
         # Reentrant: a signal handler or finalizer may ask about the term while this thread holds the lock.
-        self._lock = threading.RLock()
+        self._lock = native.new_rlock()
         call_in_child(self)
 
     def on_forked(self) -> None:

@@ -27,7 +27,7 @@ from incumbent.leadership import connect as asynchronous
 from incumbent.leadership.blocking.blocking import Cluster, connection_of
 from incumbent.leadership.blocking.calling_thread import CallingThread
 from incumbent.leadership.blocking.remote import BlockingWrapper, Remote
-from incumbent.leadership.hold import Hold, Request
+from incumbent.leadership.hold import Hold, HoldRequest
 from incumbent.leadership.rules.leader import UNKNOWN, Sighting, Unknown
 from incumbent.leadership.term import Term
 from incumbent.recipes import lock, membership, ring, schedule, semaphore
@@ -167,7 +167,7 @@ class Membership(BlockingRecipe[membership.Membership]):
 
         Raises InvalidInput if the metadata is too large, and EngineUnavailable if the cluster object is closed during the wait.
         """
-        return self._remote.hold(Request(f"membership/{self.name}"), lambda inner: inner.join(metadata))
+        return self._remote.hold(HoldRequest(f"membership/{self.name}"), lambda inner: inner.join(metadata))
 
     def update(self, metadata: bytes | str) -> None:
         """Replace this member's metadata, keeping its place in the order.

@@ -9,7 +9,7 @@ from incumbent.durations import Duration, seconds
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.election import Election, as_lock, new_run, try_run
-from incumbent.leadership.hold import Hold, Request
+from incumbent.leadership.hold import Hold, HoldRequest
 from incumbent.leadership.homes import home_of
 from incumbent.leadership.rules.leader import UNKNOWN, Sighting
 from incumbent.leadership.term import Term
@@ -78,7 +78,7 @@ class Lock:
             LeadershipLost: The lock was lost. An async block is cancelled before the lease can expire.
             InvalidInput: The caller already holds the lock, and it isn't reentrant.
         """
-        return self._home.hold(Request(self._group, reentrant=self._reentrant), new_run)
+        return self._home.hold(HoldRequest(self._group, reentrant=self._reentrant), new_run)
 
     def try_hold(self, timeout: Duration, *, raise_on_outage: bool = False) -> Hold[Term | None]:
         """Like `hold`, but the term is None if the lock isn't acquired in time. The block runs in both cases.
@@ -93,7 +93,7 @@ class Lock:
             EngineUnavailable: The engine is unreachable, and `timeout` is 0 or `raise_on_outage` is set.
             InvalidInput: `timeout` is negative.
         """
-        request = Request(self._group, waits=False, reentrant=self._reentrant)
+        request = HoldRequest(self._group, waits=False, reentrant=self._reentrant)
         return self._home.try_hold(request, try_run, timeout, raise_on_outage=raise_on_outage)
 
     async def holder(self) -> Sighting:

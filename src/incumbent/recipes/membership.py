@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from incumbent.engines.api import Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.leadership.hold import Hold, LoopHold, Request
+from incumbent.leadership.hold import Hold, HoldRequest, LoopHold
 from incumbent.leadership.rules.leader import UNKNOWN, Unknown
 from incumbent.leadership.rules.member_value import member_value, read_member
 from incumbent.leadership.view.dead_members import read_without_dead
@@ -85,7 +85,7 @@ class Membership:
             InvalidInput: The metadata is too large.
             EngineUnavailable: The cluster object was closed during the wait.
         """
-        return LoopHold(self._context, Request(self._group), self._joined(metadata))
+        return LoopHold(self._context, HoldRequest(self._group), self._joined(metadata))
 
     @asynccontextmanager
     async def _joined(self, metadata: bytes | str) -> AsyncGenerator[None, None]:

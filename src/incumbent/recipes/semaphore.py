@@ -29,7 +29,7 @@ from incumbent.leadership.campaign.enter_within import enter_within, no_answer, 
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.election import as_lock, new_run, try_run
-from incumbent.leadership.hold import Hold, Request
+from incumbent.leadership.hold import Hold, HoldRequest
 from incumbent.leadership.homes import home_of
 from incumbent.leadership.rules.giving_up import is_taken
 from incumbent.leadership.rules.leader import UNKNOWN, Sighting
@@ -103,7 +103,7 @@ class Semaphore:
             raise InvalidInput("slots", f"is {slots}", f"1 to {SLOTS_MAX}")
         make = partial(SlotElections, name=name, slots=slots, holder=holder, fenced=fenced, history=history)
         self._home = home_of(cluster, make, partial(transaction_check, name))
-        self._request = Request(f"semaphore/{name}", slots=slots)
+        self._request = HoldRequest(f"semaphore/{name}", slots=slots)
         self.name = name
 
     def hold(self) -> Hold[Slot]:

@@ -22,7 +22,7 @@ BLOCKS = (
         "block: a lock ends with the thread that entered it",
         SHARED,
         "            return self._statement() is not None\n",
-        "            return self._statement() is not None and self.thread.is_alive()\n",
+        "            return self._statement() is not None and self.thread.is_alive\n",
         application("test_a_lock_outlasts_the_thread_that_entered_it"),
     ),
     Mutant(
@@ -70,5 +70,12 @@ BLOCKS = (
         "        self._limit_ns = limit_ns\n",
         "",
         application("test_max_hold_releases_the_lock_of_a_hung_thread"),
+    ),
+    Mutant(
+        "block: under gevent, renewals wait for a log handler's lock",
+        "system/native.py",
+        "    _log_relay.install()\n",
+        "",
+        (suite("tests/surroundings/test_gevent.py::test_a_greenlet_that_computes_and_logs_keeps_its_lease"),),
     ),
 )

@@ -27,7 +27,7 @@ from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
 from incumbent.leadership.blocking.shared_hold import blocks_of
 from incumbent.leadership.campaign.run import WorkFinished
 from incumbent.leadership.events import Listener
-from incumbent.leadership.hold import Hold, Request
+from incumbent.leadership.hold import Hold, HoldRequest
 from incumbent.leadership.results import Handover
 from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Sighting
 from incumbent.leadership.rules.preference import Preference
@@ -168,7 +168,7 @@ def _close(connection: Connection, within_s: float | None) -> None:
         (block, user)
         for block in blocks
         for user in tuple(block.users)
-        if block.entered and user.thread is threading.current_thread() and not user.has_left
+        if block.entered and user.thread.is_current and not user.has_left
     ]
     if any(user.is_async and user.task and _is_suspended(user.task) for _, user in here):
         raise Unsupported(
@@ -217,7 +217,7 @@ class Election:
             LeadershipLost: The term has ended. Raised by ``term.check()``, or otherwise at the end of the
                 block.
         """
-        return self._remote.hold(Request(self.name), lambda election: elections.new_run(election, value))
+        return self._remote.hold(HoldRequest(self.name), lambda election: elections.new_run(election, value))
 
     def try_campaign(
         self, timeout: Duration, value: bytes | str = b"", *, raise_on_outage: bool = False
@@ -227,7 +227,7 @@ class Election:
         See `incumbent.Election.try_campaign` for a timeout of 0 and for `raise_on_outage`.
         """
         return self._remote.try_hold(
-            Request(self.name, waits=False),
+            HoldRequest(self.name, waits=False),
             partial(elections.try_run, value=value),
             timeout,
             raise_on_outage=raise_on_outage,
@@ -269,7 +269,7 @@ class Election:
                 finally:
                     body_of(term).unmark()  # its thread may have been interrupted before it could
 
-            wait = None if standby is None else partial(run_until_cancelled, portal, standby)
+            wait = None if standby is None else partial(run_until_cancelled, portal, here, standby)
             return await election.run(lead, value=value, standby=wait)
 
         return self._remote.run(run)

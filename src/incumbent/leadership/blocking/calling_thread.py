@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 from incumbent.leadership.blocking.portal import BlockFailed, Job, Outlasted, Portal, Work
+from incumbent.system import native
 
 T = TypeVar("T")
 
@@ -17,7 +18,8 @@ class CallingThread:
     """A thread that waits for a job, and meanwhile runs the functions that the job passes to `do`."""
 
     def __init__(self) -> None:
-        self._calls = deque[_Call[Any]]()
+        self.thread = native.ThreadOrGreenlet()
+        self._calls = deque[_ThreadCall[Any]]()
         self._job: Job[Any] | None = None
         self._has_left = False
         self._error: BaseException | None = None
@@ -48,7 +50,7 @@ class CallingThread:
     async def do(self, work: Callable[[], T]) -> T:
         """Run `work` in the waiting thread. This only returns when it has ended, even if cancelled meanwhile."""
         assert self._job is not None
-        call = _Call(self._job.portal, work, lambda: self._has_left)
+        call = _ThreadCall(self._job.portal, work, lambda: self._has_left)
         self._calls.append(call)
         self._job.notify()
         try:
@@ -57,19 +59,22 @@ class CallingThread:
             self._error = call.error or self._error
 
 
-async def run_until_cancelled(portal: Portal, standby: Callable[[threading.Event], object]) -> None:
+async def run_until_cancelled(
+    portal: Portal, here: CallingThread, standby: Callable[[threading.Event], object]
+) -> None:
     """Run `standby` on a new thread until it returns. A cancellation sets its event.
 
     The thread is a daemon, so that a standby that hangs doesn't keep Python from exiting.
     """
     stop = threading.Event()
-    call = _Call(portal, lambda: standby(stop), bool)
-    call.outlasted.on_cancelled = stop.set
-    threading.Thread(target=call.run, name="incumbent-standby", daemon=True).start()
+    call = _ThreadCall(portal, lambda: standby(stop), bool)
+    call.outlasted.on_cancelled = lambda: here.thread.dispatch(stop.set)
+    # Under gevent this is a greenlet, which must belong to the application's thread and not to ours.
+    here.thread.dispatch(threading.Thread(target=call.run, name="incumbent-standby", daemon=True).start)
     await call.result()
 
 
-class _Call(Generic[T]):
+class _ThreadCall(Generic[T]):
     def __init__(self, portal: Portal, work: Callable[[], T], is_abandoned: Callable[[], bool]) -> None:
         self.error: BaseException | None = None
         self._work = work

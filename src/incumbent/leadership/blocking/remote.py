@@ -16,7 +16,7 @@ from incumbent.leadership.blocking.connection import Connection
 from incumbent.leadership.blocking.shared_hold import SharedHold
 from incumbent.leadership.campaign.enter_within import no_answer
 from incumbent.leadership.connect import Cluster
-from incumbent.leadership.hold import Request
+from incumbent.leadership.hold import HoldRequest
 from incumbent.leadership.rules.leader import UNKNOWN, Unknown
 
 P = ParamSpec("P")
@@ -123,7 +123,9 @@ class Remote(Generic[R]):
             yield UNKNOWN
         yield from self.each(follow)
 
-    def hold(self, request: Request, block: Callable[[R], AbstractAsyncContextManager[T]]) -> SharedHold[T]:
+    def hold(
+        self, request: HoldRequest, block: Callable[[R], AbstractAsyncContextManager[T]]
+    ) -> SharedHold[T]:
         """Return the context manager for a block that waits during an outage."""
 
         @asynccontextmanager
@@ -138,7 +140,7 @@ class Remote(Generic[R]):
         return self._shared(request, make)
 
     def try_hold(
-        self, request: Request, block: TryBlock[R, T], timeout: Duration, *, raise_on_outage: bool
+        self, request: HoldRequest, block: TryBlock[R, T], timeout: Duration, *, raise_on_outage: bool
     ) -> SharedHold[T | None]:
         """Return the context manager for a block with the rules of `Election.try_campaign`."""
 
@@ -164,7 +166,7 @@ class Remote(Generic[R]):
         return self._shared(request, make)
 
     def _shared(
-        self, request: Request, make: Callable[[Connection], AbstractAsyncContextManager[T]]
+        self, request: HoldRequest, make: Callable[[Connection], AbstractAsyncContextManager[T]]
     ) -> SharedHold[T]:
         return SharedHold(
             self.connection, request, make, before_block=self._before_block, marks_thread=self._marks_thread

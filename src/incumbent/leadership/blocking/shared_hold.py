@@ -23,11 +23,12 @@ from incumbent.errors import Unsupported
 from incumbent.leadership.blocking.connection import Connection
 from incumbent.leadership.blocking.portal import BlockFailed, Job, Outlasted, Portal
 from incumbent.leadership.dropped_generators import caller_of, collecting
-from incumbent.leadership.hold import Hold, Key, Request, current_task
+from incumbent.leadership.hold import Hold, HoldRequest, Key, current_task
 from incumbent.leadership.supervision.body import BodyDied
 from incumbent.leadership.support.cancellation import Cancellation
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term, body_of
+from incumbent.system import native
 
 T_co = TypeVar("T_co", covariant=True)
 F = TypeVar("F", bound=Callable[..., Any])
@@ -39,7 +40,7 @@ class User:
     def __init__(self, hold: Hold[Any], statement: weakref.ref[Any] | None) -> None:
         self.has_left = False
         self.error: BaseException | None = None
-        self.thread = threading.current_thread()
+        self.thread = native.ThreadOrGreenlet()
         self.loop = events._get_running_loop()
         self.task = current_task()
         self.is_async = False
@@ -53,7 +54,7 @@ class User:
         # Programs call `hold().__enter__()` to hold a lock for the rest of a thread or task, so that counts too.
         if self.is_async and self.task is not None:
             return self._hold() is not None if self.task.done() else not self.task.get_loop().is_closed()
-        return self._hold() is not None or self.thread.is_alive()
+        return self._hold() is not None or self.thread.is_alive
 
 
 class Block(Job[None]):
@@ -125,7 +126,7 @@ class SharedHold(Hold[T_co]):
     def __init__(
         self,
         connection: Callable[[], Connection],
-        request: Request,
+        request: HoldRequest,
         make: Callable[[Connection], AbstractAsyncContextManager[T_co]],
         *,
         before_block: Callable[[], Callable[[], None] | None] | None = None,

@@ -6,12 +6,11 @@ lock, this process could not ask for it.
 
 from __future__ import annotations
 
-import threading
-
 from incumbent.leadership.supervision.body import Body
 from incumbent.leadership.supervision.options import OnStuck, WorkEnder
 from incumbent.leadership.support.environment import Alarm
 from incumbent.leadership.term import TermState
+from incumbent.system import native
 
 
 class ForcedEnd:
@@ -34,7 +33,7 @@ class ForcedEnd:
         self._deadlines = deadlines
         self._watchdog = watchdog
         # Reentrant: asking for the term's state may end the term, and that calls `moved` again.
-        self._lock = threading.RLock()
+        self._lock = native.new_rlock()
         self._over = False  # the body has ended: no deadline is set any more
         self.moved()
 

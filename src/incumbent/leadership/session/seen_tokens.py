@@ -12,7 +12,6 @@ see it; without one, the fence at the resource protects.
 from __future__ import annotations
 
 import struct
-import threading
 from dataclasses import replace
 from hashlib import blake2b
 from typing import Final, NamedTuple
@@ -20,6 +19,7 @@ from typing import Final, NamedTuple
 from incumbent.engines.api import Claimed, Roster
 from incumbent.engines.url import EngineUrl
 from incumbent.errors import IncarnationChanged
+from incumbent.system import native
 from incumbent.system.fork import call_in_child
 
 ENGINES_MAX: Final = 1_024
@@ -68,12 +68,12 @@ class SeenTokens:
     def __init__(self) -> None:
         self._highest = TokenTable()
         self._count = 0
-        self._lock = threading.Lock()
+        self._lock = native.new_lock()
         call_in_child(self)
 
     def on_forked(self) -> None:
         """The tokens stay valid in a forked child. The lock is new, because a thread of the parent may have held it."""
-        self._lock = threading.Lock()
+        self._lock = native.new_lock()
 
     @property
     def count(self) -> int:

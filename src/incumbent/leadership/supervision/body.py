@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import logging
 import os
-import threading
 from contextlib import suppress
 from typing import Final
 
@@ -14,6 +12,7 @@ from incumbent.errors import LeadershipLost
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.supervision.options import OnStuck
 from incumbent.leadership.support.environment import log_aside
+from incumbent.system import native
 from incumbent.system.process_control import KILL
 from incumbent.system.threads import yield_to_other_threads
 
@@ -36,9 +35,9 @@ class Body:
     def __init__(self, loop: asyncio.AbstractEventLoop, task: asyncio.Task[object]) -> None:
         self.task = task
         self._loop = loop
-        self._loop_thread = threading.get_ident()
-        self._lock = threading.Lock()
-        self._thread: threading.Thread | None = None
+        self._loop_thread = native.ThreadOrGreenlet()
+        self._lock = native.new_lock()
+        self._thread: native.ThreadOrGreenlet | None = None
         self._thread_left = asyncio.Event()  # set on the loop
         self._ended = False
         self._is_raising = self._was_raised = False
@@ -49,7 +48,7 @@ class Body:
 
     def __enter__(self) -> None:
         """From now on the work runs in this thread."""
-        self._thread = threading.current_thread()
+        self._thread = native.ThreadOrGreenlet()
 
     def __exit__(self, *_: object) -> None:
         """The work has left this thread, so no exception is raised here from now on. One that is being raised right now is
@@ -59,8 +58,9 @@ class Body:
             try:
                 self._thread = None
                 self._wait_for_force()
-                if self._was_raised:  # in Python 3.11, a needless withdrawal hangs a thread that is being traced
-                    _raise_in(threading.get_ident(), None)
+                # In Python 3.11, a needless withdrawal hangs a thread that is being traced.
+                if self._was_raised:
+                    native.withdraw_interruption()
                 break
             except LeadershipLost:
                 continue
@@ -80,7 +80,7 @@ class Body:
     def works_in_thread(self) -> bool:
         """Whether a marked thread still does the work, perhaps after the task has ended."""
         thread = self._thread
-        return thread is not None and thread.is_alive()
+        return thread is not None and thread.is_alive
 
     async def wait_thread(self) -> None:
         while True:
@@ -91,7 +91,7 @@ class Body:
                 await asyncio.wait_for(self._thread_left.wait(), THREAD_LOOK_S)
 
     def in_this_thread(self) -> bool:
-        return self._thread is threading.current_thread()
+        return (thread := self._thread) is not None and thread.is_current
 
     def end(self) -> None:
         """The body has ended: no force is used any more."""
@@ -126,17 +126,9 @@ class Body:
                 super().__init__(reason, "raised because the body did not end")
 
         if (thread := self._thread) is not None:
-            assert thread.ident is not None
-            _raise_in(thread.ident, Forced)
+            thread.interrupt(Forced, lambda: self._thread is thread)
         # In the event loop's thread only while the body itself runs there: anywhere else the exception would end the event loop.
         elif asyncio.current_task(self._loop) is self.task:
-            _raise_in(self._loop_thread, Forced)
+            self._loop_thread.interrupt(Forced, lambda: asyncio.current_task(self._loop) is self.task)
         else:
             self._loop.call_soon_threadsafe(self.task.cancel)
-
-
-def _raise_in(thread_id: int, error: type[BaseException] | None) -> None:
-    """Raise the exception in that thread as soon as it runs Python code. None withdraws one that was not raised yet."""
-    ctypes.pythonapi.PyThreadState_SetAsyncExc(
-        ctypes.c_ulong(thread_id), None if error is None else ctypes.py_object(error)
-    )
