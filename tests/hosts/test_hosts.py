@@ -140,7 +140,7 @@ ASYNC_DEPENDENCIES = ("/async/dependency", "/async/dependency-of-sync-handler")
         "sync-handlers": ("fastapi_app", SYNC, ()),
         "sync-dependency": ("fastapi_app", ("/dependency",), ()),
         "sync-stream": ("fastapi_app", ("/stream",), ()),
-        "sync-stream-disconnect": ("fastapi_app", ("/stream",), ("/stream?endless=1",) * 2),
+        "sync-stream-disconnect": ("fastapi_app", ("/stream",), ("/stream?endless=1",)),
         "async-handlers": ("fastapi_async_app", ASYNC, ()),
         "async-dependency": ("fastapi_async_app", ASYNC_DEPENDENCIES, ()),
         "async-stream": ("fastapi_async_app", ("/async/stream",), ()),
