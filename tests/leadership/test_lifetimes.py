@@ -142,3 +142,29 @@ with incumbent.blocking.connect(sys.argv[1]) as cluster:
 def test_a_forked_child_connects_by_itself_and_inherits_no_term(tmp_path: Path) -> None:
     result = run(FORKED, f"local://{tmp_path}/x", python=("-W", "ignore"))
     assert result == (0, "False None True True\nTrue True\n")
+
+
+FORKED_WHILE_CONNECTING = """
+import os, pathlib, sys, threading, incumbent.blocking
+from incumbent.engines import registry
+pathlib.Path(sys.argv[1], "driver.py").write_text("import __main__, time; __main__.importing.set(); time.sleep(0.2)")
+sys.path.insert(0, sys.argv[1])
+importing, connect = threading.Event(), registry.connect
+async def importing_connect(*args, **kwargs):
+    import driver
+    return await connect(*args, **kwargs)
+registry.connect = importing_connect
+cluster = incumbent.blocking.connect(pathlib.Path(sys.argv[1], "x"))
+threading.Thread(target=cluster.elections).start()
+importing.wait()
+if os.fork():
+    os.wait()
+else:
+    import signal; signal.alarm(20)
+    print(cluster.elections(), flush=True)
+    os._exit(0)
+"""
+
+
+def test_a_child_that_is_forked_during_the_first_connection_can_connect(tmp_path: Path) -> None:
+    assert run(FORKED_WHILE_CONNECTING, str(tmp_path), python=("-W", "ignore")) == (0, "()\n")

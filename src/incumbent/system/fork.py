@@ -6,6 +6,8 @@ An engine checks its `OwningProcess` before each use. Objects that cannot afford
 from __future__ import annotations
 
 import os
+import threading
+from collections.abc import Callable
 from typing import Final, Protocol
 from weakref import WeakSet
 
@@ -54,5 +56,24 @@ def _tell() -> None:
         one.on_forked()
 
 
+before_fork: Final[list[Callable[[], Callable[[], None] | None]]] = []
+"""Functions to call before each fork, in order. Each can return a function to call afterwards, in both processes.
+
+Unlike with `os.register_at_fork`, a function that is added while an earlier one waits is still called.
+"""
+_after_fork: Final[dict[object, list[Callable[[], None]]]] = {}  # by the thread that forks
+
+
+def _before() -> None:
+    after = _after_fork[threading.get_ident()] = []
+    after.extend(filter(None, (before() for before in before_fork)))
+
+
+def _after() -> None:
+    for after in reversed(_after_fork.pop(threading.get_ident(), ())):
+        after()
+
+
 if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before, after_in_parent=_after, after_in_child=_after)
     os.register_at_fork(after_in_child=_tell)

@@ -13,11 +13,13 @@ from __future__ import annotations
 
 import os
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final, Protocol
 from weakref import WeakSet
 
 from incumbent.errors import Unsupported
+from incumbent.system.fork import before_fork
 
 Inode = tuple[int, int]
 
@@ -53,13 +55,14 @@ def refuse_inherited(database: Path) -> None:
             )
 
 
-def _before() -> None:
+def _before() -> Callable[[], None]:
     """Waits for running transactions: they wait for other processes for `busy_timeout` at most."""
     _one_fork_at_a_time.acquire()
     for user in list(_users):
         user.in_use.acquire()
         _held.append(user)
         user.close_files()
+    return _after
 
 
 def _after() -> None:
@@ -68,5 +71,4 @@ def _after() -> None:
     _one_fork_at_a_time.release()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before, after_in_parent=_after, after_in_child=_after)
+before_fork.append(_before)

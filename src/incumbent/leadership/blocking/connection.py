@@ -18,8 +18,12 @@ from incumbent.leadership.campaign.wait_limit import POSTPONE_S_MIN, WaitLimit
 from incumbent.leadership.connect import Cluster, unconnected
 from incumbent.leadership.support.engine_status import EngineStatus, in_words
 from incumbent.leadership.support.environment import TRANSIENT, log, until_answered
+from incumbent.system import native
 from incumbent.system.clock import BoottimeClock
-from incumbent.system.fork import call_in_child
+from incumbent.system.fork import before_fork, call_in_child
+
+FORK_WAIT_S_MAX: Final = 2.0
+"""A fork waits for a first attempt to connect until this long after it began."""
 
 _open: Final = set["Connection"]()
 """Keeps connections alive whose program has no reference to them. A forked child keeps its parent's too, because
@@ -34,6 +38,16 @@ class Opener(Protocol):
 
 def open_connections() -> list[Connection]:
     return [connection for connection in tuple(_open) if not connection.portal.forked]
+
+
+def _before_fork() -> None:
+    """Wait for first attempts to connect. They import modules, and a child would inherit the locks of those imports."""
+    for connection in open_connections():
+        while connection.is_importing and not connection.portal.thread.is_current:
+            native.sleep(POSTPONE_S_MIN)
+
+
+before_fork.insert(0, _before_fork)
 
 
 class Connections:
@@ -82,12 +96,14 @@ class Connection:
         self._closing = asyncio.Event()
         self._responded_s = math.inf
         self._has_warned = False
+        self._imports_until_s = 0.0
 
     @property
     def portal(self) -> Portal:
         """Starts the thread on first use. Raises EngineUnavailable and Unsupported."""
         if not self._portals:
             self.check_open()
+            self._imports_until_s = self.status.now_s() + FORK_WAIT_S_MAX
             new = Portal()
             if self._portals.setdefault(None, new) is not new or self.closed:  # another thread was faster
                 new.stop()
@@ -98,6 +114,10 @@ class Connection:
     @property
     def is_started(self) -> bool:
         return bool(self._portals)
+
+    @property
+    def is_importing(self) -> bool:
+        return self.cluster is None and self.status.now_s() < self._imports_until_s
 
     def check_open(self) -> None:
         if self.closed:
@@ -175,7 +195,7 @@ class Connection:
         except Exception as error:
             if attempt.done():
                 raise
-            self._attempt, self._responded_s = None, math.inf
+            self._attempt, self._responded_s, self._imports_until_s = None, math.inf, 0.0
             attempt.set_exception(error)
             attempt.exception()  # every caller may have timed out
         finally:
