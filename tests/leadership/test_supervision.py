@@ -259,7 +259,7 @@ def test_a_block_that_nobody_can_leave_is_released() -> None:
             await asyncio.sleep(60)
             assert terms[0].is_valid
             campaign = None
-            await asyncio.sleep(0.001)
+            await asyncio.sleep(1)
             assert terms[0].reason is Reason.BODY_DIED
             async with asyncio.timeout(1), two.election("e", candidate="b").campaign() as term:
                 assert term.token > terms[0].token

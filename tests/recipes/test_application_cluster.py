@@ -5,8 +5,9 @@ import contextvars
 import gc
 import logging
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 
 import pytest
 from celery import Celery
@@ -28,6 +29,7 @@ PATIENCE_S = 10
 @pytest.fixture(autouse=True)
 def quick(monkeypatch):
     monkeypatch.setattr(portal, "LOOK_S", 0.01)
+    monkeypatch.setattr(hold, "DROPPED_LOOK_S", 0.01)
     monkeypatch.setattr(hold, "NESTED_WARNING_S", 0.02)
     monkeypatch.setattr(active_term, "OVERRUN_S", 0.05)
 
@@ -211,30 +213,51 @@ def no_automatic_collection(monkeypatch):
 
 @pytest.mark.usefixtures("no_automatic_collection")
 def test_a_generator_that_is_dropped_in_a_cycle_releases_its_lock(cluster, other):
+    validity = []
+
+    def locked_stack():
+        stack = ExitStack()
+        return stack, stack.enter_context(Lock(cluster, "x").hold())
+
     def stream():
-        with Lock(cluster, "x").hold():
-            yield
+        stack, term = locked_stack()
+        with stack:
+            try:
+                yield
+            finally:
+                time.sleep(0.1)
+                validity.append(term.is_valid)
 
     response = [stream()]
     response.append(response)
-    next(response[0])
+    in_thread(response[0].__next__).join()
     assert not is_free(other, 0.05)
     del response
     assert is_free(other, PATIENCE_S)
+    assert validity == [True]
 
 
 @pytest.mark.usefixtures("no_automatic_collection")
 def test_an_async_generator_that_is_dropped_in_a_cycle_releases_its_lock(run, other):
     async def main(cluster):
-        async def stream():
-            async with Lock(cluster, "x").hold():
-                yield
+        validity = []
 
-        response = [stream()]
-        response.append(response)
-        await anext(response[0])
-        del response
+        async def stream():
+            async with Lock(cluster, "x").hold() as term:
+                try:
+                    yield
+                finally:
+                    await asyncio.sleep(0.1)
+                    validity.append(term.is_valid)
+
+        async def request():
+            response = [stream()]
+            response.append(response)
+            await anext(response[0])
+
+        await asyncio.create_task(request())
         assert await asyncio.to_thread(is_free, other, PATIENCE_S)
+        assert validity == [True]
 
     run(main)
 
@@ -249,7 +272,93 @@ def test_the_garbage_collector_may_end_a_block_on_the_clusters_own_thread(cluste
     assert is_free(other, PATIENCE_S)
 
 
+def test_closing_a_generator_does_not_wait_for_a_blocked_portal(cluster, other):
+    def stream():
+        with Lock(cluster, "x").hold():
+            yield
+
+    next(steps := stream())
+    closed = threading.Event()
+    cluster.election("e").operations.portal.soon(lambda: closed.wait(PATIENCE_S) or cluster.close())
+    steps.close()
+    assert not is_free(other)
+    closed.set()
+    assert is_free(other, PATIENCE_S)
+
+
+def test_a_marked_thread_keeps_the_lock_of_a_cancelled_block(run, other):
+    began, may_end = threading.Event(), threading.Event()
+
+    def work(term):
+        with term.in_this_thread():
+            began.set()
+            may_end.wait(PATIENCE_S)
+
+    async def main(cluster):
+        async def view():
+            async with Lock(cluster, "x").hold() as term:
+                await asyncio.to_thread(work, term)
+
+        task = asyncio.create_task(view())
+        await asyncio.to_thread(began.wait, PATIENCE_S)
+        task.cancel()
+        assert not await asyncio.to_thread(is_free, other, 0.1)
+        may_end.set()
+        await asyncio.wait([task])
+        assert await asyncio.to_thread(is_free, other, PATIENCE_S)
+
+    run(main)
+
+
 # Nesting
+
+
+@pytest.mark.parametrize("reentrant", [False, True])
+def test_a_block_that_was_handed_on_or_abandoned_is_waited_for(run, reentrant):
+    async def main(cluster):
+        lock, tasks, tokens = Lock(cluster, "x", reentrant=reentrant), [], set()
+
+        async def rows():
+            async with lock.hold() as term:
+                yield term.token
+
+        for _ in range(2):
+            stack, by_hand = AsyncExitStack(), lock.hold()
+            tokens.add((await stack.enter_async_context(lock.hold())).token)
+            tasks.append(asyncio.create_task(stack.aclose()))
+            tokens.add((await by_hand.__aenter__()).token)
+            tasks.append(asyncio.create_task(by_hand.__aexit__(None, None, None)))
+            async for token in rows():
+                tokens.add(token)
+                break
+        await asyncio.gather(*tasks)
+        async with lock.hold():
+            assert len(tokens) == 6
+
+    run(main)
+
+
+@pytest.mark.parametrize("outer_ends_first", [False, True])
+def test_an_inner_async_block_is_cancelled_too(cluster, other, outer_ends_first):
+    lock = Lock(cluster, "x", reentrant=True)
+
+    async def lose():
+        evict(other)
+        await asyncio.sleep(PATIENCE_S)
+        pytest.fail("not cancelled")
+
+    async def main():
+        async with AsyncExitStack() as stack:
+            with suppress(ZeroDivisionError), lock.hold():
+                if outer_ends_first:
+                    await stack.enter_async_context(lock.hold())
+                    raise ZeroDivisionError
+                async with lock.hold():
+                    await lose()
+            await lose()
+
+    with pytest.raises(LeadershipLost, match="evicted"):
+        asyncio.run(main())
 
 
 def test_a_reentrant_lock_is_held_until_its_outermost_block_ends(cluster, other):

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import inspect
 import math
 from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from types import FrameType
 from typing import Final, TypeVar
 
+from incumbent.leadership.statements import GENERATOR, is_context_manager
 from incumbent.system.background import BackgroundThread
 from incumbent.system.clock import BoottimeClock
 
@@ -26,27 +26,28 @@ INTERVAL_S: Final = 1.0
 PAUSE_FACTOR: Final = 50
 """The pause after a collection is at least this many times its duration, so they take at most 2% of the time."""
 PAUSE_S_MAX: Final = 60.0
-GENERATOR: Final = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
-ENTERING: Final = frozenset({"__enter__", "__aenter__", "enter_context", "enter_async_context"})
+FRAMES_MAX: Final = 6
+"""How many calls can lie between a generator and the block that it enters."""
 
 _next_ns = -math.inf
 
 
-def caller_of(frame: FrameType | None) -> tuple[FrameType | None, bool]:
-    """Return the function call on whose behalf `frame` enters a block, and whether it iterates over a generator to do so.
-
-    A generator behind `contextlib.contextmanager` doesn't count, because its ``with`` statement finishes it.
-    """
-    iterates = False
-    while frame is not None and (frame.f_code.co_flags & GENERATOR or frame.f_code.co_name in ENTERING):
-        iterates, frame = frame.f_code.co_name not in ENTERING, frame.f_back
-    return frame, iterates
+def is_in_generator(frame: FrameType | None) -> bool:
+    """Whether `frame` is a generator or was called by one. Those of `contextlib.contextmanager` are always finished."""
+    for _ in range(FRAMES_MAX):
+        if frame is None:
+            break
+        if frame.f_code.co_flags & GENERATOR and not is_context_manager(frame):
+            return True
+        frame = frame.f_back
+    return False
 
 
 @asynccontextmanager
 async def collecting(manager: AbstractAsyncContextManager[T]) -> AsyncGenerator[T, None]:
     """Enter `manager`, and collect garbage regularly until it is left."""
     loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
     def tick() -> None:
         nonlocal timer

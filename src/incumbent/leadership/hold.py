@@ -18,13 +18,20 @@ import sys
 import weakref
 from asyncio import events
 from collections.abc import AsyncGenerator, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from contextvars import ContextVar
 from types import FrameType, TracebackType
 from typing import Any, Final, Generic, NamedTuple, Self, TypeAlias, TypeVar, cast
 
 from incumbent.errors import InvalidInput, Unsupported
-from incumbent.leadership.dropped_generators import caller_of, collecting
+from incumbent.leadership.dropped_generators import collecting, is_in_generator
+from incumbent.leadership.statements import (
+    Presence,
+    is_on_stack,
+    running_statement,
+    statement_frame,
+    tracked_exit,
+)
 from incumbent.leadership.supervision.body import BodyDied
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term
@@ -35,6 +42,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 NESTED_WARNING_S: Final = 5.0
 """How long a block waits silently for a lock that the code which started it holds."""
+DROPPED_LOOK_S: Final = 0.5
+"""How often to check whether a block can still be left after its task has ended."""
 
 Key: TypeAlias = tuple[int, str]
 _entered: ContextVar[dict[Key, tuple[weakref.ref[Hold[Any]], ...]]] = ContextVar("incumbent_holds")
@@ -60,10 +69,11 @@ class Hold(Generic[T_co]):
     def __init__(self, request: HoldRequest) -> None:
         self._request = request
         self._unused = [None]  # `pop` is atomic, so only one thread can enter
-        # The task or function call that runs the block. A thread would not do, because a pool's thread can enter a
-        # block in a generator and then serve somebody else.
-        self._runner: asyncio.Task[Any] | FrameType | None = None
+        # Not the thread, because a pool's thread can enter a block in a generator and then serve somebody else.
+        self._runner: tuple[asyncio.Task[Any] | None, FrameType | None] | None = None
         self._value: Any = None
+        self._presence = Presence()
+        self._token = self._presence.token()
 
     def __enter__(self) -> T_co:
         raise Unsupported(
@@ -96,6 +106,10 @@ class Hold(Generic[T_co]):
     def _runs(self) -> bool:
         return self._runner is not None
 
+    def _encloses_caller(self) -> bool:
+        runner = self._runner
+        return runner is not None and runner[0] is current_task() and is_on_stack(runner[1])
+
     def _outer(self, key: Key) -> tuple[Self | None, Self | None]:
         """Return the block whose lock this one shares, and a block for which it may wait forever.
 
@@ -106,7 +120,7 @@ class Hold(Generic[T_co]):
             return None, None
         request = self._request
         running = cast("list[Self]", [hold for each in references if (hold := each()) and hold._runs()])
-        enclosing = [hold for hold in running if _is_running_here(hold._runner)]
+        enclosing = [hold for hold in running if hold._encloses_caller()]
         if enclosing and request.reentrant:
             return enclosing[-1], None
         if request.waits and len(enclosing) >= request.slots:
@@ -117,8 +131,8 @@ class Hold(Generic[T_co]):
             )
         return None, running[-1] if request.waits and len(running) >= request.slots else None
 
-    def _began(self, key: Key, value: Any, runner: asyncio.Task[Any] | FrameType | None) -> None:
-        self._value, self._runner = value, runner
+    def _began(self, key: Key, value: Any, frame: FrameType | None) -> None:
+        self._value, self._runner = value, (current_task(), frame)
         entered = dict(_entered.get({}))
         # A block can end in another context, so finished ones are removed here: whenever the size has doubled.
         for each in tuple(entered) if len(entered).bit_count() == 1 else entered.keys() & {key}:
@@ -155,22 +169,15 @@ class Hold(Generic[T_co]):
 
 def extend_to_thread(hold: Hold[Any]) -> None:
     """Count all later code of this thread as nested in a block that outlives the call which entered it."""
-    while isinstance(hold._runner, FrameType) and hold._runner.f_back is not None:
-        hold._runner = hold._runner.f_back
+    frame = sys._getframe()
+    while frame.f_back is not None:
+        frame = frame.f_back
+    hold._runner = (current_task(), frame)
 
 
 def current_task() -> asyncio.Task[Any] | None:
     loop = events._get_running_loop()
     return None if loop is None else asyncio.current_task(loop)
-
-
-def _is_running_here(runner: object) -> bool:
-    if (task := current_task()) is not None:
-        return runner is task
-    frame: FrameType | None = sys._getframe()
-    while frame is not None and frame is not runner:
-        frame = frame.f_back
-    return frame is not None
 
 
 class LoopHold(Hold[T_co]):
@@ -190,20 +197,23 @@ class LoopHold(Hold[T_co]):
 
     async def __aenter__(self) -> T_co:
         self._use()
+        caller = sys._getframe(1)
+        frame = statement_frame(caller, running_statement(self))
         shared, ahead = self._outer(self._key)
         if shared is not None and shared._user is not None:
             shared._check_shared_term()
             value, manager, users = shared._value, shared._user.manager, shared._user.users
         else:
             manager = self._manager if ahead is None else ahead._warning_while_behind(self._manager)
-            if caller_of(sys._getframe(1))[1]:
+            if is_in_generator(caller):
                 manager = collecting(manager)
             value, users = await manager.__aenter__(), set()
-        self._user = user = _LoopUser(self, self._request.name, manager, users)
+        self._user = _LoopUser(self, self._request.name, manager, users)
         if value is not None or self._request.waits:
-            self._began(self._key, value, user.task)
+            self._began(self._key, value, frame)
         return cast(T_co, value)
 
+    @tracked_exit
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
@@ -233,7 +243,7 @@ class _LoopUser:
     def __init__(
         self, hold: Hold[Any], name: str, manager: AbstractAsyncContextManager[Any], users: set[_LoopUser]
     ) -> None:
-        self._hold, self._name = weakref.ref(hold), name
+        self._hold, self._name = hold._presence, name
         self.manager, self.users = manager, users
         task = asyncio.current_task()
         assert task is not None
@@ -247,21 +257,16 @@ class _LoopUser:
         self.users.discard(self)
         return not self.users
 
-    def _on_task_done(self, _: object) -> None:
+    def _on_task_done(self, _: object = None) -> None:
+        if self not in self.users:
+            return
+        loop = self.task.get_loop()
         # Another task can still leave the block, as with an exit stack that is closed at shutdown.
-        if (hold := self._hold()) is None:
-            self._abandon()
-        else:
-            weakref.finalize(hold, self._on_dropped).atexit = False
-
-    def _on_dropped(self) -> None:
-        with suppress(RuntimeError):  # the loop is closed
-            self.task.get_loop().call_soon_threadsafe(self._abandon)
-
-    def _abandon(self) -> None:
-        if self in self.users and self.leave():
+        if self._hold:
+            loop.call_later(DROPPED_LOOK_S, self._on_task_done)
+        elif self.leave():
             log.error("%s: a block was dropped without being left, so it is released", self._name)
-            task = self.task.get_loop().create_task(self._release())
+            task = loop.create_task(self._release())
             _abandoned.add(task)
             task.add_done_callback(_abandoned.discard)
 

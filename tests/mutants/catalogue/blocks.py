@@ -21,22 +21,22 @@ BLOCKS = (
     Mutant(
         "block: a lock ends with the thread that entered it",
         SHARED,
-        "            return self._statement() is not None\n",
-        "            return self._statement() is not None and self.thread.is_alive\n",
+        "            return bool(self._statement)\n",
+        "            return bool(self._statement) and self.thread.is_alive\n",
         application("test_a_lock_outlasts_the_thread_that_entered_it"),
     ),
     Mutant(
         "block: a lock ends with the task that entered it",
         HOLD,
-        "        if (hold := self._hold()) is None:\n",
-        "        if (hold := None) is None:\n",
+        "        if self._hold:\n",
+        "        if False:\n",
         application("test_a_lock_outlasts_the_task_that_entered_it"),
     ),
     Mutant(
         "block: an interrupted with statement keeps its lock",
         SHARED,
-        "statement if statement and statement() else None",
-        "None",
+        "User(self, statement)",
+        "User(self, None)",
         (
             suite(
                 "tests/recipes/test_interrupted.py::test_an_exception_at_any_line_leaves_nothing_held[hold]"
@@ -46,7 +46,7 @@ BLOCKS = (
     Mutant(
         "block: anybody who inherits the context reenters",
         HOLD,
-        "[hold for hold in running if _is_running_here(hold._runner)]",
+        "[hold for hold in running if hold._encloses_caller()]",
         "running",
         application("test_a_pool_thread_does_not_reenter_another_requests_lock"),
     ),

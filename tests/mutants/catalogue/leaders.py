@@ -437,7 +437,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a block whose thread is gone is waited for",
         "leadership/blocking/shared_hold.py",
-        "        return self._hold() is not None or self.thread.is_alive",
+        "        return bool(self._hold) or self.thread.is_alive",
         "        return True",
         (
             suite(

@@ -10,20 +10,19 @@ from __future__ import annotations
 
 import asyncio
 import sys
-import threading
-import weakref
 from asyncio import events
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from types import TracebackType
-from typing import Any, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from incumbent.errors import Unsupported
 from incumbent.leadership.blocking.connection import Connection
 from incumbent.leadership.blocking.portal import BlockFailed, Job, Outlasted, Portal
-from incumbent.leadership.dropped_generators import caller_of, collecting
+from incumbent.leadership.dropped_generators import collecting, is_in_generator
 from incumbent.leadership.hold import Hold, HoldRequest, Key, current_task
+from incumbent.leadership.statements import Presence, running_statement, statement_frame, tracked_exit
 from incumbent.leadership.supervision.body import BodyDied
 from incumbent.leadership.support.cancellation import Cancellation
 from incumbent.leadership.support.environment import log
@@ -31,30 +30,31 @@ from incumbent.leadership.term import Term, body_of
 from incumbent.system import native
 
 T_co = TypeVar("T_co", covariant=True)
-F = TypeVar("F", bound=Callable[..., Any])
+GENERATOR_WAIT_S: Final = 0.2
+"""How long closing a generator waits for the release. The garbage collector can do that anywhere, for example in a
+log handler for which the portal's thread then waits."""
 
 
 class User:
     """One block of the application, as the portal sees it. It has no strong reference to the context manager."""
 
-    def __init__(self, hold: Hold[Any], statement: weakref.ref[Any] | None) -> None:
+    def __init__(self, hold: Hold[Any], statement: Presence | None) -> None:
         self.has_left = False
-        self.error: BaseException | None = None
         self.thread = native.ThreadOrGreenlet()
         self.loop = events._get_running_loop()
         self.task = current_task()
-        self.is_async = False
-        self._hold, self._statement = weakref.ref(hold), statement
+        self.is_async = self.marks_thread = False
+        self._hold, self._statement = hold._presence, statement
 
     def can_leave(self) -> bool:
         if self.has_left:
             return False
         if self._statement is not None:
-            return self._statement() is not None
+            return bool(self._statement)
         # Programs call `hold().__enter__()` to hold a lock for the rest of a thread or task, so that counts too.
         if self.is_async and self.task is not None:
-            return self._hold() is not None if self.task.done() else not self.task.get_loop().is_closed()
-        return self._hold() is not None or self.thread.is_alive
+            return bool(self._hold) if self.task.done() else not self.task.get_loop().is_closed()
+        return bool(self._hold) or self.thread.is_alive
 
 
 class Block(Job[None]):
@@ -66,6 +66,8 @@ class Block(Job[None]):
         super().__init__(portal, partial(self._hold, make))
         self.name = name
         self.users = [user]
+        self.failed = False  # whether the last block to end raised
+        self.cancellation: Cancellation | None = None  # while an async block runs
         self.entered: tuple[Any] | None = None
         self.outlasted = Outlasted(portal, partial(_can_leave, self.users))
 
@@ -74,12 +76,12 @@ class Block(Job[None]):
             self.entered = (value,)
             self.notify()
             await self.outlasted.wait()
-            if isinstance(value, Term):
+            if self.users[0].marks_thread:
                 body_of(value).unmark()  # its thread may have been interrupted before it could
             if not all(user.has_left for user in self.users):
                 log.error("%s: a block was dropped without being left, so it is released", self.name)
                 raise BodyDied
-            if self.users[0].error is not None:
+            if self.failed:
                 raise BlockFailed
             if self.outlasted.cancelled:
                 raise asyncio.CancelledError
@@ -91,29 +93,6 @@ def _can_leave(users: list[User]) -> bool:
 
 def blocks_of(portal: Portal) -> list[Block]:
     return [job for job in tuple(portal.jobs) if isinstance(job, Block)]
-
-
-class _TrackedExit:
-    """A descriptor for `__exit__` that shows whether a ``with`` statement is still running.
-
-    A signal handler can raise at the last line of `__enter__` or the first of `__exit__`, where no ``try`` helps, and
-    the traceback then keeps the context manager alive. But the statement looks up `__exit__` before it enters, and
-    drops the result when it ends. So this returns a new object each time, and keeps a weak reference to it.
-    """
-
-    def __init__(self, method: Callable[..., None]) -> None:
-        self._method = method
-
-    def __get__(self, hold: SharedHold[Any] | None, _: type | None = None) -> Callable[..., None]:
-        if hold is None:
-            return self._method
-        bound = partial(self._method, hold)
-        hold._statements[threading.get_ident()] = weakref.ref(bound)
-        return bound
-
-
-def _tracked(method: F) -> F:
-    return cast(F, _TrackedExit(method))
 
 
 class SharedHold(Hold[T_co]):
@@ -136,24 +115,22 @@ class SharedHold(Hold[T_co]):
         self._connection, self._make = connection, make
         self._before_block, self._after_block = before_block, cast("Callable[[], None] | None", None)
         self._marks_thread = marks_thread
-        self._statements: dict[int, weakref.ref[Any]] = {}
         self._held: tuple[Block, User] | None = None
-        self._cancellation: Cancellation | None = None
 
     def __enter__(self) -> T_co:
         self._use()
-        statement = self._statements.get(threading.get_ident())
-        user = User(self, statement if statement and statement() else None)
+        caller, statement = sys._getframe(1), running_statement(self)
+        user = User(self, statement)
         try:
-            caller, in_generator = caller_of(sys._getframe(1))
-            key, block = self._request_block(user, in_generator=in_generator)
+            key, block = self._request_block(user, in_generator=is_in_generator(caller))
             block.wait(lambda: block.entered)
             value = self._entered_value(block)
             if value is not None or self._request.waits:
-                self._began(key, value, user.task or caller)
+                self._began(key, value, statement_frame(caller, statement))
                 if self._before_block is not None and block.users[0] is user:
                     self._after_block = self._before_block()
                 if self._marks_thread:
+                    user.marks_thread = True
                     cast(Term, value).in_this_thread().__enter__()
             return value
         except BaseException as error:
@@ -161,7 +138,7 @@ class SharedHold(Hold[T_co]):
                 block_to_end.cancel_and_wait()
             raise
 
-    @_tracked
+    @tracked_exit
     def __exit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
@@ -170,10 +147,9 @@ class SharedHold(Hold[T_co]):
                 self._value.in_this_thread().__exit__()
         finally:
             block = self._leave(exc)
-        # The garbage collector can close a generator on any thread, including the portal's own.
         if block is None or block.portal.thread.is_current:
             return
-        block.wait()
+        block.wait(timeout_s=GENERATOR_WAIT_S if isinstance(exc, GeneratorExit) else None)
         if self._after_block is not None:
             self._after_block()
         if exc is None:
@@ -181,10 +157,11 @@ class SharedHold(Hold[T_co]):
 
     async def __aenter__(self) -> T_co:
         self._use()
-        user = User(self, None)
+        caller = sys._getframe(1)
+        frame, user = statement_frame(caller, running_statement(self)), User(self, None)
         user.is_async = True
         try:
-            key, block = self._request_block(user, in_generator=caller_of(sys._getframe(1))[1])
+            key, block = self._request_block(user, in_generator=is_in_generator(caller))
             await block.wait_async(lambda: block.entered)
             value = self._entered_value(block)
         except BaseException as error:
@@ -192,20 +169,22 @@ class SharedHold(Hold[T_co]):
                 block_to_end.cancel()
             raise
         if value is not None or self._request.waits:
-            self._began(key, value, user.task)
-        if block.users[0] is user:
-            self._cancellation = Cancellation()
-            block.outlasted.on_cancelled = interrupt = partial(_interrupt, user, self._cancellation)
+            self._began(key, value, frame)
+        if block.cancellation is None:
+            block.cancellation = cancellation = Cancellation()
+            block.outlasted.on_cancelled = interrupt = partial(_interrupt, block.users, cancellation)
             if block.outlasted.cancelled:
                 interrupt()
         return value
 
+    @tracked_exit
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        cancellation, self._cancellation = self._cancellation, None
-        if cancellation is not None and cancellation.withdraw(exc):
-            exc = None
+        if self._held is not None and not _runs_async(self._held[0].users, besides=self._held[1]):
+            cancellation, self._held[0].cancellation = self._held[0].cancellation, None
+            if cancellation is not None and cancellation.withdraw(exc):
+                exc = None
         block = self._leave(exc)
         # A coroutine that is being closed must not await, and its task may be gone.
         if block is None or (isinstance(exc, GeneratorExit) and events._get_running_loop() is None):
@@ -269,7 +248,7 @@ class SharedHold(Hold[T_co]):
         if self._held is None:
             return None
         block, user = self._held
-        user.error, user.has_left = error and BlockFailed(), True
+        block.failed, user.has_left = error is not None, True
         self._held = self._runner = None
         if block.portal.forked:
             return None
@@ -282,13 +261,17 @@ class SharedHold(Hold[T_co]):
 
 
 def _raise_if_lost(block: Block) -> None:
-    with suppress(BlockFailed, BodyDied):  # of another block that shared the lock
+    with suppress(BodyDied):  # another block that shared the lock was dropped
         block.result()
 
 
-def _interrupt(user: User, cancellation: Cancellation) -> None:
+def _runs_async(users: list[User], besides: User | None = None) -> bool:
+    return any(user.is_async and not user.has_left and user is not besides for user in users)
+
+
+def _interrupt(users: list[User], cancellation: Cancellation) -> None:
     def send() -> None:
-        if not user.has_left:
+        if _runs_async(users):
             cancellation.send()
 
     with suppress(RuntimeError):  # the application's loop is closed
