@@ -5,7 +5,10 @@ from functools import partial
 
 from bench.rivals import etcd as etcd_baseline
 
+from tests.contrib.other_packages import FLASK, REDBEAT
+from tests.leadership.test_work import WITH_UVLOOP
 from tests.platforms import workflow
+from tests.run.test_huey import HUEY
 from tests.servers import (
     apiservers,
     browser,
@@ -43,6 +46,15 @@ CI = TEST | {
 ALL = CI | {
     "HAProxy": partial(debian, *haproxy.PACKAGES),
     "uWSGI": programs.uwsgi,
+    "Flask-APScheduler": partial(programs.installed, FLASK),
+    "RedBeat": partial(programs.installed, REDBEAT),
+    "huey": partial(programs.installed, HUEY),
+    **{
+        f"uvloop for Python {version}": lambda version=version: programs.installed(
+            WITH_UVLOOP, programs.other_python(version)
+        )
+        for version in programs.OTHERS
+    },
     "actionlint": workflow.actionlint,
     "Prometheus": prometheus.program,
     "grpcio": etcd_baseline._grpc,
