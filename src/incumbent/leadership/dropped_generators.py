@@ -17,14 +17,14 @@ from typing import Final, TypeVar
 
 from incumbent.leadership.statements import GENERATOR, is_context_manager
 from incumbent.system.background import BackgroundThread
-from incumbent.system.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock, thread_cpu_s
 
 T = TypeVar("T")
 
 INTERVAL_S: Final = 1.0
 """How long a generator holds a lock before the first collection, and the shortest time between two."""
 PAUSE_FACTOR: Final = 50
-"""The pause after a collection is at least this many times its duration, so they take at most 2% of the time."""
+"""The pause after a collection is at least this many times its CPU time, so they take at most 2% of the time."""
 PAUSE_S_MAX: Final = 60.0
 FRAMES_MAX: Final = 6
 """How many calls can lie between a generator and the block that it enters."""
@@ -64,15 +64,15 @@ async def collecting(manager: AbstractAsyncContextManager[T]) -> AsyncGenerator[
 
 def _collect_if_due() -> None:
     global _next_ns  # noqa: PLW0603  - there is one collector for all clusters
-    now_ns = BoottimeClock().now_ns
-    if (began_ns := now_ns()) < _next_ns:
+    if (began_ns := BoottimeClock().now_ns()) < _next_ns:
         return
     _next_ns = began_ns + PAUSE_S_MAX * 1e9
 
     def collect() -> None:
         global _next_ns  # noqa: PLW0603
         gc.collect()
-        _next_ns = min(_next_ns, began_ns + max(INTERVAL_S * 1e9, PAUSE_FACTOR * (now_ns() - began_ns)))
+        pause_s = max(INTERVAL_S, PAUSE_FACTOR * thread_cpu_s())
+        _next_ns = min(_next_ns, began_ns + pause_s * 1e9)
 
     # Not on the event loop, because the generator's own clean-up may block.
     with suppress(RuntimeError):  # the interpreter is exiting

@@ -71,6 +71,11 @@ def _clock_reader() -> Callable[[], int]:
         return partial(time.clock_gettime_ns, _CLOCK_ID)
 
 
+def thread_cpu_s() -> float:
+    """The CPU time that this thread has used."""
+    return time.thread_time()
+
+
 def wall_ms() -> int:
     """Milliseconds since 1970 by the wall clock. It can be wrong and can be set, so it is only for people, and decides nothing."""
     return time.time_ns() // 1_000_000
