@@ -23,7 +23,9 @@ from tests.servers.every import EVERY, on_each  # noqa: E402
 
 CYCLES = 50
 """Cycles in one round."""
-WARM_UP_ROUNDS = 3
+ROUNDS = 12
+"""Rounds in one trial. Each trial has new processes, because the same code is faster in some than in others."""
+WARM_UP_ROUNDS = 2
 PROGRAMS = {
     "async": """
 import asyncio, sys, time, incumbent
@@ -61,22 +63,26 @@ def one_round(process: subprocess.Popen[str]) -> float:
     return float(process.stdout.readline())
 
 
-def measure(engine: str, url: str, *, release: str, rounds: int) -> list[dict[str, Any]]:
+def one_trial(command: list[str], release: str) -> list[tuple[float, float]]:
+    """Return the time of a cycle in each round, for this tree and for the release."""
     environments = (os.environ | {"PYTHONPATH": str(ROOT / "src")}, released_env(release))
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with ExitStack() as stack:
+        ours, theirs = (
+            stack.enter_context(subprocess.Popen(command, env=env, **pipes)) for env in environments
+        )
+        pairs = []
+        for number in range(WARM_UP_ROUNDS + ROUNDS):
+            took = {each: one_round(each) for each in ((ours, theirs), (theirs, ours))[number % 2]}
+            pairs.append((took[ours], took[theirs]))
+    return pairs[WARM_UP_ROUNDS:]
+
+
+def measure(engine: str, url: str, *, release: str, trials: int) -> list[dict[str, Any]]:
     rows = []
     for kind, program in PROGRAMS.items():
         command = [sys.executable, "-c", program, url, str(CYCLES)]
-        with ExitStack() as stack:
-            ours, theirs = (
-                stack.enter_context(
-                    subprocess.Popen(
-                        command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-                    )
-                )
-                for env in environments
-            )
-            pairs = [(one_round(ours), one_round(theirs)) for _ in range(WARM_UP_ROUNDS + rounds)]
-        pairs = pairs[WARM_UP_ROUNDS:]
+        pairs = [pair for _ in range(trials) for pair in one_trial(command, release)]
         rows.append(
             case(
                 f"{engine}, {kind}",
@@ -94,9 +100,9 @@ def main() -> None:
     arguments.add_argument(
         "--release", default=releases()[-1], help="the baseline; the default is the latest"
     )
-    arguments.add_argument("--rounds", type=int, default=100, help="rounds for each version (default 100)")
+    arguments.add_argument("--trials", type=int, default=10, help="pairs of processes (default 10)")
     options = arguments.parse_args()
-    rows = on_each(options.engine, partial(measure, release=options.release, rounds=options.rounds))
+    rows = on_each(options.engine, partial(measure, release=options.release, trials=options.trials))
     show("lock_cycle", rows, as_json=options.json)
 
 

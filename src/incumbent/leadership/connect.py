@@ -46,6 +46,7 @@ if TYPE_CHECKING:
 
 DRAIN_S_MAX: Final = 30.0
 """How long closing waits for cancelled bodies to end. The session of a body that still runs is left to its TTL."""
+NOT_GIVEN: Final = (None,) * 6
 LEAVING_PARTS: Final = 3
 """Closing waits up to TTL/3 for members to leave, so that the history shows why their terms ended."""
 
@@ -166,6 +167,9 @@ class Cluster:
         self._context = context
         self._campaigns = campaigns
         self._candidate = candidate
+        self._unsupervised = SupervisionOptions.of(
+            context.ttl
+        )  # shared, because each lock creates an election
 
     @property
     def guarantees(self) -> Guarantees:
@@ -251,6 +255,7 @@ class Cluster:
             raise InvalidInput(
                 "listener", f"{listener!r} cannot be called", "give a function of one TermEvent"
             )
+        given = (healthy, probe_interval, probe_timeout, progress_timeout, on_stuck, grace)
         election = Election(
             self._context,
             self._campaigns,
@@ -259,7 +264,9 @@ class Cluster:
             fenced=fenced,
             preference=preference or Preference(),
             listener=listener,
-            supervision=SupervisionOptions.of(
+            supervision=self._unsupervised
+            if given == NOT_GIVEN
+            else SupervisionOptions.of(
                 self._context.ttl,
                 healthy=healthy,
                 probe_interval=probe_interval,

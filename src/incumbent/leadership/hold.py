@@ -27,8 +27,8 @@ from incumbent.errors import InvalidInput, Unsupported
 from incumbent.leadership.dropped_generators import collecting, is_in_generator
 from incumbent.leadership.statements import (
     Presence,
+    Tracked,
     is_on_stack,
-    running_statement,
     statement_frame,
     tracked_exit,
 )
@@ -46,7 +46,9 @@ DROPPED_LOOK_S: Final = 0.5
 """How often to check whether a block can still be left after its task has ended."""
 
 Key: TypeAlias = tuple[int, str]
-_entered: ContextVar[dict[Key, tuple[weakref.ref[Hold[Any]], ...]]] = ContextVar("incumbent_holds")
+References: TypeAlias = "tuple[weakref.ref[Hold[Any]], ...]"
+NONE_ENTERED: Final[dict[Key, References]] = {}
+_entered: ContextVar[dict[Key, References]] = ContextVar("incumbent_holds")
 """The blocks that this context has entered, by cluster and name. Contexts share the dictionary, so it is never changed."""
 
 
@@ -59,7 +61,7 @@ class HoldRequest(NamedTuple):
     reentrant: bool = False
 
 
-class Hold(Generic[T_co]):
+class Hold(Tracked, Generic[T_co]):
     """The context manager of a lock or a semaphore. It can be entered once.
 
     It works with ``async with``. If its cluster is from `incumbent.blocking.connect`, it also works with
@@ -67,13 +69,14 @@ class Hold(Generic[T_co]):
     """
 
     def __init__(self, request: HoldRequest) -> None:
+        super().__init__()
         self._request = request
         self._unused = [None]  # `pop` is atomic, so only one thread can enter
         # Not the thread, because a pool's thread can enter a block in a generator and then serve somebody else.
         self._runner: tuple[asyncio.Task[Any] | None, FrameType | None] | None = None
         self._value: Any = None
         self._presence = Presence()
-        self._token = self._presence.token()
+        self._token = self._presence.token
 
     def __enter__(self) -> T_co:
         raise Unsupported(
@@ -115,11 +118,13 @@ class Hold(Generic[T_co]):
 
         Raises InvalidInput if it certainly would.
         """
-        references = _entered.get({}).get(key)
+        references = _entered.get(NONE_ENTERED).get(key)
         if not references:
             return None, None
         request = self._request
         running = cast("list[Self]", [hold for each in references if (hold := each()) and hold._runs()])
+        if not running:
+            return None, None
         enclosing = [hold for hold in running if hold._encloses_caller()]
         if enclosing and request.reentrant:
             return enclosing[-1], None
@@ -133,13 +138,15 @@ class Hold(Generic[T_co]):
 
     def _began(self, key: Key, value: Any, frame: FrameType | None) -> None:
         self._value, self._runner = value, (current_task(), frame)
-        entered = dict(_entered.get({}))
+        before = _entered.get(NONE_ENTERED)
         # A block can end in another context, so finished ones are removed here: whenever the size has doubled.
-        for each in tuple(entered) if len(entered).bit_count() == 1 else entered.keys() & {key}:
-            entered[each] = tuple(ref for ref in entered[each] if (hold := ref()) and hold._runs())
-            if not entered[each]:
-                del entered[each]
-        entered[key] = (*entered.get(key, ()), weakref.ref(self))
+        if len(before).bit_count() == 1:
+            entered = {each: running for each in before if (running := _running(before[each]))}
+        else:
+            entered = before.copy()
+        entered[key] = (
+            (*_running(entered[key]), weakref.ref(self)) if key in entered else (weakref.ref(self),)
+        )
         _entered.set(entered)
 
     def _check_shared_term(self) -> None:
@@ -165,6 +172,10 @@ class Hold(Generic[T_co]):
             finally:
                 timer.cancel()
             yield value
+
+
+def _running(references: References) -> References:
+    return tuple([each for each in references if (hold := each()) and hold._runs()])
 
 
 def extend_to_thread(hold: Hold[Any]) -> None:
@@ -198,7 +209,7 @@ class LoopHold(Hold[T_co]):
     async def __aenter__(self) -> T_co:
         self._use()
         caller = sys._getframe(1)
-        frame = statement_frame(caller, running_statement(self))
+        frame = statement_frame(caller, self._running_statement())
         shared, ahead = self._outer(self._key)
         if shared is not None and shared._user is not None:
             shared._check_shared_term()

@@ -18,51 +18,64 @@ STACKS: Final = ("enter_context", "enter_async_context")
 
 
 class Presence:
-    """True for as long as an object keeps the result of `token`.
+    """True for as long as another object keeps `token`.
 
     A weak reference would not do. The garbage collector clears those before it closes a dropped generator, whose
     clean-up code is still inside the block.
     """
 
-    __slots__ = ("_alone", "_tokens")
+    __slots__ = ("token",)
 
     def __init__(self) -> None:
-        self._tokens = (object(),)
-        self._alone = sys.getrefcount(self._tokens[0])
+        self.token = object()
 
-    def token(self) -> object:
-        return self._tokens[0]
+    def references(self) -> int:
+        return sys.getrefcount(self.token)
 
     def __bool__(self) -> bool:
-        return sys.getrefcount(self._tokens[0]) > self._alone
+        return self.references() > _REFERENCES_ALONE
+
+
+_REFERENCES_ALONE: Final = Presence().references()
+
+
+class Tracked:
+    """The base of a context manager that uses `tracked_exit`."""
+
+    def __init__(self) -> None:
+        self._statements: dict[int, Presence] = {}  # by thread
+
+    def _running_statement(self) -> Presence | None:
+        """While this is being entered, return its ``with`` statement, or None if it is entered by other means."""
+        return self._statements.get(threading.get_ident()) or None
+
+
+class _Exit(partial[Any]):
+    __slots__ = ("token",)
+    token: object
 
 
 class _TrackedExit:
     def __init__(self, method: Callable[..., Any]) -> None:
         self._method = method
 
-    def __get__(self, manager: Any, _: type | None = None) -> Callable[..., Any]:
+    def __get__(self, manager: Tracked | None, _: type | None = None) -> Callable[..., Any]:
         if manager is None:
             return self._method
-        bound, statement = partial(self._method, manager), Presence()
-        vars(bound)["token"] = statement.token()
-        vars(manager).setdefault("_statements", {})[threading.get_ident()] = statement
+        bound = _Exit(self._method, manager)
+        manager._statements[threading.get_ident()] = statement = Presence()  # noqa: SLF001
+        bound.token = statement.token
         return bound
 
 
 def tracked_exit(method: F) -> F:
-    """Decorate `__exit__` or `__aexit__`, so that `running_statement` works.
+    """Decorate `__exit__` or `__aexit__`, so that `Tracked._running_statement` works.
 
     A signal handler can raise at the last line of `__enter__` or the first of `__exit__`, where no ``try`` helps, and
     the traceback then keeps the context manager alive. But a ``with`` statement looks up the exit method before it
     enters, and drops the result when it ends. So each lookup returns a new object.
     """
     return cast(F, _TrackedExit(method))
-
-
-def running_statement(manager: object) -> Presence | None:
-    """While `manager` is being entered, return its ``with`` statement, or None if it is entered by other means."""
-    return vars(manager).get("_statements", {}).get(threading.get_ident()) or None
 
 
 def statement_frame(frame: FrameType | None, statement: Presence | None) -> FrameType | None:

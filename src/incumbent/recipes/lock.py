@@ -12,9 +12,11 @@ from incumbent.leadership.election import Election, as_lock, new_run, try_run
 from incumbent.leadership.hold import Hold, HoldRequest
 from incumbent.leadership.homes import home_of
 from incumbent.leadership.rules.leader import UNKNOWN, Sighting
+from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.term import Term
 from incumbent.recipes.open_transaction import transaction_check
 
+NO_PREFERENCE: Final = Preference()
 MAX_HOLD_S_MIN: Final = 0.001
 
 
@@ -62,7 +64,7 @@ class Lock:
         group, max_hold_s = f"lock/{name}", checked_max_hold(max_hold)
 
         def make(cluster: Cluster) -> Election:
-            election = cluster.election(group, candidate=holder, fenced=fenced)
+            election = cluster.election(group, candidate=holder, fenced=fenced, preference=NO_PREFERENCE)
             return as_lock(election, history=history, max_hold=max_hold_s)
 
         self._home = home_of(cluster, make, partial(transaction_check, name))

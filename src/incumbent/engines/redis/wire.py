@@ -12,6 +12,7 @@ import ssl
 import sys
 from collections import deque
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any, Final
 
 from incumbent.system.threads import connect_by_name
@@ -30,6 +31,8 @@ _CODE_IN_SCRIPT: Final = re.compile(r"Error running script .*?: -([A-Z]+) ")
 """Redis 6 puts the error of a command into the text of the script's error."""
 
 Word = bytes | str | int
+WORDS_CACHED_MAX: Final = 256
+"""Most words of a command, such as its keys, are the same in every call."""
 
 
 class ErrorReply(Exception):
@@ -192,11 +195,17 @@ def _keep_alive(link: socket.socket) -> None:
 
 
 def _packed(words: tuple[Word, ...]) -> bytes:
-    parts = [b"*%d\r\n" % len(words)]
-    for word in words:
-        text = word if isinstance(word, bytes) else str(word).encode()
-        parts.append(b"$%d\r\n%b\r\n" % (len(text), text))
-    return b"".join(parts)
+    parts = [
+        b"$%d\r\n%b\r\n" % (len(word), word) if isinstance(word, bytes) else _packed_text(word)
+        for word in words
+    ]
+    return b"*%d\r\n%b" % (len(words), b"".join(parts))
+
+
+@lru_cache(maxsize=WORDS_CACHED_MAX, typed=True)
+def _packed_text(word: str | int) -> bytes:
+    text = str(word).encode()
+    return b"$%d\r\n%b\r\n" % (len(text), text)
 
 
 class _MoreToCome(Exception):

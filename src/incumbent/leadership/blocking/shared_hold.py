@@ -22,7 +22,7 @@ from incumbent.leadership.blocking.connection import Connection
 from incumbent.leadership.blocking.portal import BlockFailed, Job, Outlasted, Portal
 from incumbent.leadership.dropped_generators import collecting, is_in_generator
 from incumbent.leadership.hold import Hold, HoldRequest, Key, current_task
-from incumbent.leadership.statements import Presence, running_statement, statement_frame, tracked_exit
+from incumbent.leadership.statements import Presence, statement_frame, tracked_exit
 from incumbent.leadership.supervision.body import BodyDied
 from incumbent.leadership.support.cancellation import Cancellation
 from incumbent.leadership.support.environment import log
@@ -119,7 +119,7 @@ class SharedHold(Hold[T_co]):
 
     def __enter__(self) -> T_co:
         self._use()
-        caller, statement = sys._getframe(1), running_statement(self)
+        caller, statement = sys._getframe(1), self._running_statement()
         user = User(self, statement)
         try:
             key, block = self._request_block(user, in_generator=is_in_generator(caller))
@@ -158,7 +158,7 @@ class SharedHold(Hold[T_co]):
     async def __aenter__(self) -> T_co:
         self._use()
         caller = sys._getframe(1)
-        frame, user = statement_frame(caller, running_statement(self)), User(self, None)
+        frame, user = statement_frame(caller, self._running_statement()), User(self, None)
         user.is_async = True
         try:
             key, block = self._request_block(user, in_generator=is_in_generator(caller))

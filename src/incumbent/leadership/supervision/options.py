@@ -69,12 +69,12 @@ class SupervisionOptions:
         cls,
         ttl: float,
         *,
-        healthy: Healthy | None,
-        probe_interval: Duration | None,
-        probe_timeout: Duration | None,
-        progress_timeout: Duration | None,
-        on_stuck: str | WorkEnder | None,
-        grace: Duration | None,
+        healthy: Healthy | None = None,
+        probe_interval: Duration | None = None,
+        probe_timeout: Duration | None = None,
+        progress_timeout: Duration | None = None,
+        on_stuck: str | WorkEnder | None = None,
+        grace: Duration | None = None,
     ) -> SupervisionOptions:
         """Raises InvalidInput."""
         times = {
