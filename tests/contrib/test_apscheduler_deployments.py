@@ -185,3 +185,25 @@ def test_default_start_date_does_not_postpone_an_interval(new, clock, trigger):
         (job,) = scheduler.get_jobs()
         scheduler.shutdown()
     assert job.next_run_time == NOW + 2 * HOUR
+
+
+def test_start_up_can_add_a_job_that_it_does_not_see(new, old, clock):
+    """Applications add a job unless `get_jobs` lists it, which leaves out one whose function has moved."""
+    leading(declare(new(shared=True), added_later)).shutdown()
+    scheduler = leading(old())
+    assert scheduler.get_jobs() == []
+    scheduler.add_job(note, "cron", minute=0, id="report")
+    clock.shift(HOUR)
+    until(lambda: ran == [None])
+
+
+def test_new_leader_does_not_restore_a_one_off_job_that_has_run(new):
+    other, standby = leading(new(shared=True)), new(shared=True)
+    standby.add_job(note, id="warm-up", replace_existing=True, misfire_grace_time=None)
+    standby.start()
+    other.wakeup()
+    until(lambda: ran == [None] and not other.get_jobs())
+    other.shutdown()
+    until(lambda: standby._leader.leads)
+    run_a_pass(standby)
+    assert (ran, standby.get_jobs(), standby._declared) == ([None], [], {})

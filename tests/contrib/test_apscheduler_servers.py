@@ -11,7 +11,8 @@ import pytest
 from tests.contrib.other_packages import FLASK
 from tests.contrib.server import SRC, UVICORN, Server
 from tests.examples import ROOT, sections
-from tests.surroundings.programs import installed
+from tests.servers.redis import redis
+from tests.surroundings.programs import PACKAGES, installed
 
 pytestmark = pytest.mark.slow
 GUIDE = sections(ROOT / "docs/frameworks/apscheduler.md")
@@ -71,3 +72,31 @@ def test_fastapi_recipe(tmp_path):
 def test_flask_recipe(tmp_path, option):
     server = Server(tmp_path, PYTHONPATH=os.pathsep.join(map(str, [SRC, installed(FLASK)])))
     check_failover(server, "Flask and Django", f"gunicorn --workers 2 --bind 127.0.0.1:0 {option}")
+
+
+PRELOADED = """
+import logging, os
+from incumbent.contrib.apscheduler import BackgroundScheduler
+logging.basicConfig(level=logging.INFO)
+scheduler = BackgroundScheduler(os.environ["INCUMBENT_URL"], "jobs")
+scheduler.add_jobstore("sqlalchemy", url="sqlite:///jobs.db")
+scheduler.add_job(print, "interval", seconds=1, id="job")
+scheduler.start()
+def app(environ, start_response): ...
+"""
+
+
+@pytest.mark.long
+def test_preloaded_gevent_workers_exit_without_a_crash(tmp_path):
+    (tmp_path / "web.py").write_text(PRELOADED)
+    command = "gunicorn --workers 2 --worker-class gevent --preload --bind 127.0.0.1:0 web:app"
+    with redis(tmp_path) as engine:
+        path = os.pathsep.join(map(str, [SRC, installed(PACKAGES)]))
+        server = Server(tmp_path, PYTHONPATH=path, INCUMBENT_URL=engine.url())
+        with server.running(*command.split()) as process:
+            server.wait(
+                lambda _: server.log.count("on standby") == 2 and server.log.count("successfully") > 3
+            )
+            process.terminate()
+            assert process.wait(30) == 0
+    assert "SIGSEGV" not in server.log

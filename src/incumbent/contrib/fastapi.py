@@ -15,8 +15,16 @@ import asyncio
 import functools
 import inspect
 import os
+import sys
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import (
+    AbstractAsyncContextManager,
+    AsyncContextDecorator,
+    ContextDecorator,
+    asynccontextmanager,
+    suppress,
+)
 from datetime import tzinfo
 from typing import Any, Final, TypeAlias
 
@@ -80,7 +88,7 @@ def leader_lifespan(
     leader_work = LeaderWork(work, stays=True)
     if not is_manager(work):
         _check_async(work)
-    if callable(work):
+    if callable(work) and not isinstance(work, (ContextDecorator, AsyncContextDecorator)):
         _check_arguments(work, "term")
 
     async def run(cluster: Cluster) -> None:
@@ -97,7 +105,8 @@ def leader_lifespan(
                 # The leader exits before the server can report this.
                 logger.exception("%s: the application's lifespan failed", election)
                 raise
-            leader_work.exit_code = 0
+            if not _is_in_a_test():  # where exiting with 0 would hide every failure
+                leader_work.exit_code = 0
 
     return exiting_lifespan if exit_with_term else lifespan
 
@@ -159,13 +168,20 @@ def _lifespan(
     connect(url, ttl=ttl)  # validates the arguments without connecting
 
     async def campaign(started: asyncio.Future[None]) -> None:
+        task = asyncio.current_task()
+        assert task is not None
         while True:
             try:
                 async with connect(url, ttl=ttl) as cluster:
                     if not started.done():
                         started.set_result(None)
                     await run(cluster)
-            except Exception as error:
+            except (Exception, asyncio.CancelledError) as error:
+                # The work can raise CancelledError by itself, for example by awaiting a task that it has cancelled.
+                if task.cancelling():
+                    if isinstance(error, Exception):
+                        logger.exception("%s: the work failed while it was being stopped", election)
+                    return
                 if not started.done():
                     if isinstance(error, InvalidInput | NotAllowed | Unsupported):
                         started.set_exception(error)
@@ -188,6 +204,11 @@ def _lifespan(
             await asyncio.wait({task})
 
     return lifespan
+
+
+def _is_in_a_test() -> bool:
+    """Starlette's `TestClient` runs the lifespan on another thread, unlike a server."""
+    return "_pytest" in sys.modules or threading.current_thread() is not threading.main_thread()
 
 
 def _check_async(work: Any) -> None:

@@ -28,7 +28,7 @@ from incumbent.errors import (
     NotFirst,
     VersionConflict,
 )
-from incumbent.leadership.campaign.work import LeaderWork
+from incumbent.leadership.campaign.work import CancellationWatch, LeaderWork
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.rules.scheduled import SCHEDULE_CELL
 from incumbent.leadership.term import Term
@@ -143,9 +143,15 @@ class Schedule:
         The failed tick stays recorded, unless `at_least_once` is set.
         """
 
+        async def cancellable(tick: Tick, term: Term) -> None:
+            cancellation = CancellationWatch()
+            await work(tick, term)
+            if cancellation.is_requested:  # the work has caught it, but the schedule must stop too
+                raise asyncio.CancelledError
+
         async def lead(term: Term) -> None:
             while not term.handover_requested:
-                await self._step(term, work)
+                await self._step(term, cancellable)
 
         while True:  # after a hand-over, campaign again
             await self._election.run(LeaderWork(lead, name="the scheduled work"))

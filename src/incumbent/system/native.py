@@ -150,6 +150,12 @@ class _RunningHubs:
 _running_hubs: Final = _RunningHubs()
 
 
+def stop_hub_at_exit() -> None:
+    """Call this in a daemon thread that was started before the patch, and that will wait on patched objects."""
+    if is_patched() and not _hub_link().hub.main_hub:
+        _running_hubs.add()
+
+
 def _gevent() -> Any:
     return sys.modules["gevent"]
 

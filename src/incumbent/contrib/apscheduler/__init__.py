@@ -31,7 +31,7 @@ from apscheduler.util import convert_to_datetime, undefined
 from incumbent.contrib.apscheduler.dispatch import DispatchingScheduler, Override, is_shared
 from incumbent.contrib.apscheduler.event_loop import LoopScheduler
 from incumbent.contrib.apscheduler.job_ids import DefaultIds, NewJob
-from incumbent.contrib.apscheduler.stored_jobs import copy_job
+from incumbent.contrib.apscheduler.stored_jobs import UnloadableJob, copy_job
 from incumbent.contrib.apscheduler.triggers import describe, is_one_off
 from incumbent.errors import InvalidInput
 from incumbent.text import get_logger
@@ -163,8 +163,15 @@ class _LeaderScheduler(DispatchingScheduler):
                 self._schedules[job.id] = (job.trigger, describe(job.trigger))  # saves time when it is due
         elif replace_existing and self._is_starting_up():
             self._prepare_redeclared(job, jobstore_alias, store)
-        super()._real_add_job(job, jobstore_alias, replace_existing)
-        if is_shared(store) and replace_existing and not self.running:
+        # The program can't see a stored job that it can't load, so it can't be expected to replace it explicitly.
+        is_hidden = (
+            not replace_existing
+            and self._is_starting_up()
+            and isinstance(store.lookup_job(job.id), UnloadableJob)
+        )
+        super()._real_add_job(job, jobstore_alias, replace_existing or is_hidden)
+        # A one-off job is missing once it has run, so it is never restored.
+        if is_shared(store) and replace_existing and not self.running and not is_one_off(job.trigger):
             self._declared[jobstore_alias, job.id] = copy_job(job)
 
     def _prepare_in_memory(self, job: Any) -> None:

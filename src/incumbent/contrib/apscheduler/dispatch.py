@@ -38,6 +38,7 @@ from incumbent.durations import Duration, seconds
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
+from incumbent.system import native
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -202,6 +203,7 @@ class DispatchingScheduler(BaseScheduler):
 
     def _run_in_child(self) -> None:
         time.sleep(forks.SETTLE_S)
+        native.stop_hub_at_exit()  # gunicorn patches its gevent workers after the fork
         if self.running and self._campaign is not None:
             forks.renew_pools(self)
             self._campaign(self._leader)

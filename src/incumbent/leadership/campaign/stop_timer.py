@@ -34,7 +34,7 @@ class StopTimer:
         give_up: Callable[[], object] | None,
     ) -> None:
         self._term, self._campaign, self._name = term, campaign, name
-        self._grace_s = supervision.grace or ttl / GRACE_PARTS
+        self.grace_s = supervision.grace or ttl / GRACE_PARTS
         self._ends_early = supervision.uses_force
         self._give_up = give_up
         self._reserves = False
@@ -42,7 +42,7 @@ class StopTimer:
         self._handle: asyncio.TimerHandle | None = None
 
     def __enter__(self) -> None:
-        self._after(self._grace_s, self._check)
+        self._after(self.grace_s, self._check)
 
     def __exit__(self, *_: object) -> None:
         if self._handle is not None:
@@ -58,13 +58,13 @@ class StopTimer:
         self._handle = self._loop.call_later(max(delay_s, CHECK_S_MIN), callback)
 
     def _check(self) -> None:
-        left_s = self._term.remaining() - self._grace_s if self._reserves else self._grace_s
+        left_s = self._term.remaining() - self.grace_s if self._reserves else self.grace_s
         if left_s <= 0:
             self._campaign.end(Reason.RENEW_TIMEOUT)
         if self._campaign.ended_for is None:
-            self._after(min(left_s, self._grace_s), self._check)
+            self._after(min(left_s, self.grace_s), self._check)
         else:
-            self._after(self._grace_s, self._report)
+            self._after(self.grace_s, self._report)
 
     def _report(self) -> None:
         log.warning(

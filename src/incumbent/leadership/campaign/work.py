@@ -14,7 +14,9 @@ from collections.abc import Awaitable, Callable
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
+    AsyncContextDecorator,
     AsyncExitStack,
+    ContextDecorator,
     ExitStack,
     _GeneratorContextManagerBase,
     nullcontext,
@@ -66,11 +68,16 @@ def is_manager(work: object) -> bool:
     function = _function_of(work)
     if isinstance(function, type):
         return issubclass(function, MANAGERS)
-    if not callable(function):
+    if not callable(function) or _is_manager_object(function):
         return isinstance(function, MANAGERS)
     inner = inspect.unwrap(function)
     is_generator = inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner)
     return is_generator and inner is not function
+
+
+def _is_manager_object(work: object) -> bool:
+    """A `ContextDecorator` is callable too, but only in order to decorate a function."""
+    return not callable(work) or isinstance(work, (ContextDecorator, AsyncContextDecorator))
 
 
 def _function_of(work: object) -> object:
@@ -108,7 +115,7 @@ class LeaderWork:
         self.exit_code = EXIT_CODE
 
     def __call__(self, term: Term) -> Any:
-        return self._work(term) if callable(self._work) else self._work
+        return self._work if _is_manager_object(self._work) else self._work(term)
 
     async def lead(
         self, term: Term, campaign: CampaignRun, *, ttl: float, supervision: SupervisionOptions, exits: bool
@@ -130,7 +137,7 @@ class LeaderWork:
     async def _run(self, term: Term, campaign: CampaignRun, timer: StopTimer, *, exits: bool) -> Any:
         leftovers = None if exits or self._is_ours else Leftovers()
         tracking = nullcontext if leftovers is None else leftovers.tracking
-        stays, cancellation = self._stays or exits, _Cancellation()
+        stays, cancellation = self._stays or exits, CancellationWatch()
 
         def marked(function: Callable[[], T]) -> T:
             with term.in_this_thread(), tracking():
@@ -146,6 +153,13 @@ class LeaderWork:
 
         def begin() -> Any:
             made = self(term)
+            if self._in_thread is not None and isinstance(made, MANAGERS) and not self._is_entered(made):
+                log.warning(
+                    "%s: %s returned a context manager, which `run` returns without entering it. To enter it in "
+                    "each term, pass the object itself or a function decorated with contextlib.contextmanager",
+                    term.election,
+                    self._name,
+                )
             if self._in_thread is None or stays or was_told(term) or self._is_entered(made):
                 return made
             raise WorkFinished(made)  # unlike a result, an exception outranks a pending cancellation
@@ -155,7 +169,7 @@ class LeaderWork:
                 result = await call(begin)
                 if self._is_entered(result):
                     timer.reserve_time_to_stop()
-                    await _hold(result, call, cancellation)
+                    await _hold(result, call, cancellation, timer.grace_s)
                     result = None
                 elif self._in_thread is None:
                     result = await _awaitable(result)
@@ -211,7 +225,7 @@ def _awaitable(made: object) -> Awaitable[object]:
     return made
 
 
-async def _hold(manager: Manager, call: InThread, cancellation: _Cancellation) -> None:
+async def _hold(manager: Manager, call: InThread, cancellation: CancellationWatch, grace_s: float) -> None:
     """Enter the context manager, and exit it when this task is cancelled.
 
     It never sees the cancellation, which would skip the code after a ``yield`` that has no ``finally``.
@@ -226,12 +240,25 @@ async def _hold(manager: Manager, call: InThread, cancellation: _Cancellation) -
         with suppress(asyncio.CancelledError):
             await cancellation.wait()
     finally:
-        await stack.aclose()
+        # Leaving a task group waits for its tasks, which only a cancellation ends.
+        limit = asyncio.timeout(grace_s / 2 if _is_in_task_group(manager) else None)
+        try:
+            async with limit:
+                await stack.aclose()
+        except TimeoutError:
+            if not limit.expired():
+                raise
     if cancellation.is_requested:  # else it was the manager's own, as from a timeout around its `yield`
         raise asyncio.CancelledError
 
 
-class _Cancellation:
+def _is_in_task_group(manager: Manager) -> bool:
+    """Whether this is a suspended `asynccontextmanager` function that has a task group of asyncio or anyio."""
+    frame = getattr(getattr(manager, "gen", None), "ag_frame", None)
+    return frame is not None and any(type(each).__name__ == "TaskGroup" for each in frame.f_locals.values())
+
+
+class CancellationWatch:
     """Whether the current task has been cancelled since now, even if the work has caught that."""
 
     def __init__(self) -> None:
