@@ -65,7 +65,9 @@ def one_round(process: subprocess.Popen[str]) -> float:
 
 def one_trial(command: list[str], release: str) -> list[tuple[float, float]]:
     """Return the time of a cycle in each round, for this tree and for the release."""
-    environments = (os.environ | {"PYTHONPATH": str(ROOT / "src")}, released_env(release))
+    # Neither uses cached bytecode. Compiling changes how the process allocates memory, which is worth several percent.
+    same = released_env(release) | {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONPYCACHEPREFIX": os.devnull}
+    environments = (same | {"PYTHONPATH": str(ROOT / "src")}, same)
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with ExitStack() as stack:
         ours, theirs = (
