@@ -15,7 +15,7 @@ from tests.examples import EXAMPLE_PAGES, PAGES, ROOT, Program, example_files, p
 
 OWN_TESTS = [
     ROOT / "README.md",
-    *(ROOT / "docs" / f"{name}.md" for name in ("tutorial", "deployment", "shutdown")),
+    *(ROOT / "docs" / f"{name}.md" for name in ("tutorial", "deployment", "shutdown", "locks")),
     *EXAMPLE_PAGES,
 ]
 EVERY = [each for page in PAGES if page not in OWN_TESTS for each in programs(page)]
@@ -46,6 +46,16 @@ def test_a_program_of_the_pages(program: Program, tmp_path: Path) -> None:
             assert running.poll() is None
         finally:
             running.kill()
+
+
+@pytest.mark.slow
+def test_copies_of_the_lock_program_take_turns(tmp_path):
+    (program,) = programs(ROOT / "docs/locks.md")
+    command = [sys.executable, program.save(tmp_path)]
+    copies = [subprocess.Popen(command, stdout=subprocess.PIPE, cwd=tmp_path) for _ in range(3)]
+    counts = [int(line) for copy in copies for line in copy.communicate()[0].split()]
+    assert [copy.returncode for copy in copies] == [0, 0, 0]
+    assert sorted(counts) == list(range(1, 61))
 
 
 def test_every_target_of_make_and_every_benchmark_exists() -> None:

@@ -172,13 +172,13 @@ async def test_the_next_leader_keeps_its_distance_after_an_unclean_end_only(
     member = await engine.join(session, "distance", "p44" * 11, b"silent")
     terms: list[Term] = []
     asked_s = loop.time()
-    other = team.elections["d"]._context
+    other = Cluster(team.elections["d"]._context, set(), "d")
 
-    task = asyncio.create_task(lead_until_lost(Cluster(other, set()).election("distance").campaign(), terms))
+    task = asyncio.create_task(lead_until_lost(other.election("distance").campaign(), terms))
     await until(lambda: terms)
     assert loop.time() - asked_s > 1.0
     assert terms[0].token > member.revision
-    freed = Cluster(team.elections["b"]._context, set()).election("distance")
+    freed = Cluster(team.elections["b"]._context, set(), "b").election("distance")
     following = asyncio.create_task(lead_until_lost(freed.campaign(), terms))
     await asyncio.sleep(0.2)
     task.cancel()
