@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import sys
 import time
 from asyncio.subprocess import PIPE
@@ -104,7 +105,11 @@ async def test_with_the_holders_of_earlier_releases(url, monkeypatch):
             old = await asyncio.create_subprocess_exec(*command, env=env, stdin=PIPE, stdout=PIPE)
             try:
                 assert old.stdout is not None
-                assert await old.stdout.readline() == b"current b''\n"
+                seen = (await old.stdout.readline()).decode()
+                if release == "0.1.0":  # it knows no encoding of the time that kazoo can read too
+                    assert re.fullmatch(r"current b'.*since_ms.*'\n", seen)
+                else:
+                    assert seen == "current b''\n"
                 assert (await attempt(KINDS["lock"], cluster, time.monotonic)).got is None
                 (summary,) = await cluster.elections("lock/x")
                 assert summary.leader is not None
