@@ -2,6 +2,7 @@
 
 import os
 import signal
+import time
 
 import pytest
 
@@ -22,15 +23,44 @@ from celery import Celery
 app = Celery("shop", broker="memory://")
 app.config_from_object({}, namespace="CELERY")
 app.conf.redbeat_redis_url = os.environ["REDIS"]
-app.conf.beat_schedule = {name: {"task": name, "schedule": 0.5} for name in os.environ["TASKS"].split()}
+every_s = float(os.environ.get("EVERY_S", 0.5))
+app.conf.beat_schedule = {name: {"task": name, "schedule": every_s} for name in os.environ["TASKS"].split()}
+"""
+PAUSING = """
+import signal
+from redbeat import RedBeatScheduler
+
+class Pausing(RedBeatScheduler):
+    def reserve(self, entry):
+        if os.environ.pop("PAUSE", None):
+            print("pausing", flush=True)
+            os.kill(os.getpid(), signal.SIGSTOP)
+        return super().reserve(entry)
+
+app.conf.update(incumbent_scheduler=Pausing, incumbent_ttl=2)
 """
 
 
 @pytest.fixture
-def server(tmp_path):
+def store(tmp_path):
     with redis(tmp_path) as store:
-        path = os.pathsep.join(map(str, [SRC, installed(REDBEAT)]))
-        yield Server(tmp_path, PYTHONPATH=path, REDIS=store.url().partition("?")[0], TASKS="report")
+        yield store
+
+
+@pytest.fixture
+def server(tmp_path, store):
+    (tmp_path / "shop.py").write_text(PROGRAM + SETTINGS)
+    path = os.pathsep.join(map(str, [SRC, installed(REDBEAT)]))
+    return Server(tmp_path, PYTHONPATH=path, REDIS=store.url().partition("?")[0], TASKS="report")
+
+
+def sent(server, task="report"):
+    return server.log.count(f"Sending due task {task}")
+
+
+def wait_for_more(server, task="report"):
+    before = sent(server, task)
+    server.wait(lambda _: sent(server, task) > before + 1)
 
 
 def test_its_own_lock_is_rejected_with_the_fix(server):
@@ -43,17 +73,55 @@ def test_its_own_lock_is_rejected_with_the_fix(server):
 
 
 def test_standby_of_another_version_leaves_the_schedule_alone_until_it_leads(server):
-    def wait_for_more(task):
-        sent = server.log.count(f"Sending due task {task}")
-        server.wait(lambda _: server.log.count(f"Sending due task {task}") > sent + 1)
-
-    (server.directory / "shop.py").write_text(PROGRAM + SETTINGS)
     with server.running(*BEAT, TASKS="report invoice") as leader:
-        wait_for_more("invoice")
+        wait_for_more(server, "invoice")
         with server.running(*BEAT, TASKS="report refund"):
             server.wait(lambda _: "on standby" in server.log)
-            wait_for_more("invoice")
+            wait_for_more(server, "invoice")
             assert "Sending due task refund" not in server.log
             leader.send_signal(signal.SIGKILL)
-            wait_for_more("refund")
-            wait_for_more("report")
+            wait_for_more(server, "refund")
+            wait_for_more(server, "report")
+
+
+def test_leader_that_is_paused_while_saving_a_run_does_not_repeat_it(server):
+    (server.directory / "shop.py").write_text(PROGRAM + SETTINGS + PAUSING)
+    with server.running(*BEAT, EVERY_S="12", PAUSE="1") as paused:
+        server.wait(lambda _: "this process is the leader" in server.log)
+        with server.running(*BEAT, EVERY_S="12"):
+            server.wait(lambda _: "pausing" in server.log and "may be lost" in server.log)
+            time.sleep(1)
+            paused.send_signal(signal.SIGCONT)
+            server.wait(lambda _: "no longer the leader" in server.log)
+            time.sleep(1)
+            assert sent(server) == 0
+            server.wait(lambda _: sent(server))  # the next run
+
+
+def test_beats_survive_an_outage_of_its_redis(server, store):
+    with server.running(*BEAT) as one, server.running(*BEAT) as two:
+        server.wait(lambda _: "on standby" in server.log and sent(server))
+        store.kill()
+        server.wait(lambda _: server.log.count("resigning: the schedule's store failed") >= 2)
+        store.start()
+        wait_for_more(server)
+        assert (one.poll(), two.poll()) == (None, None)
+
+
+def test_schedule_that_redis_has_lost_is_written_again(server, store):
+    with server.running(*BEAT):
+        wait_for_more(server)
+        store.ask("FLUSHALL")
+        wait_for_more(server)
+    assert server.log.count("Redis has lost RedBeat's schedule") == 1
+
+
+def test_new_task_that_became_due_on_a_standby_is_sent_when_it_leads(server):
+    with server.running(*BEAT) as old:
+        wait_for_more(server)
+        with server.running(*BEAT, TASKS="refund", EVERY_S="8"):
+            server.wait(lambda _: "on standby" in server.log)
+            time.sleep(8)
+            old.terminate()
+            server.wait(lambda _: server.log.count("this process is the leader") == 2)
+            server.wait(lambda _: sent(server, "refund"), 6)  # sooner than another period

@@ -10,6 +10,7 @@ from celery.beat import ScheduleEntry
 from celery.exceptions import OperationalError
 from celery.schedules import crontab
 from celery.utils.imports import symbol_by_name
+from django import db
 from django.db import connection
 from django.test import override_settings
 from django.test.utils import CaptureQueriesContext
@@ -269,6 +270,16 @@ def test_new_leader_continues_the_run_count(beats, rows):
         beats.run(60)
         beats.hand_over()
     assert rows.get(name="often").total_run_count == 3
+
+
+def test_beats_that_are_elected_during_a_database_outage_keep_running(beats, rows, caplog):
+    def refuse(*_):
+        raise db.OperationalError("the database is down")
+
+    with connection.execute_wrapper(refuse):
+        beats.hand_over()
+        until(lambda: beats.leader().tick() and "the schedule's store failed" in caplog.text)
+    assert beats.run(60) == ["often", "once"]
 
 
 def test_starting_standby_does_not_postpone_a_first_run(beats):

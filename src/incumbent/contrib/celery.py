@@ -107,26 +107,37 @@ class _LeaderBeat(beat.Scheduler):
         with self._leader.acting() as leads:
             if not leads:
                 return LOOK_S_MAX
-            if self._term is not self._leader.term:
-                self._term = self._leader.term
-                self._take_over()
-            since, until = self._asleep
-            if since <= (now := time.time()) < until:
-                self._leader.caught_up(now)
-                return min(until - now, LOOK_S_MAX)
-            self._reserved = {}
             try:
-                with _extended_deadline(self.app, self._own_delay_s):
-                    sleep_s: float = super().tick(*args, **options) or 0.0
+                return min(self._tick_as_leader(*args, **options), LOOK_S_MAX)
             except _StaysDue:
-                self._term = None  # Celery has popped the task, so the heap must be rebuilt
-                return LOOK_S_MAX
-            finally:
-                self._reserved = None
-            if sleep_s > 0:
-                self._asleep, self._own_delay_s = (now, now + sleep_s), 0.0
-                self._leader.caught_up(now)
-            return min(sleep_s, LOOK_S_MAX)
+                pass
+            except self._store_errors() as error:  # otherwise each standby would be elected and exit in turn
+                self._leader.resign(f"the schedule's store failed ({error!r})")
+            self._term = None  # Celery may have popped a task, so the heap must be rebuilt
+            return LOOK_S_MAX
+
+    def _tick_as_leader(self, *args: Any, **options: Any) -> float:
+        if self._term is not self._leader.term:
+            self._term = self._leader.term
+            self._take_over()
+        since, until = self._asleep
+        if since <= (now := time.time()) < until:
+            self._leader.caught_up(now)
+            return until - now
+        self._reserved = {}
+        try:
+            with _extended_deadline(self.app, self._own_delay_s):
+                sleep_s: float = super().tick(*args, **options) or 0.0
+        finally:
+            self._reserved = None
+        if sleep_s > 0:
+            self._asleep, self._own_delay_s = (now, now + sleep_s), 0.0
+            self._leader.caught_up(now)
+        return sleep_s
+
+    def _store_errors(self) -> tuple[type[Exception], ...]:
+        """Return what the wrapped scheduler raises during an outage of its store."""
+        return ()
 
     def populate_heap(self, *args: Any, **options: Any) -> None:
         entries = list(self.schedule.values())
@@ -271,6 +282,11 @@ class _DatabaseBeat(_LeaderBeat):
         if before:
             self.Changes.update_changed()
 
+    def _store_errors(self) -> tuple[type[Exception], ...]:
+        from django import db
+
+        return db.OperationalError, db.InterfaceError
+
     def _take_over(self) -> None:
         super()._take_over()
         self.schedule_changed()  # also finds out if the connection broke while this beat was on standby
@@ -297,7 +313,14 @@ class _DatabaseBeat(_LeaderBeat):
 
 
 class _RedisBeat(_LeaderBeat):
-    """The mixin for RedBeat, which keeps one schedule in Redis for all beats."""
+    """The mixin for RedBeat, which keeps one schedule in Redis for all beats.
+
+    RedBeat's `tick` has no heap. It reads the entries that are due, and calls `maybe_due` for each.
+    """
+
+    @property
+    def _maybe_due_kwargs(self) -> dict[str, Any]:
+        return {}  # RedBeat would connect to the broker here, before `_record_run` has checked it
 
     def setup_schedule(self) -> None:
         """Leave Redis alone until elected. RedBeat would delete the tasks that only the leader's version has."""
@@ -307,10 +330,50 @@ class _RedisBeat(_LeaderBeat):
                 "RedBeat's own lock would keep a new leader from sending tasks",
                 "set app.conf.redbeat_lock_key = None",
             )
+        self._started_at = self.app.now()
+
+    @property
+    def schedule(self) -> Any:
+        from redbeat.schedulers import get_redis
+
+        # A plain RedBeat notices this through its lock.
+        if self._names and not get_redis(self.app).exists(self.app.redbeat_conf.statics_key):
+            logger.error(
+                "Redis has lost RedBeat's schedule. The tasks of beat_schedule are written again, but you "
+                "must add any others"
+            )
+            super().setup_schedule()
+        return super().schedule
+
+    def maybe_due(self, entry: Any, **_: Any) -> Any:
+        """Take the steps of Celery's `tick`. RedBeat's own would send without consulting the record."""
+        is_due, next_s = self.is_due(entry)
+        if is_due:
+            try:
+                self.reserve(entry)
+            finally:
+                if entry.name in (self._reserved or ()):  # it is recorded, even if Redis did not save it
+                    self.apply_entry(entry, producer=self.producer)
+        return next_s
+
+    def _maybe_entry(self, name: str, entry: Any) -> Any:
+        """Count the wait for a new task's first run from the start of this process, not from its election."""
+        started = {"last_run_at": self._started_at}
+        return super()._maybe_entry(name, started | entry if isinstance(entry, dict) else entry)
+
+    def _restore(self, entry: Any) -> None:
+        if entry.last_run_at is None or _timestamp(entry.last_run_at) < (self._leader.last(entry.name) or 0):
+            super()._restore(entry)
+
+    def _store_errors(self) -> tuple[type[Exception], ...]:
+        from redis import RedisError
+
+        return (RedisError,)
 
     def _take_over(self) -> None:
         super()._take_over()
         super().setup_schedule()
+        self._names = frozenset(self.app.redbeat_conf.schedule)
 
 
 class _StaysDue(Exception):
@@ -375,7 +438,7 @@ def _skip_repeated_hour(entry: Any) -> None:
     If its last run was in the repeated hour, Celery 5.7 finds the next one in the first pass of that hour.
     """
     schedule = entry.schedule
-    if isinstance(schedule, crontab):
+    if isinstance(schedule, crontab) and entry.last_run_at:  # RedBeat has None before the first run
         last = maybe_make_aware(entry.last_run_at).astimezone(schedule.tz)
         if last.fold and time.time() + schedule.remaining_estimate(last).total_seconds() <= last.timestamp():
             entry.last_run_at = last.replace(minute=59, second=59, fold=0)

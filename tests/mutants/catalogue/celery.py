@@ -8,6 +8,7 @@ from tests.mutants.mutant import Mutant, suite
 
 ADAPTER: Final = "contrib/celery.py"
 DIFFERENTIAL: Final = (suite("tests/contrib/differential/test_celery.py"),)
+REDBEAT: Final = "tests/contrib/test_celery_redbeat.py"
 SCHEDULES: Final = (suite("tests/contrib/test_celery_schedules.py"),)
 
 CELERY: Final[tuple[Mutant, ...]] = (
@@ -73,5 +74,19 @@ CELERY: Final[tuple[Mutant, ...]] = (
         "self._initial_read = True",
         "pass",
         SCHEDULES,
+    ),
+    Mutant(
+        "a beat exits if it is elected during an outage of its database",
+        ADAPTER,
+        "return db.OperationalError, db.InterfaceError",
+        "return ()",
+        SCHEDULES,
+    ),
+    Mutant(
+        "a beat repeats a run that RedBeat did not save",
+        ADAPTER,
+        "is_due, next_s = self.is_due(entry)",
+        "is_due, next_s = entry.is_due()",
+        (suite(f"{REDBEAT}::test_leader_that_is_paused_while_saving_a_run_does_not_repeat_it"),),
     ),
 )
