@@ -24,13 +24,35 @@ huey = SqliteHuey(filename="huey.db")
 def report():
     note("report", detail=int(time.time() // 60))
 """
+FAILING = """
+@huey.periodic_task(crontab(minute="*"))
+def invoice():
+    pass
+
+def refuse(task):
+    note(task.name)
+    raise ConnectionError("the queue is down")
+
+huey.enqueue = refuse
+"""
+(RECIPE,) = (block for block in blocks(ROOT / "docs/run.md", "python") if "huey" in block)
+
+
+@pytest.mark.long
+def test_failed_enqueue_is_logged_and_the_schedule_continues(tmp_path):
+    (tmp_path / "periodic.py").write_text(RECIPE.replace('"1m"', '"1s"'))
+    (tmp_path / "tasks.py").write_text(TASKS + FAILING)
+    server = Server(tmp_path, PYTHONPATH=os.pathsep.join(map(str, [PROGRAMS, SRC, installed(HUEY)])))
+    with server.running("periodic"):
+        server.wait(lambda history: len(history) >= 4)
+    assert "Could not enqueue report" in server.log
+    assert "Could not enqueue invoice" in server.log
 
 
 @pytest.mark.long
 @pytest.mark.timeout(240)
 def test_failover_neither_repeats_nor_skips_a_minute(tmp_path):
-    (recipe,) = (block for block in blocks(ROOT / "docs/run.md", "python") if "huey" in block)
-    (tmp_path / "periodic.py").write_text(recipe)
+    (tmp_path / "periodic.py").write_text(RECIPE)
     (tmp_path / "tasks.py").write_text(TASKS)
     server = Server(tmp_path, PYTHONPATH=os.pathsep.join(map(str, [PROGRAMS, SRC, installed(HUEY)])))
     with ExitStack() as stack:
