@@ -84,6 +84,45 @@ async def test_shutdown_cancels_coroutines_and_hands_over(new):
     assert ran == ["began", asyncio.CancelledError]
 
 
+@pytest.mark.parametrize("waits", [False, True])
+async def test_shutdown_hands_over_after_the_jobs_in_threads(new, caplog, waits):
+    def work():
+        note("began")
+        may_end.wait(30)
+        note("ended")
+
+    scheduler, may_end = new(kind=AsyncIOScheduler, handover_timeout="1h"), threading.Event()
+    scheduler.add_job(work, id="work")
+    scheduler.start()
+    await eventually(lambda: ran)
+    stopping = asyncio.create_task(asyncio.to_thread(scheduler.shutdown)) if waits else scheduler.shutdown()
+    await eventually(lambda: "Error running job work" in caplog.text)  # APScheduler has cancelled its future
+    standby = new()
+    standby.add_job(note, args=["standby"])
+    await asyncio.to_thread(standby.start)
+    await asyncio.sleep(0.3)
+    assert not (waits and stopping.done())
+    may_end.set()
+    if waits:
+        await stopping
+        assert scheduler._leader.term is None
+    await eventually(lambda: len(ran) == 3)
+    assert ran == ["began", "ended", "standby"]
+    assert "may be lost" not in caplog.text
+
+
+async def test_job_that_still_runs_in_a_thread_at_the_handover_is_reported(new, caplog):
+    scheduler, may_end = new(kind=AsyncIOScheduler, handover_timeout=0.3), threading.Event()
+    scheduler.add_job(lambda: (note(), may_end.wait(30)), id="work")
+    scheduler.start()
+    await eventually(lambda: ran)
+    scheduler.shutdown()
+    await asyncio.to_thread(leading, new())
+    may_end.set()
+    assert "may overlap with the next leader's runs: work" in caplog.text
+    assert "the tick of work at" in caplog.text
+
+
 async def test_leader_whose_loop_is_blocked_leaves_its_runs_to_a_standby(new, monkeypatch, caplog):
     blocked, standby = new(kind=AsyncIOScheduler), new()
     blocked.start()

@@ -73,6 +73,35 @@ def test_old_leader_hands_over_for_a_job_that_it_cannot_run(new, old, clock, cap
     assert "resigning: a newer process may be able to run job report" in caplog.text
 
 
+class NarrowStore(SQLAlchemyJobStore):
+    """The store of a version whose `added_later` takes no argument."""
+
+    def _reconstitute_job(self, job_state):
+        job = super()._reconstitute_job(job_state)
+        job.func = lambda: note("old")
+        return job
+
+
+def test_old_leader_hands_over_for_a_one_off_job_with_a_new_argument(new, tmp_path, clock):
+    leading(new(jobstores={"default": NarrowStore(f"sqlite:///{tmp_path}/jobs")}))
+    clock.shift(1)
+    newer = new(shared=True)
+    newer.start()
+    newer.add_job(added_later, args=["de"])
+    until(lambda: ran == ["new"])
+
+
+def test_process_that_resumes_a_paused_job_by_declaring_it_says_so(new, caplog):
+    leader = leading(declare(new(shared=True)))
+    leader.pause_job("report")
+    declare(new(shared=True), next_run_time=None).start()
+    assert leader.get_job("report").next_run_time is None
+    assert "was paused" not in caplog.text
+    declare(new(shared=True)).start()
+    assert leader.get_job("report").next_run_time is not None
+    assert "job report was paused" in caplog.text
+
+
 def test_job_whose_function_has_moved_keeps_its_due_run(new, old, clock):
     first = declare(new(shared=True), added_later)
     first.start(paused=True)

@@ -128,9 +128,16 @@ FRAMEWORKS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a starting process resets a stored job",
         "contrib/apscheduler/__init__.py",
-        "job.next_run_time = stored.next_run_time",
+        "job.next_run_time = at",
         "pass",
         (suite(DIFFERENTIAL),),
+    ),
+    Mutant(
+        "an event loop's scheduler hands over while a job runs in a thread",
+        "contrib/apscheduler/event_loop.py",
+        "copy.func = run",
+        "pass",
+        (suite("tests/contrib/test_apscheduler_asyncio.py"),),
     ),
     Mutant(
         "all declared jobs of a function share an id",

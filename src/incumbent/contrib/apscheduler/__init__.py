@@ -199,14 +199,20 @@ class _LeaderScheduler(DispatchingScheduler):
             stored = store.lookup_job(job.id)
         except (LookupError, ImportError, AttributeError):  # its code has moved, so it is simply replaced
             stored = None
-        if (
-            stored is not None
-            and stored.next_run_time is not None
-            and not hasattr(job, "next_run_time")
-            and describe(stored.trigger) == describe(job.trigger)
-            and self._ranges.contains(job.trigger, stored.next_run_time)
-        ):
-            job.next_run_time = stored.next_run_time
+        if stored is not None and not hasattr(job, "next_run_time"):
+            at = stored.next_run_time
+            if at is None and not isinstance(stored, UnloadableJob):
+                logger.warning(
+                    "job %s was paused, and is resumed because this process declares it. To keep it paused, "
+                    "declare it with next_run_time=None",
+                    job.id,
+                )
+            elif (
+                at
+                and describe(stored.trigger) == describe(job.trigger)
+                and self._ranges.contains(job.trigger, at)
+            ):
+                job.next_run_time = at
         if not self.running:  # all declarations are known
             for job_id in reversed(self._ids.leftovers(job.id, store.lookup_job)):
                 logger.info("removing job %s from job store %r: it is no longer declared", job_id, alias)
@@ -236,7 +242,8 @@ class AsyncIOScheduler(_LeaderScheduler, LoopScheduler):
     """APScheduler's `AsyncIOScheduler`, running jobs only on the leader.
 
     The first two arguments are the engine's URL and the election's name. Jobs and listeners run on the event
-    loop as usual. No method waits for the engine, so `start` logs a rejected configuration instead of raising.
+    loop as usual. The loop never waits for the engine, so there `start` logs a rejected configuration instead
+    of raising, and `shutdown` returns before the handover.
     """
 
 

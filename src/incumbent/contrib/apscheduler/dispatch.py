@@ -27,6 +27,7 @@ from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
 from apscheduler.jobstores.memory import MemoryJobStore
 from apscheduler.schedulers import SchedulerAlreadyRunningError
 from apscheduler.schedulers.base import STATE_PAUSED, STATE_RUNNING, BaseScheduler
+from apscheduler.util import check_callable_args
 
 from incumbent.contrib.apscheduler import forks
 from incumbent.contrib.apscheduler.job_ids import describe_arguments, has_default_id
@@ -76,8 +77,6 @@ def is_shared(store: Any) -> bool:
 
 class DispatchingScheduler(BaseScheduler):
     """A scheduler that runs jobs only while this process is the leader."""
-
-    _waits_for_engine = True  # in `start` and `shutdown`
 
     def __init__(
         self,
@@ -157,7 +156,7 @@ class DispatchingScheduler(BaseScheduler):
                     JobLeader.start,
                     tasks=[job.id for job in jobs],
                     deployed=Deployed(time.time(), self._version),
-                    wait=self._waits_for_engine,
+                    wait=self._may_block(),
                 )
                 self._campaign(self._leader)
             super().start(paused)
@@ -168,9 +167,14 @@ class DispatchingScheduler(BaseScheduler):
 
     def shutdown(self, wait: bool = True) -> None:  # noqa: FBT001, FBT002  - APScheduler's signature
         """Leadership passes on when the running jobs have finished, or after `handover_timeout`."""
+        may_block = self._may_block()
         self._leader.close(wait=False)  # first, because APScheduler waits for a hung job without a limit
         super().shutdown(wait)
-        self._leader.close(wait=wait and self._waits_for_engine)
+        self._leader.close(wait=wait and may_block)
+
+    def _may_block(self) -> bool:
+        """Whether `start` and `shutdown` may wait for the engine on the calling thread."""
+        return True
 
     def add_jobstore(self, jobstore: Any, alias: str = "default", **options: object) -> None:
         with self._jobstores_lock:
@@ -338,6 +342,11 @@ class DispatchingScheduler(BaseScheduler):
         """Return why this process cannot run a stored job, which another version of the program may run."""
         if isinstance(job, UnloadableJob):
             return repr(job.error)
+        if is_one_off(job.trigger):  # a failed run would delete it
+            try:
+                check_callable_args(job.func, job.args, job.kwargs)
+            except ValueError as error:
+                return str(error)
         return None if job.executor in self._executors else f"there is no executor {job.executor!r}"
 
     def _restore_declared(self, now: datetime) -> None:

@@ -11,13 +11,15 @@ import asyncio
 import contextvars
 import threading
 import time
+from asyncio import events as loop_events
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
 from apscheduler.executors.asyncio import AsyncIOExecutor
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
+from apscheduler.util import iscoroutinefunction_partial
 
 from incumbent.contrib.apscheduler.dispatch import POLL_S, DispatchingScheduler
 from incumbent.contrib.job_leader import STEP_S_MAX
@@ -26,7 +28,6 @@ from incumbent.contrib.job_leader import STEP_S_MAX
 class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
     """A scheduler on an event loop that runs jobs only while this process is the leader."""
 
-    _waits_for_engine = False
     _eventloop: asyncio.AbstractEventLoop | None
     _woken_s = 0.0
 
@@ -42,6 +43,10 @@ class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
         run = partial(contextvars.copy_context().run, self._make_passes, self._event)
         self._thread = threading.Thread(target=run, name="APScheduler", daemon=True)
         self._thread.start()
+
+    def _may_block(self) -> bool:
+        loop = self._eventloop
+        return loop is not None and loop.is_running() and loop_events._get_running_loop() is None
 
     def add_executor(self, executor: Any, alias: str = "default", **options: object) -> None:
         with self._executors_lock:
@@ -87,6 +92,38 @@ class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
         starts, self._starts = self._starts, []
         # Together, so that listeners receive the submission before the job's result.
         self._on_loop(*starts, *(partial(self._dispatch_event, event) for event in own))
+
+    @cached_property
+    def _in_threads(self) -> list[str]:
+        """The jobs in the loop's thread pool. `shutdown` cancels their futures, which does not stop them."""
+        return []
+
+    def _for_executor(self, job: Any, due: Any) -> Any:
+        copy, in_threads, leader = super()._for_executor(job, due), self._in_threads, self._leader
+        function = copy.func
+
+        def run(*args: Any, **kwargs: Any) -> Any:
+            in_threads.append(job.id)
+            try:
+                return function(*args, **kwargs)
+            finally:
+                if not self.running:
+                    leader.done(due.key)
+                in_threads.remove(job.id)
+
+        on_loop = isinstance(self._executors[job.executor], AsyncIOExecutor)
+        if on_loop and not iscoroutinefunction_partial(function):
+            copy.func = run
+        return copy
+
+    def _running_jobs(self) -> set[str]:
+        return super()._running_jobs().union(self._in_threads.copy())
+
+    def _on_finished(self, report: Callable[..., None], job_id: str, *args: object, **kwargs: object) -> None:
+        if self.running or job_id not in self._in_threads:
+            super()._on_finished(report, job_id, *args, **kwargs)
+        else:
+            report(job_id, *args, **kwargs)
 
     def _dispatch_event(self, event: Any) -> None:
         dispatch = partial(super()._dispatch_event, event)
