@@ -133,6 +133,17 @@ FRAMEWORKS: Final[tuple[Mutant, ...]] = (
         (suite(DIFFERENTIAL),),
     ),
     Mutant(
+        "a preloaded gevent worker's scheduler runs on while Python exits",
+        "contrib/apscheduler/dispatch.py",
+        "native.stop_hub_at_exit()",
+        "pass",
+        (
+            suite(
+                "tests/contrib/test_apscheduler_servers.py::test_preloaded_gevent_workers_exit_without_a_crash"
+            ),
+        ),
+    ),
+    Mutant(
         "an event loop's scheduler hands over while a job runs in a thread",
         "contrib/apscheduler/event_loop.py",
         "copy.func = run",
