@@ -10,8 +10,10 @@ from apscheduler.jobstores.sqlalchemy import SQLAlchemyJobStore
 from apscheduler.triggers.combining import OrTrigger
 from apscheduler.triggers.cron import CronTrigger
 from apscheduler.triggers.interval import IntervalTrigger
+from sqlalchemy import event
 
 from incumbent.contrib.apscheduler import dispatch
+from incumbent.contrib.job_leader import JobLeader
 from incumbent.contrib.pytest import election_engine
 from tests.contrib.differential import until
 from tests.contrib.schedulers import leading, new, note, ran
@@ -224,6 +226,27 @@ def test_start_up_can_add_a_job_that_it_does_not_see(new, old, clock):
     scheduler.add_job(note, "cron", minute=0, id="report")
     clock.shift(HOUR)
     until(lambda: ran == [None])
+
+
+@pytest.mark.parametrize("asks_because_of", ["declared job", "unrunnable job"])
+def test_store_is_not_used_after_shutdown(new, old, clock, monkeypatch, asks_because_of):
+    def shut_down_meanwhile(_):
+        scheduler.shutdown(wait=False)
+        event.listen(store.engine, "connect", lambda *_: note("connected"))
+        return set()
+
+    declare(new(shared=True), added_later, "other").start(paused=True)
+    clock.shift(HOUR)
+    scheduler = declare(old()) if asks_because_of == "declared job" else old()
+    store = scheduler._jobstores["default"]
+    monkeypatch.setattr(JobLeader, "newer_versions", shut_down_meanwhile)
+    scheduler.start(paused=True)
+    thread = scheduler._thread
+    monkeypatch.setattr(thread, "join", lambda: None)  # `shutdown` runs on this thread
+    scheduler.resume()
+    until(lambda: not thread.is_alive())
+    assert not scheduler.running
+    assert ran == []
 
 
 def test_new_leader_does_not_restore_a_one_off_job_that_has_run(new):

@@ -358,6 +358,8 @@ class DispatchingScheduler(BaseScheduler):
         if not self._declared or (newer := self._leader.newer_versions()) is None:
             return
         with self._jobstores_lock:
+            if not self.running:  # the stores were closed while the engine was being asked
+                return
             for (alias, job_id), job in self._declared.items() if newer <= {self._version} else ():
                 if (store := self._jobstores.get(alias)) and store.lookup_job(job_id) is None:
                     with suppress(ConflictingIdError):  # another process is starting
@@ -388,6 +390,8 @@ class DispatchingScheduler(BaseScheduler):
             self._leader.resign(f"a newer process may be able to run job {job_id} ({reasons[job_id]})")
             return True
         with self._jobstores_lock, suppress(JobLookupError):  # another process has removed one
+            if not self.running:
+                return False
             abandoned = set() if newer else {job.id for job in store.get_due_jobs(now - ABANDONED_AFTER)}
             for job_id, reason in reasons.items():
                 declared = None if newer else self._declared.get((alias, job_id))
