@@ -18,13 +18,7 @@ import os
 import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import (
-    AbstractAsyncContextManager,
-    AsyncContextDecorator,
-    ContextDecorator,
-    asynccontextmanager,
-    suppress,
-)
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from datetime import tzinfo
 from typing import Any, Final, TypeAlias
 
@@ -32,7 +26,7 @@ from incumbent.durations import Duration
 from incumbent.engines.inputs import check_name
 from incumbent.engines.registry import check_url
 from incumbent.errors import InvalidInput, NotAllowed, Unsupported
-from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, is_manager
+from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, is_manager, is_manager_object
 from incumbent.leadership.connect import Cluster, connect
 from incumbent.leadership.support.instruments import declare_election
 from incumbent.leadership.term import Term
@@ -88,7 +82,7 @@ def leader_lifespan(
     leader_work = LeaderWork(work, stays=True)
     if not is_manager(work):
         _check_async(work)
-    if callable(work) and not isinstance(work, (ContextDecorator, AsyncContextDecorator)):
+    if callable(work) and not is_manager_object(work):
         _check_arguments(work, "term")
 
     async def run(cluster: Cluster) -> None:

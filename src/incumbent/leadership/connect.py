@@ -167,9 +167,8 @@ class Cluster:
         self._context = context
         self._campaigns = campaigns
         self._candidate = candidate
-        self._unsupervised = SupervisionOptions.of(
-            context.ttl
-        )  # shared, because each lock creates an election
+        # Computed once, because each lock creates an election.
+        self._unsupervised = SupervisionOptions.of(context.ttl)
 
     @property
     def guarantees(self) -> Guarantees:

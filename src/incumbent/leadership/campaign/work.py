@@ -68,14 +68,14 @@ def is_manager(work: object) -> bool:
     function = _function_of(work)
     if isinstance(function, type):
         return issubclass(function, MANAGERS)
-    if not callable(function) or _is_manager_object(function):
+    if not callable(function) or is_manager_object(function):
         return isinstance(function, MANAGERS)
     inner = inspect.unwrap(function)
     is_generator = inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner)
     return is_generator and inner is not function
 
 
-def _is_manager_object(work: object) -> bool:
+def is_manager_object(work: object) -> bool:
     """A `ContextDecorator` is callable too, but only in order to decorate a function."""
     return not callable(work) or isinstance(work, (ContextDecorator, AsyncContextDecorator))
 
@@ -115,7 +115,7 @@ class LeaderWork:
         self.exit_code = EXIT_CODE
 
     def __call__(self, term: Term) -> Any:
-        return self._work if _is_manager_object(self._work) else self._work(term)
+        return self._work if is_manager_object(self._work) else self._work(term)
 
     async def lead(
         self, term: Term, campaign: CampaignRun, *, ttl: float, supervision: SupervisionOptions, exits: bool
