@@ -39,6 +39,16 @@ class Pausing(RedBeatScheduler):
 
 app.conf.update(incumbent_scheduler=Pausing, incumbent_ttl=2)
 """
+READ_ONLY = """
+from redbeat import RedBeatScheduler
+from redis import ReadOnlyError
+
+class ReadOnly(RedBeatScheduler):
+    def reserve(self, entry):
+        raise ReadOnlyError
+
+app.conf.incumbent_scheduler = ReadOnly
+"""
 
 
 @pytest.fixture
@@ -96,6 +106,13 @@ def test_leader_that_is_paused_while_saving_a_run_does_not_repeat_it(server):
             time.sleep(1)
             assert sent(server) == 0
             server.wait(lambda _: sent(server))  # the next run
+
+
+def test_recorded_run_is_sent_although_redis_does_not_save_it(server):
+    (server.directory / "shop.py").write_text(PROGRAM + SETTINGS + READ_ONLY)
+    with server.running(*BEAT):
+        wait_for_more(server)
+    assert "the schedule's store failed" in server.log
 
 
 def test_beats_survive_an_outage_of_its_redis(server, store):

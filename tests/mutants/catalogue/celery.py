@@ -89,4 +89,11 @@ CELERY: Final[tuple[Mutant, ...]] = (
         "is_due, next_s = entry.is_due()",
         (suite(f"{REDBEAT}::test_leader_that_is_paused_while_saving_a_run_does_not_repeat_it"),),
     ),
+    Mutant(
+        "a beat drops a recorded run if RedBeat cannot save it",
+        ADAPTER,
+        "            finally:\n                if entry.name in",
+        "            except _StaysDue:\n                raise\n            else:\n                if entry.name in",
+        (suite(f"{REDBEAT}::test_recorded_run_is_sent_although_redis_does_not_save_it"),),
+    ),
 )
