@@ -25,6 +25,7 @@ class RecipeStatus(NamedTuple):
     data: dict[str, Any]  # additional keys for --json
     lines: list[str]
     blocked: str = ""  # why writes are blocked; also the last of `lines`
+    degraded: str = ""  # why one more failure would block writes, and what to do; also in `lines`
 
 
 async def recipe_status(election: Election) -> RecipeStatus:
@@ -53,12 +54,21 @@ async def until_drained(election: Election, outcome: Outcome, node: str, timeout
 async def remove(election: Election, node: str, timeout_s: float) -> Outcome:
     try:
         async with asyncio.timeout(timeout_s):
-            existed = await remove_node(_context(election), election.name, node)
+            existed = await _remove(election, node)
             if existed:  # else a new node of this name would never lead
                 await election.operations.undrain(node)
     except TimeoutError:
         return Outcome(code=ResultCode.NOT_YET, candidate=node)
     return Outcome(code=ResultCode.DONE if existed else ResultCode.ALREADY, candidate=node)
+
+
+async def _remove(election: Election, node: str) -> bool:
+    from incumbent.recipes.standby.status import read_standby_status, remove_replica  # see `_standby`
+
+    context = _context(election)
+    if await read_standby_status(context.engine, election.name):
+        return await remove_replica(context.engine, election.name, node)
+    return await remove_node(context, election.name, node)
 
 
 async def _partitions(election: Election) -> RecipeStatus | None:
@@ -71,7 +81,7 @@ async def _partitions(election: Election) -> RecipeStatus | None:
         replicas, in_sync = ",".join(one.replicas), ",".join(one.in_sync) or "none"
         lines.append(f"{one.count:7}  leader {one.leader or 'none'}  replicas {replicas}  in sync {in_sync}")
     blocked = f"writes are blocked in {found.blocked} partitions: {found.problem}" if found.blocked else ""
-    return RecipeStatus({"partitions": asdict(found)}, [*lines, blocked] if blocked else lines, blocked)
+    return _replicated({"partitions": asdict(found)}, lines, blocked, found.degraded)
 
 
 async def _standby(election: Election) -> RecipeStatus | None:
@@ -82,8 +92,14 @@ async def _standby(election: Election) -> RecipeStatus | None:
     if found is None:
         return None
     lines = [f"in sync: {', '.join(found.in_sync) or 'none'}; a commit needs {found.minimum}"]
+    if found.missing:
+        lines.append(f"missing: {', '.join(found.missing)}")
     blocked = f"writes are blocked: {found.blocked}" if found.blocked else ""
-    return RecipeStatus({"standby": found._asdict()}, [*lines, blocked] if blocked else lines, blocked)
+    return _replicated({"standby": found._asdict()}, lines, blocked, found.degraded)
+
+
+def _replicated(data: dict[str, Any], lines: list[str], blocked: str, degraded: str) -> RecipeStatus:
+    return RecipeStatus(data, [*lines, *filter(None, (degraded, blocked))], blocked, degraded)
 
 
 async def _slots(election: Election) -> RecipeStatus | None:

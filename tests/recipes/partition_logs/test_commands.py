@@ -40,6 +40,30 @@ async def test_status_and_why_report_blocked_writes(tmp_path, shell):
     assert "6  leader none" in (await shell("status"))[1]
 
 
+@pytest.mark.parametrize(("minimum", "is_degraded"), [(2, True), (1, False)])
+async def test_losing_the_spare_replica_is_degraded(tmp_path, shell, minimum, is_degraded):
+    async def status():
+        code, text = await shell("status", "--json")
+        found = json.loads(text)["partitions"]
+        return code, found["missing"], bool(found["degraded"])
+
+    async with running(tmp_path, minimum=minimum) as nodes:
+        await nodes.in_sync("a", "b", "c")
+        assert await status() == (0, [], False)
+        await nodes.stop("c")
+        await nodes.in_sync("a", "b")
+        assert await status() == (0, ["c"], is_degraded)
+        nodes.start("c")
+        await nodes.in_sync("a", "b", "c")
+        assert await status() == (0, [], False)
+
+
+async def test_partitions_that_never_had_a_spare_are_not_degraded(tmp_path, shell):
+    async with running(tmp_path, minimum=3) as nodes:
+        await nodes.in_sync("a", "b", "c")
+        assert not json.loads((await shell("status", "--json"))[1])["partitions"]["degraded"]
+
+
 async def test_node_is_drained_and_removed(tmp_path, shell, caplog):
     async with running(tmp_path) as nodes, nodes.client() as client:
         await fill(client, "first")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 
@@ -36,6 +37,8 @@ class PartitionOverview:
     sets: tuple[PartitionSet, ...]
     blocked: int  # partitions that accept no writes
     problem: str  # why, and what to do
+    degraded: str  # why one more failure would block further partitions, and what to do; "" if it would not
+    missing: tuple[str, ...]  # the nodes that are down
 
 
 async def read_overview(context: ClientContext, name: str) -> PartitionOverview | None:
@@ -55,7 +58,26 @@ async def read_overview(context: ClientContext, name: str) -> PartitionOverview 
         one.count for one in sets if one.leader and len(one.in_sync) >= rules.minimum
     )
     problem = table.why_blocked(up) if blocked else ""
-    return PartitionOverview(rules.partitions, rules.minimum, nodes, sets, blocked, problem)
+    missing = tuple(node for node in nodes if node not in up)
+    degraded = _degraded(sets, rules.minimum, missing)
+    return PartitionOverview(
+        rules.partitions, rules.minimum, nodes, sets, blocked, problem, degraded, missing
+    )
+
+
+def _degraded(sets: Sequence[PartitionSet], minimum: int, down: Sequence[str]) -> str:
+    at_risk = [one for one in sets if one.leader and len(one.in_sync) == minimum < len(one.replicas)]
+    if not at_risk:
+        return ""
+    lost = {name for one in at_risk for name in one.replicas if name not in one.in_sync}
+    text = f"one more failure stops writes to {sum(one.count for one in at_risk)} of the partitions"
+    if stopped := ", ".join(sorted(lost.intersection(down))):
+        return (
+            f"{text} (down: {stopped}). Start {stopped}. "
+            "If a node is gone permanently, add another and run `incumbent remove` for the old one"
+        )
+    behind = ", ".join(sorted(lost))
+    return f"{text} (out of sync: {behind}). If this lasts, check the disk and network of {behind}"
 
 
 async def remove_node(context: ClientContext, name: str, node: str) -> bool:

@@ -20,6 +20,7 @@ from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import (
     IncarnationChanged,
+    IncumbentError,
     InvalidInput,
     LeadershipLost,
     MemberGone,
@@ -45,6 +46,7 @@ from incumbent.recipes.log.lineage import TERMS_MAX
 from incumbent.recipes.standby.active import ActiveReplica
 from incumbent.recipes.standby.cell import CELL, StandbyCell, decode_cell, report_on
 from incumbent.recipes.standby.host import StandbyHost
+from incumbent.recipes.standby.known_replicas import remember_replicas
 from incumbent.recipes.standby.lag import publish_lag
 from incumbent.recipes.standby.monitor import CommitMonitor
 from incumbent.recipes.standby.passive import FollowerRefused, PassiveReplica
@@ -432,6 +434,7 @@ class Standby:
                     self._until_disputed(),
                     self._monitor.until_stalled(active, self._state),
                     publish_lag(self._engine, term.claimed, active.lag),
+                    self._publish_replicas(),
                 )
         finally:
             self._elected = False
@@ -473,6 +476,18 @@ class Standby:
             raise LeadershipLost(Reason.SUPERSEDED, "another replica has changed the in-sync set")
         self._last_written = self._known
         return self._known
+
+    async def _publish_replicas(self) -> None:
+        """Record the replicas whenever there is a spare one, so that its loss is noticed. Until cancelled."""
+        while True:
+            known, changed = self._known, self._changed
+            try:
+                if len(known.in_sync) > known.minimum:
+                    await remember_replicas(self._engine, self._election.name, known.in_sync)
+            except (IncumbentError, *TRANSIENT):  # the term's own requests report an engine's faults
+                await asyncio.sleep(REFUSED_S)
+            else:
+                await changed.wait()
 
     async def _until_disputed(self) -> None:
         while not self._is_comparing and self._known.leader == self.node:

@@ -6,7 +6,10 @@ from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
 
 from incumbent.engines.api import Engine
+from incumbent.errors import InvalidInput
+from incumbent.leadership.rules.member_value import candidate_of
 from incumbent.recipes.standby.cell import CELL, FORCE_ADVICE, StandbyCell, decode_cell
+from incumbent.recipes.standby.known_replicas import forget_replica, read_replicas
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -33,6 +36,8 @@ class StandbyStatus(NamedTuple):
     in_sync: list[str]
     minimum: int
     blocked: str  # why no command can be committed, and what to do; "" if the engine shows no reason
+    degraded: str  # why one more failure would block writes, and what to do; "" if not, or already blocked
+    missing: list[str]  # replicas that were in sync, and are now down or out of sync
 
 
 async def read_standby_status(engine: Engine, election: str) -> StandbyStatus | None:
@@ -44,8 +49,31 @@ async def read_standby_status(engine: Engine, election: str) -> StandbyStatus | 
         return None
     cell = decode_cell(value)
     in_sync = sorted(cell.in_sync.keys() & cell.members.keys())
-    candidates = len((await engine.roster(election)).members)
-    return StandbyStatus(in_sync, cell.minimum, cell.problem or _shortage(cell, in_sync, candidates))
+    # An unresponsive follower stays in the set until the next command, but its candidacy expires.
+    candidates = set(map(candidate_of, (await engine.roster(election)).members))
+    available = candidates.intersection(in_sync)
+    missing = sorted({*await read_replicas(engine, election), *cell.members} - available)
+    blocked, degraded = cell.problem or _shortage(cell, in_sync, len(candidates)), ""
+    if missing and len(available) <= cell.minimum and not blocked:
+        names = ", ".join(missing)
+        degraded = (
+            f"one more failure stops all writes (down or out of sync: {names}). Start or repair {names}. "
+            "If a replica is gone permanently, run `incumbent remove` for it"
+        )
+    return StandbyStatus(in_sync, cell.minimum, blocked, degraded, missing)
+
+
+async def remove_replica(engine: Engine, election: str, node: str) -> bool:
+    """Stop reporting a replica as missing. False if there is no such replica. Raises InvalidInput."""
+    if node in map(candidate_of, (await engine.roster(election)).members):
+        raise InvalidInput("node", f"{node} is running", "stop it first")
+    if node in decode_cell((await engine.read_cell(election, CELL)).value).members:
+        raise InvalidInput(
+            "node",
+            f"{node} still counts as a complete replica",
+            "start enough other replicas and let them commit a command first",
+        )
+    return await forget_replica(engine, election, node)
 
 
 def _shortage(cell: StandbyCell, in_sync: list[str], candidates: int) -> str:
