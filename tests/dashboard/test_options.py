@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 
 from incumbent.cli import main
@@ -16,7 +18,7 @@ from incumbent.cli import main
         ("dashboard local:///absent --allow-host leaders.test", "needs credentials"),
         ("dashboard local:///absent --listen http", "--listen"),
         ("dashboard local:///absent --poll-rate 0", "--poll-rate"),
-        ("dashboard local:///absent --tls-key key.pem", "give both"),
+        ("dashboard local:///absent --tls-key key.pem", "--tls-key"),
         ("demo --web --listen 0.0.0.0:0", "not loopback"),
         ("demo --web --json", "--json"),
         ("demo ring --web", "elections only"),
@@ -35,6 +37,15 @@ def test_bad_credentials_are_rejected_and_not_quoted(content, tmp_path, capsys):
     error = capsys.readouterr().err
     assert "--credentials-file" in error
     assert "hunter2" not in error
+
+
+def test_a_port_in_use_is_named_with_a_way_out(capsys):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        assert main(["dashboard", "local:///absent", "--listen", str(port)]) == 2
+    error = capsys.readouterr().err
+    assert f"127.0.0.1:{port}" in error
+    assert "--listen 0" in error
 
 
 def test_a_missing_extra_is_named(monkeypatch, capsys):

@@ -51,7 +51,9 @@ def dashboard(arguments: argparse.Namespace) -> int:
     url = find_url(arguments.url)
     registry.check_url(url)
     if not 1 <= arguments.poll_rate <= POLL_RATE_MAX:
-        raise InvalidInput("--poll-rate", f"is {arguments.poll_rate}", f"give 1 to {POLL_RATE_MAX}")
+        raise InvalidInput(
+            "--poll-rate", f"is {arguments.poll_rate}", f"use a value from 1 to {POLL_RATE_MAX}"
+        )
     settings = DashboardSettings(
         listen=listen_address(arguments.listen),
         users={} if arguments.credentials_file is None else read_credentials(arguments.credentials_file),

@@ -59,7 +59,10 @@ Operate: TypeAlias = Callable[[Election, OperationRequest, str], Awaitable[tuple
 def build_app(feed: EventFeed, operate: Operate | None) -> Starlette:
     async def events(request: Request) -> Response:
         if feed.viewers >= VIEWERS_MAX:
-            return _result(f"The limit of {VIEWERS_MAX} viewers is reached.", HTTPStatus.SERVICE_UNAVAILABLE)
+            return _result(
+                f"The dashboard already has {VIEWERS_MAX} viewers. Try again later.",
+                HTTPStatus.SERVICE_UNAVAILABLE,
+            )
         headers = {"X-Accel-Buffering": "no"}  # or nginx would hold events back
         return StreamingResponse(
             feed.events(_query(request)), headers=headers, media_type="text/event-stream"
@@ -96,11 +99,11 @@ def build_app(feed: EventFeed, operate: Operate | None) -> Starlette:
 async def _carry_out(feed: EventFeed, operate: Operate, asked: OperationRequest, user: str) -> Response:
     reader = feed.reader
     if not asked.reason.strip():
-        raise InvalidInput("reason", "is empty", "say why you are making this change")
+        raise InvalidInput("reason", "is empty", "enter the reason for this change")
     if asked.candidate is None and asked.verb in ("drain", "undrain"):
-        raise InvalidInput("candidate", "is missing", "name one")
+        raise InvalidInput("candidate", "is missing", "specify the name of a candidate")
     if asked.election not in reader.index.names:
-        return _result("The dashboard does not know this election.", HTTPStatus.NOT_FOUND)
+        return _result("There is no election with this name.", HTTPStatus.NOT_FOUND)
     if reader.cluster is None:
         return _result("The engine is unreachable. Nothing was changed.", HTTPStatus.SERVICE_UNAVAILABLE)
     what = f"{asked.verb} {asked.candidate or ''}".rstrip()
@@ -147,7 +150,9 @@ async def _body(request: Request, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-        raise InvalidInput("body", f"is not valid ({error})", "correct it") from error
+        raise InvalidInput(
+            "body", f"is not valid ({error})", "send a JSON object with the required keys"
+        ) from error
 
 
 def _result(text: str, status: HTTPStatus = HTTPStatus.OK) -> Response:

@@ -187,7 +187,9 @@ class SharedReader:
             except WatchLost:
                 pass
             except (NotAllowed, Unsupported) as error:
-                logger.warning("polling, because the engine does not report changes: %s", error)
+                logger.warning(
+                    "falling back to polling, because the engine does not report changes: %s", error
+                )
                 self.announced = False
             await asyncio.sleep(TICK_S)
         self._list_now.set()

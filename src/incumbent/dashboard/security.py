@@ -47,7 +47,7 @@ def read_credentials(path: str) -> dict[str, str]:
             raise InvalidInput(field, f"line {number} is not valid", fix)
         users[user] = password
     if not users:
-        raise InvalidInput(field, "has no users", "add a line user:password")
+        raise InvalidInput(field, "has no users", "add a line in the form user:password")
     return users
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -37,7 +38,7 @@ class DashboardSettings:
     tls_key: str | None = None
 
     def __post_init__(self) -> None:
-        fix = "give --credentials-file, a file with lines user:password"
+        fix = "pass --credentials-file, a file with one user:password on each line"
         if not self.users and not is_loopback(self.listen[0]):
             raise InvalidInput("--listen", f"{self.listen[0]} is not loopback, so it needs credentials", fix)
         if not self.users and self.hosts:
@@ -45,7 +46,7 @@ class DashboardSettings:
         if not self.users and self.operate is not None:
             raise InvalidInput("--allow-changes", "needs credentials", fix)
         if (self.tls_certificate is None) != (self.tls_key is None):
-            raise InvalidInput("--tls-certificate", "and --tls-key belong together", "give both")
+            raise InvalidInput("--tls-certificate", "must be used together with --tls-key", "pass both")
 
 
 class _EmbeddedUvicorn(uvicorn.Server):
@@ -81,7 +82,7 @@ async def serve(
         config.load()
     except OSError as error:
         raise InvalidInput(
-            "--tls-certificate", f"or its key cannot be loaded: {error}", "give PEM files"
+            "--tls-certificate", f"the certificate or its key cannot be loaded ({error})", "pass PEM files"
         ) from error
     if not is_loopback(host) and not config.is_ssl:
         logger.warning("passwords cross the network unencrypted; use --tls-certificate, or a proxy with TLS")
@@ -108,7 +109,14 @@ def _bind(address: Address) -> socket.socket:
             address, family=socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         )
     except OSError as error:
-        problem = f"{show_address(address)} cannot be bound: {error.strerror}"
-        raise InvalidInput("--listen", problem, "use a free address") from error
+        if error.errno == errno.EADDRINUSE:
+            problem = (
+                f"{show_address(address)} is already in use, perhaps by another dashboard or a voter's --http"
+            )
+            fix = "choose another port with --listen PORT, or any free one with --listen 0"
+        else:
+            problem = f"cannot listen on {show_address(address)} ({error.strerror})"
+            fix = "use an address of this machine, and a port that this user may open"
+        raise InvalidInput("--listen", problem, fix) from error
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # accepted connections inherit it
     return listener

@@ -4,7 +4,7 @@ import { termTable, timeline } from "./timeline.js";
 
 const report = JSON.parse(document.getElementById("report").textContent);
 const tone = { ok: "ok", violated: "problem", unknown: "warning" }[report.verdict];
-const writes = `${plural(report.accepted, "write")} accepted, ${report.refused} refused`;
+const writes = `${plural(report.accepted, "write")} accepted, ${report.refused} rejected`;
 document.querySelector("main").append(
   h("div.title", null, h("h1", null, "Recorded history"), pill(tone, `Verdict: ${report.verdict}`)),
   h("p.muted", null, `${plural(report.terms, "term")}, ${writes}`),
