@@ -121,6 +121,20 @@ LOGS: Final[tuple[Mutant, ...]] = (
         (RECOVERY,),
     ),
     Mutant(
+        "forcing one node lets the copy of any node win",
+        "recipes/partition_logs/recovery.py",
+        "for name in holders if self.members[name].unclean}",
+        "for name in holders if any(one.unclean for one in self.members.values())}",
+        (SIMULATED,),
+    ),
+    Mutant(
+        "a forced node empties partitions that it never stored",
+        "recipes/partition_logs/recovery.py",
+        " if one.end or self.reports[name].is_new]",
+        "]",
+        (SIMULATED,),
+    ),
+    Mutant(
         "a torn log leads before the other replicas are back",
         "recipes/partition_logs/journal.py",
         "        if self._storage.torn_bytes:",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import shutil
 from contextlib import suppress
 
@@ -95,17 +96,33 @@ async def test_empty_disk_does_not_win_after_the_engine_was_emptied(tmp_path):
         await assert_lines(client, "first")
 
 
+async def start_again_with_only_the_directory_of_a(nodes, client):
+    await fill(client, "old")
+    await nodes.in_sync("a", "b", "c")
+    await nodes.stop_all()
+    for lost in ("engine", "b", "c"):
+        shutil.rmtree(nodes.path / lost)
+    for name in "abc":
+        nodes.start(name)
+    await nodes.until(lambda: nodes.table() and "disks of b, c are new" in nodes.table().problem)
+    assert not any(state.leader for state in nodes.table().states())
+
+
+async def test_forced_empty_node_wins_and_the_other_records_are_set_aside(tmp_path, caplog):
+    async with running(tmp_path) as nodes, nodes.client() as client:
+        await start_again_with_only_the_directory_of_a(nodes, client)
+        await nodes.stop("b")
+        nodes.start("b", unclean=True)
+        await fill(client, "new")
+        await nodes.in_sync("a", "b", "c")
+        await assert_lines(client, "new")
+        await nodes.until(lambda: set_aside(tmp_path / "a") == [f"old {number}" for number in range(6)])
+        assert set(re.findall(r"(\w+) was forced to lead", caplog.text)) == {"b"}
+
+
 async def test_directory_from_an_earlier_use_of_the_name_is_neither_served_nor_erased(tmp_path):
     async with running(tmp_path) as nodes, nodes.client() as client:
-        await fill(client, "old")
-        await nodes.in_sync("a", "b", "c")
-        await nodes.stop_all()
-        for lost in ("engine", "b", "c"):
-            shutil.rmtree(tmp_path / lost)
-        for name in "abc":
-            nodes.start(name)
-        await nodes.until(lambda: nodes.table() and "disks of b, c are new" in nodes.table().problem)
-        assert not any(state.leader for state in nodes.table().states())
+        await start_again_with_only_the_directory_of_a(nodes, client)
         await nodes.stop("a")
         nodes.start("a", unclean=True)
         await assert_lines(client, "old")

@@ -215,6 +215,71 @@ def test_unclean_node_does_not_override_a_comparison():
     assert not world.table.forced
 
 
+def copy_of(end, epoch=5):
+    return CopyOutline(0, 0, ((epoch, 0),), end, end, 1)
+
+
+EMPTY = CopyOutline()
+
+
+def compared(copies, forced, *, new="", missing=("y", "z")):
+    """The table after an engine was emptied. `copies` has each node's outline of each partition."""
+    members = {
+        name: PartitionMember("", name, name in forced, id=name, stamp=TableStamp("lost", 9))
+        for name in copies
+    }
+    empty = PartitionTable(rules=PartitionRules(partitions=len(copies["a"])))
+    table = plan_with_disks(empty, members, 1, "w", {})
+    reports = {
+        name: DiskReport(
+            is_complete=name not in new,
+            nodes=() if name in new else (*copies, *missing),
+            copies={number: (table.version, one) for number, one in enumerate(outlines)},
+        )
+        for name, outlines in copies.items()
+    }
+    return plan_with_disks(table, members, 1, "w", reports)
+
+
+@pytest.mark.parametrize(
+    ("a", "b", "c", "forced", "winner"),
+    [
+        pytest.param(copy_of(4), EMPTY, EMPTY, "", "", id="nobody is forced"),
+        pytest.param(copy_of(4), EMPTY, EMPTY, "b", "b", id="empty"),
+        pytest.param(copy_of(4), copy_of(2), copy_of(4), "b", "b", id="prefix"),
+        pytest.param(copy_of(4), copy_of(2, epoch=7), copy_of(4), "b", "b", id="conflict"),
+        pytest.param(copy_of(4), copy_of(2), copy_of(3), "bc", "c", id="best of the forced"),
+        pytest.param(EMPTY, copy_of(2), copy_of(4), "abc", "c", id="all forced"),
+        pytest.param(EMPTY, copy_of(2, epoch=7), copy_of(4), "abc", "c", id="all forced, conflict"),
+        pytest.param(EMPTY, EMPTY, EMPTY, "c", "c", id="all empty"),
+    ],
+)
+def test_copy_of_the_forced_node_wins(a, b, c, forced, winner):
+    copies = {"a": [a] * 4, "b": [b] * 4, "c": [c] * 4}
+    table = compared(copies, forced, new=[name for name in copies if copies[name][0] == EMPTY])
+    assert {table.at(number).leader for number in PARTITIONS} == {winner}
+    assert table.forced == (4 if winner else 0)
+
+
+def test_forced_node_wins_in_all_partitions_whichever_copy_is_longest():
+    short, long = copy_of(2), copy_of(4)
+    table = compared({"a": [long, short, short], "b": [short, long, short], "c": [short, short, long]}, "b")
+    assert [table.at(number).leader for number in range(3)] == ["b", "b", "b"]
+
+
+def test_forced_node_does_not_empty_a_partition_that_it_never_stored():
+    copies = {"a": [copy_of(2), EMPTY], "b": [copy_of(4), copy_of(4)], "c": [EMPTY, copy_of(4)]}
+    table = compared(copies, "a")
+    assert [table.at(number).leader for number in range(2)] == ["a", ""]
+    assert "partition 1 " in table.problem
+    assert compared(copies, "ac").at(1).leader == "c"
+
+
+def test_forced_prefix_loses_a_comparison_that_is_decided():
+    table = compared({"a": [copy_of(2)], "b": [copy_of(4)], "c": [copy_of(4)]}, "a", missing=())
+    assert (table.at(0).leader, table.forced) == ("b", 0)
+
+
 def test_change_of_replicas_begins_an_epoch():
     world = World(0, "abcd")
     world.stop("c")

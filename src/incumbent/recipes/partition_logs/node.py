@@ -84,8 +84,8 @@ class PartitionLogs:
         address: Where clients and other nodes connect, if that differs from `listen`.
         patience: How long a connected but unresponsive replica can delay commits before the others continue
             without it.
-        unclean: Allow this node to lead a partition when no replica has all its acknowledged records. This
-            can lose records.
+        unclean: Make this node's copy win in each partition for which no replica is known to have all
+            acknowledged records. This can lose records.
         tls: Certificates for mutual TLS. Nodes and clients must use the same CA.
         insecure: Allow a non-loopback `listen` address without TLS.
         node_names: Patterns for the DNS names in node certificates. Not needed for certificates from
@@ -340,8 +340,11 @@ class PartitionLogs:
         if self._partitions.table.at(number).epoch != state.epoch:
             self._freeze(number)  # a newer change follows, and the copy may have been compared or dropped
             return
-        if state.leader and 0 < self._journal[number].history < state.history:
-            logger.warning("partition %d: %s was forced to lead; records may be lost", number, state.leader)
+        if state.leader and not leads and 0 < self._journal[number].history < state.history:
+            logger.warning(
+                "partition %d: a leader was forced, so %s sets aside any records that the leader lacks",
+                number, self._node,
+            )  # fmt: skip
         if leads:
             self._followed.end(number)
             self._led.lead(number, self._partitions.table.at(number))  # its in-sync set may be newer

@@ -6,7 +6,8 @@
    incarnation of the engine, or a leader that lacks committed records. The coordinator then voids all in-sync
    sets, and nobody leads.
 3. The nodes send outlines of their copies. A copy leads if it holds every record that may have been
-   acknowledged. If there is no such copy, the table says why, and only `unclean` ends the wait.
+   acknowledged. If there is no such copy, the table says why, and nobody leads until an
+   operator forces a node with `unclean`. That node's copy then wins.
 """
 
 from __future__ import annotations
@@ -46,6 +47,11 @@ class DiskReport:
     nodes: tuple[str, ...] = ()
     copies: dict[int, tuple[int, CopyOutline]] = field(default_factory=dict)
     """By partition, each with the leaderless epoch during which the copy does not change."""
+
+    @property
+    def is_new(self) -> bool:
+        """Whether the disk has never served in any set of nodes."""
+        return not self.nodes and not self.is_complete
 
     def outline(self, partition: int, epoch: int) -> CopyOutline | None:
         found = self.copies.get(partition)
@@ -166,10 +172,10 @@ class _Comparison:
             return None
         history = max(state.history, *(one.history for one in outlines.values()))
         able = self.after_engine_loss(outlines) if is_void(state) else self.after_torn_writes(state, outlines)
-        if not able and (unclean := [name for name in outlines if self.members[name].unclean]):
-            able, history = complete_copies(outlines, 1) or unclean, history + 1
         if not able:
-            self.problem = self.problem or f"{self.reason(state)}; {FORCE}"
+            able, history = self.forced(number, outlines), history + 1
+        if not able:
+            self.problem = self.problem or f"{self.reason(state)}; {self.advice(number)}"
             return None
         leader = next(name for name in (*self.table.replicas(number), *sorted(able)) if name in able)
         state = state.having(leader, self.members[leader].disk)
@@ -189,6 +195,21 @@ class _Comparison:
             return []
         ranks = {name: (one.newest, one.end) for name, one in outlines.items()}
         return [name for name, rank in ranks.items() if rank == max(ranks.values())]
+
+    def forced(self, number: int, outlines: Mapping[str, CopyOutline]) -> list[str]:
+        """The forced nodes with the most complete copy, even if other nodes have more."""
+        if any(one.end for one in outlines.values()):
+            # Forcing a new disk means starting empty. A used one must not empty partitions that it never stored.
+            holders = [name for name, one in outlines.items() if one.end or self.reports[name].is_new]
+        else:
+            holders = [name for name in outlines if name in self.table.replicas(number)]
+        copies = {name: outlines[name] for name in holders if self.members[name].unclean}
+        longest = max((one.end for one in copies.values()), default=0)
+        return complete_copies(copies, 1) or [name for name, one in copies.items() if one.end == longest]
+
+    def advice(self, number: int) -> str:
+        forced = ", ".join(sorted(name for name, one in self.members.items() if one.unclean))
+        return f"partition {number} has no copy on {forced}; {FORCE}" if forced else FORCE
 
     def reason(self, state: InSyncSet) -> str:
         if not is_void(state):

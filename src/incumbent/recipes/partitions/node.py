@@ -33,6 +33,7 @@ from incumbent.recipes.partitions.table import (
     PartitionTable,
     decode_partitions,
     encode_partitions,
+    leaders_of_new_histories,
     partition_changes,
     partitions_bytes,
 )
@@ -429,15 +430,17 @@ class Partitions:
 
         def planned(before: PartitionTable | None, roster: Roster) -> bytes | None:
             table = before or PartitionTable(rules=self.table.rules)
-            wanted = self._plan(table, members_of(roster), term.token)
+            members = members_of(roster)
+            wanted = self._plan(table, members, term.token)
             if wanted is None:
                 return None
-            if wanted.forced > table.forced:
+            # The history also rises when it is recovered from the disks, after the engine has lost it.
+            if forced := [name for name in leaders_of_new_histories(table, wanted) if members[name].unclean]:
                 logger.warning(
-                    "%s: acknowledged records may be lost in %d partitions, whose leaders were forced",
-                    self._election.name,
-                    wanted.forced - table.forced,
-                )
+                    "%s: %s was forced to lead with unclean=True, so acknowledged records may be lost in %d "
+                    "partitions; remove that option when all replicas are in sync",
+                    self._election.name, ", ".join(forced), wanted.forced - table.forced,
+                )  # fmt: skip
             return encode_partitions(wanted)
 
         self.coordinates = True

@@ -194,6 +194,15 @@ def is_void(state: InSyncSet) -> bool:
     return UNKNOWN_DISK in state.eligible.values()
 
 
+def leaders_of_new_histories(before: PartitionTable, after: PartitionTable) -> list[str]:
+    """The nodes that lead a partition whose history is higher than in the table before."""
+    if after.forced <= before.forced:
+        return []
+    pairs = [(was.state, now.state) for was, now in zip(before.groups, after.groups, strict=False)]
+    pairs += [(before.at(one), after.at(one)) for one in {*before.exceptions, *after.exceptions}]
+    return sorted({now.leader for was, now in pairs if now.leader and now.history > was.history})
+
+
 @dataclass(frozen=True, slots=True)
 class PartitionChange:
     """The new state of some of this node's partitions, as yielded by `Partitions.changes`."""
