@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from incumbent.leadership.events import EventKind, Listener, TermEvent
     from incumbent.leadership.hold import Hold
     from incumbent.leadership.operations import Operations
+    from incumbent.leadership.recorder import Recorder
     from incumbent.leadership.results import Handover, Outcome, ResultCode
     from incumbent.leadership.rules.control import Control, LeaderReply, LeaderRequest, Paused, Successor
     from incumbent.leadership.rules.explanation import Statement, StatementCode
@@ -100,6 +101,7 @@ __all__ = [
     "Preference",
     "Reason",
     "Record",
+    "Recorder",
     "ResultCode",
     "ScheduledJob",
     "SessionGone",
@@ -147,6 +149,7 @@ _HOMES = {
     "Preference": "leadership.rules.preference",
     "Reason": "leadership.rules.lease",
     "Record": "leadership.rules.history",
+    "Recorder": "leadership.recorder",
     "ResultCode": "leadership.results",
     "ScheduledJob": "leadership.rules.scheduled",
     "Sighting": "leadership.rules.leader",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import io
-import json
 import os
 import signal
 import subprocess
@@ -21,12 +20,10 @@ from incumbent.check.history import HistoryEventKind as EventName
 from incumbent.demo.election.faults import SHOWN, Failover, FaultKind, LeadershipBoard
 from incumbent.demo.election.guardians import GuardianProcesses
 from incumbent.demo.election.nodes import DemoFailed, DemoNodes, DemoProcess
-from incumbent.demo.election.recorder import Recorder, TermRecorder, process_name
 from incumbent.demo.election.view import TITLES, TerminalView
 from incumbent.demo.election.worker import DemoWorker, ResourceClient
 from incumbent.leadership.connect import connect
-from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.recorder import Recorder
 from incumbent.leadership.rules.preference import Preference
 from incumbent.run.tree import children
 from tests.net.ports import free_port
@@ -223,7 +220,7 @@ async def test_a_failover_is_over_with_the_first_accepted_write(tmp_path: Path) 
     await nodes.end()
 
 
-# --- the recorder -----------------------------------------------------------------------------------------------
+# --- the worker -------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.slow
@@ -232,47 +229,11 @@ async def test_a_node_knows_candidates_by_their_names_whatever_else_they_say(tmp
     port = free_port()
     url = f"cluster://{tmp_path}/a?cluster=demo&node=a&peers=a@127.0.0.1:{port}"
     async with connect(url, ttl=1.0, guardian=False) as cluster:
-        recorder = TermRecorder(Recorder(tmp_path / "history.jsonl"))
+        recorder = Recorder(tmp_path / "history.jsonl")
         worker = DemoWorker("a", cluster, cast(ResourceClient, None), recorder)
         election = cluster.election("scheduler", candidate="b", preference=Preference(priority=1))
         async with election.campaign():
             assert (await worker._status())["candidates"] == ["b"]
-
-
-def test_what_is_recorded_is_what_the_judge_reads(tmp_path: Path) -> None:
-    """They share no code, so that this could come apart."""
-    path = tmp_path / "history.jsonl"
-    recorder = Recorder(path)
-    record_term = TermRecorder(recorder)
-    for number, kind in enumerate(EventKind):
-        over = kind in (EventKind.LOST, EventKind.RELEASED)
-        record_term(
-            TermEvent(
-                kind=kind, election="e", candidate="a", token=5, time_ns=number, pid=os.getpid(), deadline_ns=99,
-                reason=Reason.EXPIRED if over else None,
-            )
-        )  # fmt: skip
-    record_term.acting("e", "a", 5, time_ns=10)
-    recorder.record("refused", time_ns=11, election="e", token=4, highest=5)
-    recorder.close()
-    events = history.parse(path.read_text().splitlines())
-    assert [event.kind for event in events] == [
-        EventName.ELECTED, EventName.EXTENDED, EventName.JEOPARDY, EventName.ENDED, EventName.ENDED, EventName.ACTING,
-        EventName.REFUSED,
-    ]  # fmt: skip
-    assert {event.process for event in events[:-1]} == {process_name(os.getpid())}
-    assert [event.deadline_ns for event in events[:2]] == [99, 99]
-    assert events[3].reason == "expired"
-
-
-def test_several_writers_of_one_file_never_mix_lines(tmp_path: Path) -> None:
-    path = tmp_path / "history.jsonl"
-    recorders = [Recorder(path) for _ in range(3)]
-    for number in range(30):
-        recorders[number % 3].record("killed", time_ns=number, process="p" * 500)
-    assert [json.loads(line)["time_ns"] for line in path.read_text().splitlines()] == list(range(30))
-    for recorder in recorders:
-        recorder.close()
 
 
 # --- the view ---------------------------------------------------------------------------------------------------

@@ -12,9 +12,9 @@ from typing import Any, Final, Self
 from urllib.parse import quote
 
 from incumbent.demo.election.guardians import GuardianProcesses
-from incumbent.demo.election.recorder import CLOCK, Recorder, process_name
 from incumbent.demo.ports import reserve_port
 from incumbent.errors import IncumbentError
+from incumbent.leadership.recorder import CLOCK, Recorder
 from incumbent.system.helper_call import call_of
 from incumbent.system.helper_link import DETACHED
 from incumbent.system.process_control import KILL, STOP, send
@@ -61,7 +61,7 @@ class DemoProcess:
                 stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, stderr=log, limit=LINE_BYTES_MAX,
                 start_new_session=True, creationflags=DETACHED,
             )  # fmt: skip
-        self.identity = process_name(self.process.pid)
+        self.identity = Recorder.process_name(self.process.pid)
         self.said = []
         self._killed = False
         self._reading = asyncio.create_task(self._read(self.process))
@@ -267,7 +267,6 @@ class DemoNodes:
                     await self._bury(name)
             self._guardians.kill()
         await self.resource.end()
-        self.operator.close()
 
     def history(self) -> list[str]:
         """All histories merged, as lines."""

@@ -15,9 +15,9 @@ import threading
 from pathlib import Path
 from typing import Final
 
-from incumbent.demo.election.recorder import CLOCK, Recorder
 from incumbent.errors import StaleToken
 from incumbent.fencing.sqlite import Fence
+from incumbent.leadership.recorder import CLOCK, Recorder
 from incumbent.system.parent_death import die_with
 
 ELECTION: Final = "scheduler"

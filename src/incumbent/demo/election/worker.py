@@ -18,16 +18,15 @@ import socket
 import sys
 import threading
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any, Final, cast
 
 from incumbent.demo.election.partition import PartitionableLoop
-from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder
 from incumbent.demo.election.resource import ELECTION
 from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.errors import EngineUnavailable, IncumbentError, LeadershipLost, Overloaded
 from incumbent.ids import name_of
 from incumbent.leadership.connect import Cluster, connect
+from incumbent.leadership.recorder import CLOCK, Recorder
 from incumbent.leadership.rules.member_value import candidate_of
 from incumbent.leadership.term import Term
 from incumbent.system.parent_death import die_with
@@ -56,7 +55,7 @@ class ResourceClient:
 
 
 class DemoWorker:
-    def __init__(self, name: str, cluster: Cluster, resource: ResourceClient, recorder: TermRecorder) -> None:
+    def __init__(self, name: str, cluster: Cluster, resource: ResourceClient, recorder: Recorder) -> None:
         self._name = name
         self._cluster = cluster
         self._resource = resource
@@ -70,14 +69,9 @@ class DemoWorker:
         self._term = term
         say("leading", token=term.token)
         while True:
-            self._check(term)
+            self._recorder.check(term)
             self._resource.write(term.token, self._name)
             await asyncio.sleep(WRITE_EVERY_S)
-
-    def _check(self, term: Term) -> None:
-        checked_ns = CLOCK.now_ns()
-        term.check()
-        self._recorder.acting(ELECTION, self._name, term.token, time_ns=checked_ns)
 
     def _write_late(self) -> None:
         """Write late: the process is stopped between the check and the write. Without `await`, so that the event loop does not run, and the
@@ -86,7 +80,7 @@ class DemoWorker:
         try:
             if term is None:
                 raise LeadershipLost("never_elected")
-            self._check(term)
+            self._recorder.check(term)
         except LeadershipLost as lost:
             say("not_leading", reason=lost.reason)
             return
@@ -164,7 +158,7 @@ class DemoWorker:
 async def main(demo_pid: str, name: str, url: str, ttl: str, resource_port: str, history: str) -> None:
     """Run one node of the demo."""
     die_with(int(demo_pid))
-    recorder = TermRecorder(Recorder(Path(history)))
+    recorder = Recorder(history)
     async with connect(url, ttl=float(ttl)) as cluster:
         say("ready")
         await DemoWorker(name, cluster, ResourceClient(int(resource_port)), recorder).run()
