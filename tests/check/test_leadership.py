@@ -142,7 +142,9 @@ def test_a_history_that_lost_a_beginning_is_never_ok(number: int) -> None:
 def test_a_refusal_because_of_an_unknown_leader_is_a_gap() -> None:
     verdict = judged([elected(1, "a", 5, 9), refused(3, 5, 8)])
     assert verdict.verdict is ElectionVerdict.UNKNOWN
-    assert verdict.gaps == ("line 2: the resource had seen token 8, and nobody was elected with it",)
+    (gap,) = verdict.gaps
+    assert gap.startswith("line 2: ")
+    assert "token 8" in gap
 
 
 def test_what_was_found_outweighs_what_is_missing() -> None:

@@ -59,7 +59,7 @@ WITH_DEADLINE: Final = {HistoryEventKind.ELECTED, HistoryEventKind.EXTENDED}
 class HistoryEvent:
     kind: HistoryEventKind
     time_ns: int
-    line: int  # of the event in the history, for messages
+    line: int  # counted through all files of the history, so it identifies the event
     election: str = ""
     candidate: str = ""
     process: str = ""  # one run of a process, for example "pid@start time"
@@ -67,6 +67,13 @@ class HistoryEvent:
     deadline_ns: int = 0
     highest: int = 0
     reason: str = ""
+    file: str = ""
+    lines_before: int = 0  # in the files that precede this one
+
+    @property
+    def place(self) -> str:
+        """The file and the line in it, for messages."""
+        return _place(self.file, self.line - self.lines_before)
 
 
 def parse(lines: Iterable[str]) -> Sequence[HistoryEvent]:
@@ -74,31 +81,49 @@ def parse(lines: Iterable[str]) -> Sequence[HistoryEvent]:
 
     Raises InvalidInput that names the line and the field.
     """
-    events = [_event(number, line) for number, line in enumerate(lines, start=1) if line.strip()]
+    return parse_files([("", lines)])
+
+
+def parse_files(files: Iterable[tuple[str, Iterable[str]]]) -> Sequence[HistoryEvent]:
+    """Like `parse`, for the names and lines of several files. An error also names the file."""
+    events: list[HistoryEvent] = []
+    lines_before = 0
+    for file, lines in files:
+        number = 0
+        for number, line in enumerate(lines, start=1):
+            if line.strip():
+                events.append(_event(line, file, number, lines_before))
+        lines_before += number
     return sorted(events, key=lambda event: event.time_ns)  # events with equal times keep their order
 
 
-def _event(number: int, line: str) -> HistoryEvent:
+def _place(file: str, number: int) -> str:
+    return f"{file}, line {number}" if file else f"line {number}"
+
+
+def _event(line: str, file: str, number: int, lines_before: int) -> HistoryEvent:
+    place = _place(file, number)
     try:
         fields = json.loads(line)
     except (ValueError, RecursionError) as error:
+        # The decoder's own position would always say "line 1".
+        cause = f"{error.msg}: column {error.colno}" if isinstance(error, json.JSONDecodeError) else error
         raise InvalidInput(
-            f"line {number}", f"is not JSON ({error})", "give one JSON object per line"
+            place,
+            f"is not valid JSON ({cause})",
+            "write one JSON object per line, or delete an incomplete line",
         ) from error
     if not isinstance(fields, Mapping):
-        raise InvalidInput(f"line {number}", "is not a JSON object", "give one JSON object per line")
+        raise InvalidInput(place, "is not a JSON object", "write one JSON object per line")
+    take = _Taker(place, fields)
     try:
         kind = HistoryEventKind(str(fields.get("event")))
     except ValueError as error:
-        known = ", ".join(HistoryEventKind)
-        raise InvalidInput(
-            f"line {number}, event", f"{fields.get('event')!r} is unknown", f"use one of {known}"
-        ) from error
-    take = _Taker(number, fields)
+        raise take.error("event", "a known event", f"use one of {', '.join(HistoryEventKind)}") from error
     return HistoryEvent(
         kind,
         take.integer("time_ns"),
-        number,
+        lines_before + number,
         election=take.text("election") if kind in WITH_ELECTION else "",
         candidate=take.text("candidate") if kind in OF_A_CANDIDATE else "",
         process=take.text("process") if kind not in OF_A_RESOURCE | OF_THE_ENGINE else "",
@@ -106,12 +131,14 @@ def _event(number: int, line: str) -> HistoryEvent:
         deadline_ns=take.integer("deadline_ns") if kind in WITH_DEADLINE else 0,
         highest=take.integer("highest") if kind is HistoryEventKind.REFUSED else 0,
         reason=take.text("reason") if kind is HistoryEventKind.ENDED else "",
+        file=file,
+        lines_before=lines_before,
     )
 
 
 @dataclass(frozen=True, slots=True)
 class _Taker:
-    number: int
+    place: str
     fields: Mapping[str, Any]
 
     def integer(self, name: str) -> int:
@@ -120,18 +147,18 @@ class _Taker:
         if name in ("token", "highest") and isinstance(value, str) and _is_number(value):
             value = int(value)
         if not isinstance(value, int) or isinstance(value, bool) or value < 0:
-            raise InvalidInput(
-                f"line {self.number}, {name}", f"{value!r} is not a whole number", "give one, 0 or more"
-            )
+            raise self.error(name, "a non-negative integer", "use 0 or a higher integer")
         return value
 
     def text(self, name: str) -> str:
         value = self.fields.get(name)
         if not isinstance(value, str) or not value:
-            raise InvalidInput(
-                f"line {self.number}, {name}", f"{value!r} is not a name", "give a text that is not empty"
-            )
+            raise self.error(name, "a name", "use a non-empty string")
         return value
+
+    def error(self, name: str, expected: str, fix: str) -> InvalidInput:
+        problem = f"{self.fields[name]!r:.80} is not {expected}" if name in self.fields else "is missing"
+        return InvalidInput(f"{self.place}, {name}", problem, fix)
 
 
 def _is_number(text: str) -> bool:

@@ -101,7 +101,9 @@ def judge(events: Sequence[HistoryEvent], *, progress_within_ns: int | None = No
             findings += _too_long(its_stalls, election, progress_within_ns)
             stalled += its_stalls
             if not its_stalls:
-                gaps.append(f"{election}: progress needs an `available` candidate outside of outages")
+                gaps.append(
+                    f"{election}: progress cannot be checked; record an `available` event for each candidate, outside any outage"
+                )
     verdict = (
         ElectionVerdict.VIOLATED if findings else ElectionVerdict.UNKNOWN if gaps else ElectionVerdict.OK
     )
@@ -161,17 +163,21 @@ def _leaderships(events: Sequence[HistoryEvent]) -> list[RecordedLeadership]:
 def _gaps(leaderships: Sequence[RecordedLeadership], events: Sequence[HistoryEvent]) -> list[str]:
     """Events of leaderships that begin nowhere in the history: a file or some lines are missing."""
     if not leaderships:
-        return ["no leadership is in this history"]
+        return ["the history has no `elected` event; pass the files of all candidates"]
     begun = {(leadership.election, leadership.process, leadership.token) for leadership in leaderships}
     tokens = {(leadership.election, leadership.token) for leadership in leaderships}
     gaps: list[str] = []
     for event in events:
         if event.kind in (HistoryEventKind.EXTENDED, HistoryEventKind.JEOPARDY, HistoryEventKind.ENDED):
             if (event.election, event.process, event.token) not in begun:
-                gaps.append(f"line {event.line}: token {event.token} is {event.kind} and was never elected")
+                gaps.append(
+                    f"{event.place}: the `{event.kind}` event of token {event.token} has no `elected` event; "
+                    "pass the files of all candidates"
+                )
         elif event.kind is HistoryEventKind.REFUSED and (event.election, event.highest) not in tokens:
             gaps.append(
-                f"line {event.line}: the resource had seen token {event.highest}, and nobody was elected with it"
+                f"{event.place}: the resource had seen token {event.highest}, which has no `elected` event; "
+                "pass the files of all candidates"
             )
     return gaps
 
@@ -181,12 +187,12 @@ def _overlaps(leaderships: Sequence[RecordedLeadership]) -> list[ElectionFinding
     longest: RecordedLeadership | None = None  # of all leaderships so far, the one that ends last
     for leadership in leaderships:
         if longest is not None and leadership.start_ns < longest.end_ns:
-            by_ms = (min(longest.end_ns, leadership.end_ns) - leadership.start_ns) / 1e6
+            overlap_ns = min(longest.end_ns, leadership.end_ns) - leadership.start_ns
             findings.append(
                 ElectionFinding(
                     ElectionFault.OVERLAP,
                     leadership.election,
-                    f"{_who(longest)} believed in itself for {by_ms:.3f} ms more when {_who(leadership)} was elected",
+                    f"{_who(longest)} was still leading for {_duration(overlap_ns)} after {_who(leadership)} was elected",
                     (longest.line, leadership.line),
                 )
             )
@@ -206,7 +212,10 @@ def _tokens(leaderships: Sequence[RecordedLeadership]) -> list[ElectionFinding]:
             continue
         findings.append(
             ElectionFinding(
-                fault, after.election, f"{_who(after)} came after {_who(before)}", (before.line, after.line)
+                fault,
+                after.election,
+                f"{_who(after)} was elected after {_who(before)}, but its token is not higher",
+                (before.line, after.line),
             )
         )
     return findings
@@ -224,7 +233,7 @@ def _acts(leaderships: Sequence[RecordedLeadership], events: Sequence[HistoryEve
         if not any(leadership.start_ns <= event.time_ns <= leadership.end_ns for leadership in its):
             lines = (*(leadership.line for leadership in its), event.line)
             what = f"{event.candidate} passed its check with token {event.token}"
-            where = "outside its term" if its else "and was never elected with it"
+            where = "outside its term" if its else "but has no `elected` event for that token"
             findings.append(
                 ElectionFinding(ElectionFault.ACTED_OUTSIDE_TERM, event.election, f"{what} {where}", lines)
             )
@@ -242,19 +251,19 @@ def _resource(
         # not the resource's.
         rightly = event.token < event.highest or (event.token == event.highest and led_with[event.token] > 1)
         if event.kind is HistoryEventKind.REFUSED and not rightly:
-            what = f"token {event.token} was refused though the highest seen is {event.highest}"
+            what = f"the resource rejected token {event.token}, although the highest that it had seen was {event.highest}"
             findings.append(
                 ElectionFinding(ElectionFault.REFUSED_WRONGLY, event.election, what, (event.line,))
             )
         if event.kind is not HistoryEventKind.ACCEPTED:
             continue
         if event.token not in led_with:
-            what = f"token {event.token} was accepted and nobody was elected with it"
+            what = f"the resource accepted token {event.token}, but no leader was elected with it"
             findings.append(
                 ElectionFinding(ElectionFault.ACCEPTED_FROM_NOBODY, event.election, what, (event.line,))
             )
         if highest is not None and event.token < highest.token:
-            what = f"token {event.token} was accepted after {highest.token}"
+            what = f"the resource accepted token {event.token} after the higher token {highest.token}"
             findings.append(
                 ElectionFinding(
                     ElectionFault.ACCEPTED_STALE, event.election, what, (highest.line, event.line)
@@ -277,6 +286,10 @@ def _too_long(found: Sequence[ElectionStall], election: str, bound_ns: int) -> l
         for stall in found
         if stall.duration_ns > bound_ns
     ]
+
+
+def _duration(ns: int) -> str:
+    return f"{ns / 1e9:.3f} s" if ns >= 1e9 else f"{ns / 1e6:.3f} ms"
 
 
 def _who(leadership: RecordedLeadership) -> str:

@@ -127,7 +127,7 @@ def _require_times(operation: Operation) -> None:
     if operation.output is UNKNOWN:
         return
     if operation.return_ns is None:
-        raise InvalidInput("return_ns", f"is missing: {operation}", "give it, or UNKNOWN as the output")
+        raise InvalidInput("return_ns", f"is missing: {operation}", "pass it, or use UNKNOWN as the output")
     if operation.return_ns < operation.call_ns:
         raise InvalidInput("return_ns", f"is before the call: {operation}", "use one clock for both")
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 from incumbent.check import history
-from incumbent.check.leadership import ElectionJudgement, ElectionVerdict, judge
+from incumbent.check.leadership import ElectionFault, ElectionJudgement, ElectionVerdict, judge
 from incumbent.dashboard.report import render_report
 from incumbent.durations import seconds
 from incumbent.errors import InvalidInput
@@ -21,17 +21,35 @@ HISTORY_BYTES_MAX: Final = 1024 * 1024 * 1024
 """Limit for one file: about five million events."""
 BOUND_S_MAX: Final = 366 * 86400
 EXIT: Final = {ElectionVerdict.OK: 0, ElectionVerdict.VIOLATED: 1, ElectionVerdict.UNKNOWN: 2}
+_TOKENS: Final = (
+    "Check that all candidates use the same engine, and run `incumbent engine bump` after a restore."
+)
+_FENCE: Final = "Check that the resource compares the token and writes in one atomic step."
+ADVICE: Final = {
+    ElectionFault.OVERLAP: "Check that all candidates use the same engine, and that every kill is recorded.",
+    ElectionFault.TOKEN_NOT_RISING: _TOKENS,
+    ElectionFault.TOKEN_TWICE: _TOKENS,
+    ElectionFault.ACTED_OUTSIDE_TERM: "Check that the recorder is the election's listener, and that no kill is recorded too early.",
+    ElectionFault.ACCEPTED_STALE: _FENCE,
+    ElectionFault.ACCEPTED_FROM_NOBODY: "Pass the files of all candidates, and check where the writer gets its token.",
+    ElectionFault.REFUSED_WRONGLY: "Check that the resource accepts a token that equals its highest one.",
+    ElectionFault.NO_PROGRESS: "Check the candidates' logs for that time, and that every outage is recorded.",
+}
 
 
 def check(arguments: argparse.Namespace) -> int:
     """Judge the histories in these files as one. 0 ok, 1 violated, 2 unknown."""
     within = arguments.progress_within
     bound_ns = None if within is None else round(seconds("--progress-within", within, most=BOUND_S_MAX) * 1e9)
-    events = history.parse(line for path in arguments.history for line in _lines(path))
+    events = history.parse_files(_read(path) for path in arguments.history)
     judgement = judge(events, progress_within_ns=bound_ns)
     if arguments.html is not None:
         _write_html(Path(arguments.html), render_report(events, judgement))
-    print(json.dumps(_as_json(judgement), indent=1) if arguments.json else _summary(judgement))
+    cited = {line for finding in judgement.findings for line in finding.lines}
+    places = {event.line: event.place for event in events if event.line in cited}
+    print(
+        json.dumps(_as_json(judgement, places), indent=1) if arguments.json else _summary(judgement, places)
+    )
     return EXIT[judgement.verdict]
 
 
@@ -40,18 +58,18 @@ def _write_html(path: Path, page: str) -> None:
         path.write_text(page, encoding="utf-8")
     except OSError as error:
         raise InvalidInput(
-            "--html", f"{path}: {error.strerror}", "name a file that can be written"
+            "--html", f"{path} cannot be written: {error.strerror}", "use a file in a writable directory"
         ) from error
 
 
-def _lines(path: str) -> Sequence[str]:
+def _read(path: str) -> tuple[str, Sequence[str]]:
     if path == "-":
         data = sys.stdin.buffer.read(HISTORY_BYTES_MAX)
-        return decoded("HISTORY", data, "standard input").split("\n")
-    return read_text("HISTORY", path, bytes_max=HISTORY_BYTES_MAX).split("\n")
+        return "standard input", decoded("HISTORY", data, "standard input").split("\n")
+    return path, read_text("HISTORY", path, bytes_max=HISTORY_BYTES_MAX).split("\n")
 
 
-def _as_json(judgement: ElectionJudgement) -> dict[str, object]:
+def _as_json(judgement: ElectionJudgement, places: Mapping[int, str]) -> dict[str, object]:
     stall_ns = judgement.longest_stall_ns
     return {
         "verdict": judgement.verdict.value,
@@ -66,6 +84,8 @@ def _as_json(judgement: ElectionJudgement) -> dict[str, object]:
                 "election": f.election,
                 "explanation": f.explanation,
                 "lines": list(f.lines),
+                "places": [places[line] for line in f.lines],
+                "advice": ADVICE[f.fault],
             }
             for f in judgement.findings
         ],
@@ -74,15 +94,16 @@ def _as_json(judgement: ElectionJudgement) -> dict[str, object]:
     }
 
 
-def _summary(judgement: ElectionJudgement) -> str:
+def _summary(judgement: ElectionJudgement, places: Mapping[int, str]) -> str:
     stall_ns = judgement.longest_stall_ns
     return join_lines(
         [
             f"{len(judgement.leaderships)} leaderships, {judgement.accepted} writes accepted, {judgement.refused} rejected",
             *(
-                f"  {f.election}: {f.fault}: {f.explanation} (lines {', '.join(map(str, f.lines))})"
+                f"  {f.election}: {f.fault}: {f.explanation} ({'; '.join(places[line] for line in f.lines)})"
                 for f in judgement.findings
             ),
+            *dict.fromkeys(f"  {ADVICE[f.fault]}" for f in judgement.findings),
             *(f"  missing: {gap}" for gap in judgement.gaps),
             *([] if stall_ns is None else [f"longest time without work: {stall_ns / 1e9:.3f} s"]),
             f"verdict: {judgement.verdict}",
