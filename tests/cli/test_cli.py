@@ -16,9 +16,9 @@ import pytest
 
 from incumbent import __version__
 from incumbent.check.leadership import ElectionFault
-from incumbent.cli.check import ADVICE
 from incumbent.cli import build_parser, cluster, elections, main, without_program
 from incumbent.cli.arguments import ELECTION_VERBS, GROUPS
+from incumbent.cli.check import ADVICE
 
 ROOT = Path(__file__).parent.parent.parent
 LAYERS = [
@@ -110,7 +110,9 @@ def test_check_finds_an_overlap(tmp_path: Path, capsys: pytest.CaptureFixture[st
     assert report["findings"][0]["lines"] == [1, 2]
 
 
-def test_findings_and_gaps_name_the_file_and_its_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_findings_and_gaps_name_the_file_and_its_line(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     first = saved(tmp_path / "a", [CLEAN[0]])
     unknown = CLEAN[0] | {"event": "extended", "token": 99}
     second = saved(tmp_path / "b", [CLEAN[1] | {"time_ns": 8}, unknown])
@@ -128,7 +130,9 @@ def test_an_empty_history_is_unknown(tmp_path: Path) -> None:
     assert main(["check", saved(tmp_path / "h", [])]) == 2
 
 
-@pytest.mark.parametrize(("content", "key"), [("{\n", ""), ("[]\n", ""), ('{"event": "outage"}', ", time_ns")])
+@pytest.mark.parametrize(
+    ("content", "key"), [("{\n", ""), ("[]\n", ""), ('{"event": "outage"}', ", time_ns")]
+)
 def test_bad_input_is_one_line_on_standard_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], content: str, key: str
 ) -> None:
@@ -197,9 +201,7 @@ def test_version_and_help_work_as_a_module() -> None:
 def test_a_command_imports_nothing_that_it_does_not_use(
     tmp_path: Path, command: list[str], unwanted: list[str]
 ) -> None:
-    code = "import sys; from incumbent.check.leadership import ElectionFault
-from incumbent.cli.check import ADVICE
-from incumbent.cli import main; import atexit; atexit.register(lambda: print(*sys.modules)); main(sys.argv[1:])"
+    code = "import sys; from incumbent.cli import main; import atexit; atexit.register(lambda: print(*sys.modules)); main(sys.argv[1:])"
     said = [part.format(tmp_path) for part in command]
     done = subprocess.run([sys.executable, "-c", code, *said], capture_output=True, text=True, check=True)
     modules = done.stdout.splitlines()[-1].split()
