@@ -56,10 +56,8 @@ async def test_an_empty_election_is_explained(url: str, capsys: pytest.CaptureFi
     assert await shell("leader") == (1, "nobody leads\n")
     assert await shell("candidates") == (0, "none\n")
     assert await shell("history") == (0, "none\n")
-    assert await shell("why") == (
-        0,
-        "nobody leads: there is no candidate; a process that cannot join the queue says why in its log\n",
-    )
+    assert (await shell("why"))[0] == 0
+    assert [one["code"] for one in (await shell.json("why"))["why"]] == ["no_candidates"]
     assert await shell("status") == (0, "nobody leads\nno candidate stands\n")
     assert await shell("resign") == (1, "no_leader: nobody leads\n")
     assert await shell("evict", "a") == (1, "no_candidate a: no candidate has that name, or none can lead\n")
@@ -152,7 +150,7 @@ async def test_the_url_may_come_from_the_environment(
     assert await asyncio.to_thread(main, ["leader", "e"]) == 2
     assert "URL: is missing" in capsys.readouterr().err
     assert await asyncio.to_thread(main, ["leader", url]) == 2
-    assert "ELECTION: is missing; give its name after the URL" in capsys.readouterr().err
+    assert "ELECTION: is missing" in capsys.readouterr().err
 
 
 def test_whether_somebody_still_leads_is_not_the_historys_to_say() -> None:
@@ -160,10 +158,11 @@ def test_whether_somebody_still_leads_is_not_the_historys_to_say() -> None:
     record = Record(7, "a", 0)
     assert _record(record, leads=True) == "7  a  1970-01-01T00:00:00Z to now"
     assert _record(record, leads=False).endswith("to an unrecorded end")
-    gone = Record(7, "a", 0, ended_ms=1000, reason=NOT_KNOWN)
-    assert _record(gone, leads=False).endswith("to 1970-01-01T00:00:01Z  at the latest, unknown")
-    late = replace(gone, reason=None)
-    assert _record(late, leads=False).endswith("at the latest, reason not recorded yet")
+    gone = Record(7, "a", 0, ended_ms=9000, ended_after_ms=2000, reason=NOT_KNOWN)
+    assert "between 1970-01-01T00:00:02Z and 1970-01-01T00:00:09Z  FAILED unknown" in _record(
+        gone, leads=False
+    )
+    assert "FAILED" not in _record(replace(gone, reason=None), leads=False)
 
 
 def test_every_code_but_the_good_one_has_words() -> None:
@@ -202,10 +201,10 @@ async def test_a_leader_of_another_library_is_named(
         assert await shell("leader") == (0, "g0 leads and is another library's candidate\n")
         assert (await shell.json("status"))["candidates"][0]["leads"] is True
         code, out = await shell("why")
-        assert (code, out.splitlines()[0]) == (0, "g0 leads: it is first, and another library's candidate")
+        assert (code, out.split(".")[0]) == (0, "g0 leads")
         assert "restored" not in out
-        for verb in ("resign", "handover"):
-            assert (await shell(verb))[1].startswith("foreign g0")
+        for command in (["resign"], ["handover"], ["drain", "g0"]):
+            assert (await shell(*command))[1].startswith("foreign g0")
 
 
 @pytest.mark.slow

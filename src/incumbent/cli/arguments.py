@@ -285,7 +285,11 @@ def _cluster_verb(verbs: Any, name: str, text: str, *, endpoints: bool = True) -
 
 
 def _with_candidate(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("candidate", metavar="CANDIDATE", help="the candidate's name")
+    parser.add_argument(
+        "candidate",
+        metavar="CANDIDATE",
+        help="the candidate's name; `drain` and `undrain` also accept a host",
+    )
 
 
 def _with_force(parser: argparse.ArgumentParser) -> None:
@@ -434,8 +438,10 @@ CHANGE: Final = (
         '--reason "moving the database"',
     ),
     _verb("resume", "end a pause"),
-    _verb("drain", "prevent a candidate from leading; a leader steps down", _with_candidate, "host-1"),
-    _verb("undrain", "allow a drained candidate to lead again", _with_candidate, "host-1"),
+    _verb(
+        "drain", "prevent a candidate or a host from leading; a leader steps down", _with_candidate, "host-1"
+    ),
+    _verb("undrain", "allow a drained candidate or host to lead again", _with_candidate, "host-1"),
     _verb("remove", "reassign the partitions of a stopped node", _with_candidate, "host-1"),
     _verb("anoint", "make a candidate the leader now", _with_candidate, "host-2"),
     _verb("evict", "remove a candidate", _with_force, "host-1 --reason maintenance"),

@@ -10,7 +10,7 @@ import socket
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -32,10 +32,12 @@ from incumbent.errors import (
 from incumbent.leadership.connect import connect
 from incumbent.leadership.election import Election
 from incumbent.leadership.results import Outcome, ResultCode
-from incumbent.leadership.rules.control import Control
-from incumbent.leadership.rules.explanation import Statement, StatementCode
-from incumbent.leadership.rules.history import WRITTEN_BY_SUCCESSOR, Record
+from incumbent.leadership.rules.control import Control, drained_names
+from incumbent.leadership.rules.explanation import Statement, StatementCode, describe_end
+from incumbent.leadership.rules.history import Record
 from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Leader, Sighting
+from incumbent.leadership.rules.names import is_called
+from incumbent.leadership.rules.summary import FAILURES
 from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system import linux
@@ -44,24 +46,29 @@ from incumbent.text import join_lines, one_line
 EXIT_NOT_SO: Final = 1
 EXIT_UNKNOWN: Final = 2
 ASK_AGAIN_S_MAX: Final = 1.0
+STEPPED_DOWN_POLL_S: Final = 0.1
 EXAMINE_S_MAX: Final = 20.0
 """How long `why` waits for the engine's examination of itself."""
 
 
 WORDS: Final[Mapping[ResultCode, str]] = {
     ResultCode.ALREADY: "nothing to change",
-    ResultCode.NO_LEADER: "nobody leads",
+    ResultCode.NO_LEADER: "there is no leader",
     ResultCode.NO_CANDIDATE: "no candidate has that name, or none can lead",
-    ResultCode.UNABLE: "the candidate is drained or not eligible",
-    ResultCode.FOREIGN: "another library's candidate is ahead in the queue, and cannot be asked to yield",
+    ResultCode.UNABLE: "the candidate or its host is drained, or it is not eligible",
+    ResultCode.FOREIGN: "another library's candidate is involved, and it ignores commands",
     ResultCode.PAUSED: "the election is paused, so no successor could begin",
     ResultCode.NOT_READY: "the successor's warm-up failed or took too long, or other candidates did not yield",
     ResultCode.GONE: "the candidate left meanwhile",
     ResultCode.BUSY: "another handover is in progress",
     ResultCode.TERM_OVER: "the leader's term ended before the handover",
-    ResultCode.NOT_YET: "requested, but not confirmed in time; it may still happen",
+    ResultCode.NOT_YET: "requested, but not confirmed in time; it may still happen. `incumbent why` shows the state",
 }
 """What each code means when the request was not simply done."""
+
+
+PROBLEMS: Final = (StatementCode.STOPPING, StatementCode.STUCK, *FAILURES)
+"""What `status` adds to its list of candidates."""
 
 
 class CommandOutput(NamedTuple):
@@ -85,9 +92,11 @@ async def _status(election: Election, _: argparse.Namespace) -> CommandOutput:
         "candidates": [_candidate(c) for c in present.candidates],
         "control": _control(present.control),
     }
-    who = list(map(_line, present.candidates)) or ["no candidate stands"]
+    who = list(map(_line, present.candidates)) or ["There are no candidates."]
+    problems = [one for one in await election.operations.why() if one.code in PROBLEMS]
+    data["problems"] = [one._asdict() for one in problems]
     recipe = await recipe_status(election)
-    lines = [*leader.lines, *_said(present.control), *who, *recipe.lines]
+    lines = [*leader.lines, *(one.text for one in problems), *_said(present.control), *who, *recipe.lines]
     return CommandOutput(data | recipe.data, lines, EXIT_NOT_SO if recipe.blocked else 0)
 
 
@@ -122,7 +131,9 @@ async def _history(election: Election, _: argparse.Namespace) -> CommandOutput:
 
 async def _why(election: Election, said: argparse.Namespace) -> CommandOutput:
     statements = await election.operations.why()
-    if not any(s.code in (StatementCode.LEADS, StatementCode.STARTING) for s in statements):
+    if not any(
+        s.code in (StatementCode.LEADS, StatementCode.STARTING, StatementCode.IDLE) for s in statements
+    ):
         statements = (*statements, *await engine_faults(find_url(said.url)))
     if blocked := (await recipe_status(election)).blocked:
         statements = (*statements, Statement(StatementCode.BLOCKED, blocked))
@@ -167,7 +178,24 @@ async def _resume(election: Election, _: argparse.Namespace) -> CommandOutput:
 
 async def _drain(election: Election, said: argparse.Namespace) -> CommandOutput:
     outcome = await election.operations.drain(said.candidate)
-    return _outcome(await until_drained(election, outcome, said.candidate, said.timeout))
+    outcome = await until_drained(election, outcome, said.candidate, said.timeout)
+    return _outcome(await _until_stepped_down(election, outcome, said.timeout) if outcome.ok else outcome)
+
+
+async def _until_stepped_down(election: Election, outcome: Outcome, timeout_s: float) -> Outcome:
+    """Return `outcome` once no drained candidate's work runs, so that the host can be switched off."""
+    with suppress(TimeoutError, *TRANSIENT):
+        async with asyncio.timeout(timeout_s):
+            while True:
+                drained = [
+                    one for one in await election.candidates() if is_called(one.candidate, outcome.candidate)
+                ]
+                if not all(one.ours for one in drained):
+                    return replace(outcome, code=ResultCode.FOREIGN)
+                if not any(one.leads or one.ended for one in drained):
+                    return outcome
+                await asyncio.sleep(STEPPED_DOWN_POLL_S)
+    return replace(outcome, code=ResultCode.NOT_YET)
 
 
 async def _remove(election: Election, said: argparse.Namespace) -> CommandOutput:
@@ -223,7 +251,7 @@ def operate(said: argparse.Namespace) -> int:
         url = find_url(said.url)
     except InvalidInput:
         if "://" in said.election:  # the only argument was the URL
-            raise InvalidInput("ELECTION", "is missing", "give its name after the URL") from None
+            raise InvalidInput("ELECTION", "is missing", "pass its name after the URL") from None
         raise
     answer = asyncio.run(_ask(url, said))
     if said.json:
@@ -248,7 +276,9 @@ async def _ask(url: str, said: argparse.Namespace) -> CommandOutput:
     except (EngineError, OutcomeUnknown) as error:
         if said.verb != "why":
             raise
-        answered = Statement(StatementCode.ENGINE, f"who leads is not known: {in_words(error)}")
+        answered = Statement(
+            StatementCode.ENGINE, f"The leader is unknown, because the engine failed: {in_words(error)}"
+        )
         more = [one for one in await engine_faults(url) if str(error) not in one.text]
         return _statements([answered, *more], EXIT_UNKNOWN)
 
@@ -305,6 +335,7 @@ def _candidate(one: Candidate) -> dict[str, Any]:
 def _line(one: Candidate) -> str:
     facts = [
         "leads" if one.leads else "",
+        f"term ended ({one.ended}), work still running" if one.ended else "",
         f"priority {one.priority}" if one.priority else "",
         "" if one.eligible else "not eligible",
         "drained" if one.drained else "",
@@ -329,7 +360,7 @@ def _said(control: Control) -> list[str]:
             else []
         ),
         *([f"{control.successor.candidate} was chosen to lead next"] if control.successor else []),
-        *([f"drained: {', '.join(control.drained)}"] if control.drained else []),
+        *([f"drained: {', '.join(drained_names(control))}"] if control.drained else []),
     ]
 
 
@@ -338,10 +369,18 @@ def _record(record: Record, *, leads: bool) -> str:
     if record.ended_ms is None:
         ended = "now" if leads else "an unrecorded end"
     else:
-        at_the_latest = "at the latest, " if record.reason in (None, *WRITTEN_BY_SUCCESSOR) else ""
-        ended = f"{format_time(record.ended_ms)}  {at_the_latest}{record.reason or 'reason not recorded yet'}"
-    gap = "" if record.gap_ms is None else f"  after {record.gap_ms} ms without a leader"
-    return f"{record.token}  {record.candidate}  {format_time(record.began_ms)} to {ended}{gap}"
+        ended = format_time(record.ended_ms)
+        if record.ended_after_ms is not None:
+            ended = f"between {format_time(record.ended_after_ms)} and {ended}"
+        ended += f"  {'FAILED ' if record.failed else ''}{record.reason or 'pending'}: {describe_end(record)}"
+    facts = [f"{record.token}  {record.candidate}  {format_time(record.began_ms)} to {ended}"]
+    if record.restarts:
+        facts.append(f"restarts: {record.restarts}" + (f" ({record.error})" if record.reason is None else ""))
+    if record.gap_ms is not None:
+        facts.append(f"after {record.gap_ms} ms without a leader")
+    elif record.gap_max_ms is not None:
+        facts.append(f"after 0 to {record.gap_max_ms} ms without a leader")
+    return "  ".join(facts)
 
 
 def format_time(at_ms: int) -> str:

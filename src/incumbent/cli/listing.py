@@ -22,7 +22,7 @@ from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster, connect
 from incumbent.leadership.listing import answered
 from incumbent.leadership.pruning import KeptFor, PruneOptions, prune
-from incumbent.leadership.rules.explanation import Statement, StatementCode
+from incumbent.leadership.rules.explanation import Statement, StatementCode, describe_error
 from incumbent.leadership.rules.scheduled import ScheduledJob
 from incumbent.leadership.rules.summary import ElectionKind, ElectionSummary
 from incumbent.leadership.support.engine_status import in_words
@@ -131,7 +131,8 @@ def _job(job: ScheduledJob) -> str:
     host = f" on {job.host}" if job.host else ""
     due = "overdue since" if job.overdue else "next run"
     following = "" if job.next_run_ms is None else f", {due} {format_time(job.next_run_ms)}"
-    return f"{job.name + ': ' if job.name else ''}{last}{host}{following}"
+    error = f" {describe_error(job.error)}" if job.error else ""
+    return f"{job.name + ': ' if job.name else ''}{last}{host}{error}{following}"
 
 
 def prune_command(arguments: argparse.Namespace) -> int:

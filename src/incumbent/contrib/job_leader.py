@@ -28,6 +28,7 @@ from incumbent.leadership.blocking.portal import Job
 from incumbent.leadership.connect import context_of
 from incumbent.leadership.election import RELEASE_DELAY_S, Election
 from incumbent.leadership.rules.lease import RELEASED, Reason
+from incumbent.leadership.supervision.body import error_of
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S, in_words
 from incumbent.leadership.support.instruments import declare_election
 from incumbent.leadership.term import Term
@@ -106,7 +107,7 @@ class JobLeader:
         self._record = TickRecord(election, scheduled)
         self._record_lock = threading.RLock()
         self._cell: TickCell | None = None
-        self._finished = deque[str]()
+        self._finished = deque[tuple[str, str | None]]()
         self._save_failures = 0
         self._catch_up_at = 0.0
 
@@ -280,13 +281,13 @@ class JobLeader:
             for job in jobs:
                 self._record.undo(job)
 
-    def done(self, job: str) -> None:
+    def done(self, job: str, error: BaseException | None = None) -> None:
         """Mark the job's last tick as finished, so that it is not reported as lost. Does not wait."""
-        self._finished.append(job)
+        self._finished.append((job, error_of(error)))
 
     def _collect_finished(self) -> None:
         while self._finished:
-            self._record.finish(self._finished.popleft())
+            self._record.finish(*self._finished.popleft())
 
     def _flush(self, term: Term) -> None:
         with self._record_lock:

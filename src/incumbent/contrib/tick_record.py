@@ -8,6 +8,7 @@ The cell is a JSON object:
 - `writer`: a random id of the process that wrote the cell.
 - `hosts`, `by` and `next`, for listings: for each entry of `last`, the index in `hosts` of the candidate that
   began it, and when its next tick is due. Either may be null.
+- `errors`, for listings: the exception's type for each job whose last finished run failed.
 
 Version 0.2.0 reads the first two keys and drops the others when it writes, so those are optional.
 """
@@ -56,6 +57,7 @@ class TickRecord:
         self._election = election
         self._scheduled = scheduled
         self._open = set[str]()
+        self._errors = dict[str, str]()
         self._previous = dict[str, LastTick | None]()  # what the latest `begin` replaced
         self._writer = secrets.token_hex(8)
         self._reported_full = False
@@ -80,11 +82,11 @@ class TickRecord:
                 job: LastTick(at, *detail)
                 for (job, at), detail in zip(content["last"].items(), details, strict=True)
             }
-            self._open = set(content["open"])
+            self._open, self._errors = set(content["open"]), content.get("errors", {})
             self._previous.clear()
             running = ()  # the open ticks are another process's
         for job in sorted(self._open.difference(running)):
-            self.finish(job)  # so that the next leader does not report it again
+            self.finish(job, self._errors.get(job))  # so that the next leader does not report it again
             logger.warning(
                 "%s: the tick of %s at %s may be lost: its leader ended",
                 self._election,
@@ -124,9 +126,12 @@ class TickRecord:
             self._open.discard(job)
             self.unsaved = True
 
-    def finish(self, job: str) -> None:
-        if job in self._open:
-            self._open.remove(job)
+    def finish(self, job: str, error: str | None = None) -> None:
+        if job in self._open or error != self._errors.get(job):
+            self._open.discard(job)
+            self._errors.pop(job, None)
+            if error is not None and job in self.last:
+                self._errors[job] = error
             self.unsaved = True
 
     def dump(self, bytes_max: int) -> bytes:
@@ -155,6 +160,7 @@ class TickRecord:
             job = jobs.pop(0)
             del self.last[job]
             self._open.discard(job)
+            self._errors.pop(job, None)
 
     def _report_full(self, bytes_max: int) -> None:
         if not self._reported_full:
@@ -178,6 +184,8 @@ class TickRecord:
             ticks, hosts = self.last.values(), dict[str, int]()
             content["by"] = [None if t.host is None else hosts.setdefault(t.host, len(hosts)) for t in ticks]
             content |= {"hosts": list(hosts), "next": [tick.next for tick in ticks]}
+            if self._errors:
+                content["errors"] = self._errors
         return json.dumps(content, separators=(",", ":")).encode()
 
 

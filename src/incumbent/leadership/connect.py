@@ -28,6 +28,7 @@ from incumbent.leadership.election import Election
 from incumbent.leadership.events import Listener, announce_candidate
 from incumbent.leadership.listing import list_elections
 from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.rules.names import default_name
 from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.rules.summary import ElectionSummary
 from incumbent.leadership.session.pool import DeathWatch, SessionPool
@@ -299,8 +300,7 @@ def unconnected(ttl: float) -> tuple[Cluster, str]:
 
 
 def _new_candidate() -> str:
-    """Return a name that is unique for each start of a process, even if host names and process ids repeat (P6)."""
-    return f"{socket.gethostname()}-{os.getpid()}-{os.urandom(4).hex()}"
+    return default_name(socket.gethostname(), os.getpid(), os.urandom(4))
 
 
 @asynccontextmanager

@@ -47,6 +47,8 @@ class TermEvent:
     """The term's deadline on the same clock. The term is over by then, even if no event reports it."""
     reason: Reason | None = None
     """Why the term ended, for `LOST` and `RELEASED` events."""
+    error: str | None = None
+    """If the term ended because its work failed: the exception's type, or ``"exit code N"``."""
 
 
 Listener: TypeAlias = Callable[[TermEvent], None]

@@ -6,6 +6,7 @@ do not read it; the `Outcome` says if one of them is in the way.
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Callable
 from typing import Final
@@ -24,18 +25,24 @@ from incumbent.leadership.rules.control import (
     LeaderRequest,
     Paused,
     Successor,
+    is_drained,
 )
-from incumbent.leadership.rules.explanation import Statement, explain
+from incumbent.leadership.rules.explanation import Statement
 from incumbent.leadership.rules.history import Record, as_told
 from incumbent.leadership.rules.leader import Candidate, ElectionStatus, candidates_of, find_leader, leader_of
 from incumbent.leadership.rules.lease import EVICTIONS, Reason
+from incumbent.leadership.rules.names import host_of, is_called
 from incumbent.leadership.rules.preference import QueueEntry, obstacle
+from incumbent.leadership.rules.scheduled import RUN_CELLS
+from incumbent.leadership.rules.summary import explain_election
+from incumbent.leadership.support.environment import log
 from incumbent.leadership.view.dead_members import read_without_dead
 from incumbent.leadership.view.election_state import ElectionState, change_control
 from incumbent.leadership.watch import wait_until
 
 OBEY_S: Final = 10.0
 """How long an operation waits for the leader to obey, beyond the time that the leader itself was given."""
+NAMES_SHOWN_MAX: Final = 10
 
 
 class Operations:
@@ -77,8 +84,15 @@ class Operations:
     async def why(self) -> tuple[Statement, ...]:
         """Explain why there is no leader, or why this candidate leads. The most important statement is first."""
         state = await self._look_without_dead()
-        records = as_told(state.records, self._context.environment.wall_ms())
-        return explain(state.queue, state.roster.token, state.control, records)
+        cells = await asyncio.gather(
+            *(self._context.engine.read_cell(self.election, cell) for cell in RUN_CELLS)
+        )
+        runs = {
+            name: cell.value for name, cell in zip(RUN_CELLS, cells, strict=True) if cell.value is not None
+        }
+        now_ms = self._context.environment.wall_ms()
+        records = as_told(state.records, now_ms)
+        return explain_election(self.election, state.roster, state.control, records, runs, now_ms)
 
     # --- settings that stay until they are lifted -------------------------------------------------------------------
 
@@ -102,25 +116,55 @@ class Operations:
         return await self._say(lambda c: replace(c, paused=None))
 
     async def drain(self, candidate: str) -> Outcome:
-        """Prevent every candidate with this name from leading until `undrain` is called.
+        """Prevent candidates from leading until `undrain` is called, also after they restart.
 
-        If it is the leader, it steps down even if there is no successor.
+        A drained leader steps down even if there is no successor. This method doesn't wait for that. It logs a
+        warning if the name matches no current or recent candidate.
+
+        Args:
+            candidate: A candidate's name, or the name of a host whose candidates have the default names.
         """
         check_name("candidate", candidate)
+        self._context.check_open()
+        state = await self._context.read_election(self.election, history=True)
+        found = [one for one in state.queue if is_called(one.candidate, candidate)]
 
         def alter(control: Control) -> Control:
-            drained = tuple(sorted({*control.drained, candidate}))
+            drained = {*control.drained, candidate}
             if len(drained) > DRAINED_MAX:
-                raise InvalidInput("candidate", f"would be the {len(drained)}th drained", "undrain others")
-            return replace(control, drained=drained)
+                raise InvalidInput(
+                    "candidate", f"exceeds the limit of {DRAINED_MAX} drained names", "undrain others first"
+                )
+            # Releases before 0.4.0 only recognise their full names. Half of the room is kept for operators.
+            drained.update(one.candidate for one in found[: max(0, DRAINED_MAX // 2 - len(drained))])
+            return replace(control, drained=tuple(sorted(drained)))
 
-        return await self._say(alter, candidate)
+        outcome = await self._say(alter, candidate)
+        known = {one.candidate for one in state.queue} | {record.candidate for record in state.records}
+        if not any(is_called(name, candidate) for name in known):
+            log.warning(
+                "%s: no candidate or host is called %s, so draining it has no effect until one joins. Known names: %s",
+                self.election,
+                candidate,
+                ", ".join(sorted(set(map(host_of, known)))[:NAMES_SHOWN_MAX]) or "none",
+            )
+        return outcome
 
     async def undrain(self, candidate: str) -> Outcome:
-        """Allow the candidate to lead again."""
-        return await self._say(
-            lambda c: replace(c, drained=tuple(d for d in c.drained if d != candidate)), candidate
-        )
+        """Allow a candidate, or all candidates of a host, to lead again.
+
+        The result is `ResultCode.UNABLE` if the candidate's whole host is drained.
+        """
+        is_covered = False
+
+        def alter(control: Control) -> Control:
+            nonlocal is_covered
+            after = replace(control, drained=tuple(d for d in control.drained if not is_called(d, candidate)))
+            is_covered = is_drained(candidate, after)
+            return control if is_covered else after
+
+        outcome = await self._say(alter, candidate)
+        return Outcome(code=ResultCode.UNABLE, candidate=candidate) if is_covered else outcome
 
     # --- actions --------------------------------------------------------------------------------------------------
 
@@ -178,7 +222,7 @@ class Operations:
             )
         state = await self._look(history=True)
         found = [q for q in state.queue if q.candidate == candidate]
-        leader = _leader(state)
+        leader = _holder(state)
         if not found:
             return Outcome(code=ResultCode.NO_CANDIDATE, candidate=candidate)
         for one in found:
@@ -196,7 +240,7 @@ class Operations:
 
     async def resign(self) -> Outcome:
         """Ask the leader to step down, and wait until it has left. To force it, use `evict`."""
-        leader = _leader(await self._look(history=True))
+        leader = _holder(await self._look(history=True))
         if leader is None:
             return Outcome(code=ResultCode.NO_LEADER)
         if leader.info is None:
@@ -273,6 +317,11 @@ class Operations:
 
 def _leader(state: ElectionState) -> QueueEntry | None:
     return find_leader(state.queue, state.roster.token, state.control, state.records)
+
+
+def _holder(state: ElectionState) -> QueueEntry | None:
+    """Return the member whose work may be running: the leader, or one whose work has outlasted its term."""
+    return state.queue[0] if state.queue and state.queue[0].ended else _leader(state)
 
 
 def _same(one: QueueEntry | None, other: QueueEntry) -> bool:

@@ -1,4 +1,4 @@
-"""Stands in the election, and has COMMAND's process tree live exactly as long as this host leads."""
+"""Campaigns, and has COMMAND's process tree live exactly as long as this host leads."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from incumbent.leadership.rules.lease import RELEASED, Reason
 from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.supervision.options import PROBE_PARTS
 from incumbent.leadership.support.engine_status import RetryReport, in_words
-from incumbent.leadership.term import Term
+from incumbent.leadership.term import Term, body_of
 from incumbent.recipes.schedule import wall_s
 from incumbent.run import signals
 from incumbent.run.beside import HealthCommand, stand_by
@@ -63,6 +63,10 @@ HEALTH_LIMIT: Final = 0.9
 """The health command is killed before `leadership` stops waiting for it, so that the log has its exit code."""
 
 
+def _exit_error(code: int) -> str:
+    return f"exit code {code}"
+
+
 class TimeToLive:
     """Passes the time until which the tree may live on to the present tree. `leadership` calls it from any thread."""
 
@@ -99,6 +103,8 @@ class Supervisor:
         self._tree: CommandTree | None = None
         self._leading: asyncio.Task[int] | None = None
         self._began = False  # whether COMMAND was ever started
+        self._interrupted = False  # by Ctrl-C or a closed terminal
+        self._skipped = False  # another host has run COMMAND for this period
         self._gave_up: int | None = (
             None  # the exit code, once this process was told to stop while COMMAND did not run
         )
@@ -126,7 +132,7 @@ class Supervisor:
                 raise
             return self._gave_up
         except BehindAnother:
-            logger.info("another candidate is before this one")
+            logger.info("not running COMMAND, because another candidate is ahead in the queue")
             return EXIT_NOT_LEADING
         except LeadershipLost as lost:
             logger.error("%s", lost)
@@ -157,7 +163,7 @@ class Supervisor:
         else:
             hung_up = number == signal.SIGHUP and not has_terminal()
             if ends and (from_terminal or hung_up or number == signal.SIGINT):
-                self._restarts = False
+                self._restarts, self._interrupted = False, True
             self._forward(tree, number, from_terminal=from_terminal)
 
     def _forward(self, tree: CommandTree, number: int, *, from_terminal: bool) -> None:
@@ -199,7 +205,7 @@ class Supervisor:
         if error is not None:
             logger.error("not elected within %g s: %s", limit_s, in_words(error))
         elif not self._ready:
-            logger.error("not elected within %g s: the engine has not answered yet", limit_s)
+            logger.error("not elected within %g s: the engine has not responded yet", limit_s)
         else:
             logger.info("not elected within %g s", limit_s)
             self._waited_in_vain = True
@@ -262,7 +268,7 @@ class Supervisor:
             if not await self._once_per.is_due():
                 return EXIT_NOT_LEADING
         self._ready = True
-        self._manager.say("READY=1", "STATUS=stands in the election")
+        self._manager.say("READY=1", "STATUS=waiting to be elected")
         try:
             return await self._campaign(election)
         except (BehindAnother, asyncio.CancelledError) as error:
@@ -280,8 +286,8 @@ class Supervisor:
             except LeadershipLost as lost:
                 if not self._restarts:
                     raise
-                logger.warning("%s; this host stands again", lost)
-            self._manager.say("STATUS=stands in the election")
+                logger.warning("%s; campaigning again", lost)
+            self._manager.say("STATUS=waiting to be elected")
             await asyncio.sleep(STAND_AGAIN_S)
             await self._prepare()
 
@@ -367,19 +373,31 @@ class Supervisor:
             while True:
                 end, lived_s = await self._run_once(term)
                 if not self._restarts or end.refused or time.monotonic() < self._no_restart_until:
-                    self._finished = True
-                    return self._code(end)
+                    self._finished, code = True, self._code(end)
+                    self._report_outcome(term, code)
+                    return code
                 if end.refused == 0:
                     return None  # the lease was almost over
                 pause_s = restarts.pause_s(lived_s)
                 if pause_s is None:
-                    logger.error("%s ended too often (exit code %d): another host may lead", name, end.code)
+                    logger.error("%s keeps exiting (exit code %d); letting another host lead", name, end.code)
+                    body_of(term).set_outcome(_exit_error(end.code), finished=False)
                     return None
-                logger.warning(
-                    "%s ended with exit code %d, and starts again in %g s", name, end.code, pause_s
-                )
+                logger.warning("%s exited with code %d; restarting it in %g s", name, end.code, pause_s)
+                if end.code:
+                    assert self._cluster is not None
+                    history = context_of(self._cluster).history_writer
+                    history.restarted(term.election, term.token, _exit_error(end.code))
                 await self._prepare()
                 await asyncio.sleep(pause_s)
+
+    def _report_outcome(self, term: Term, code: int) -> None:
+        """Tell the history whether COMMAND finished, failed or was stopped."""
+        was_stopped = not self._ready or time.monotonic() < self._no_restart_until or self._interrupted
+        has_failed = code != 0 and not was_stopped and not self._skipped
+        body_of(term).set_outcome(
+            _exit_error(code) if has_failed else None, finished=code == 0 and not was_stopped
+        )
 
     async def _run_once(self, term: Term) -> tuple[TreeEnd, float]:
         tree = await self._prepare()
@@ -387,6 +405,7 @@ class Supervisor:
             self._token_file.write(term.token)
             self._began = True  # before the record: --wait must not abandon a run that is recorded
             if self._once_per is not None and not await self._once_per.claim(term):
+                self._skipped = True
                 return TreeEnd(EXIT_NOT_LEADING), 0.0
             return await self._run_in_terminal(tree, term), tree.lives_s
         finally:

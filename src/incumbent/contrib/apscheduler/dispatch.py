@@ -221,8 +221,12 @@ class DispatchingScheduler(BaseScheduler):
         added._run_job_success = partial(self._on_finished, added._run_job_success)
         added._run_job_error = partial(self._on_finished, added._run_job_error)
 
-    def _on_finished(self, report: Callable[..., None], job_id: str, *args: object, **kwargs: object) -> None:
-        self._leader.done(self._running_keys.pop(job_id, job_id))
+    def _on_finished(self, report: Callable[..., None], job_id: str, *args: Any, **kwargs: object) -> None:
+        # The first argument is the executor's own exception, or the events of the job's runs.
+        error = result = args[0] if args else None
+        if isinstance(result, list):
+            error = getattr(result[-1], "exception", None) if result else None
+        self._leader.done(self._running_keys.pop(job_id, job_id), error)
         report(job_id, *args, **kwargs)
 
     def _on_elected(self) -> None:
@@ -516,7 +520,7 @@ class DispatchingScheduler(BaseScheduler):
             if str(error).startswith("cannot schedule new futures"):  # the pool or Python is shutting down
                 self._leader.undo(due.key)
                 raise
-            self._leader.done(due.key)
+            self._leader.done(due.key, error)
             self._logger.exception('Error submitting job "%s" to executor "%s"', job, job.executor)
         else:
             events.append(JobSubmissionEvent(EVENT_JOB_SUBMITTED, job.id, alias, due.new_times))

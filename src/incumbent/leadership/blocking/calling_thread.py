@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 from incumbent.leadership.blocking.portal import BlockFailed, Job, Outlasted, Portal, Work
+from incumbent.leadership.supervision.body import error_of
 from incumbent.system import native
 
 T = TypeVar("T")
@@ -113,7 +114,7 @@ class _ThreadCall(Generic[T]):
         if isinstance(self.error, Exception) and not isinstance(self.error, StopIteration):
             raise self.error
         if self.error is not None:
-            raise BlockFailed
+            raise BlockFailed(error_of(self.error))
         if self.outlasted.cancelled or not self._results:
             raise asyncio.CancelledError
         return self._results[0]

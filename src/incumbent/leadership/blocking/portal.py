@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from incumbent.errors import EngineUnavailable, Unsupported
+from incumbent.leadership.supervision.body import WorkEnded
 from incumbent.system.background import BackgroundLoop, BackgroundThread, Inbox, new_inbox
 from incumbent.system.fork import call_in_child
 from incumbent.system.timers import Timers
@@ -28,8 +29,11 @@ STOP_S_MAX: Final = 5.0
 """How long closing waits for the event loop's thread. It is a daemon, so Python can exit without it."""
 
 
-class BlockFailed(Exception):
+class BlockFailed(WorkEnded):
     """The application's code raised an exception that stays in its thread: a KeyboardInterrupt would end the event loop."""
+
+    def __init__(self, error: str | None) -> None:
+        self.error = error
 
 
 class Portal:

@@ -23,7 +23,7 @@ from incumbent.leadership.blocking.portal import BlockFailed, Job, Outlasted, Po
 from incumbent.leadership.dropped_generators import collecting, is_in_generator
 from incumbent.leadership.hold import Hold, HoldRequest, Key, current_task
 from incumbent.leadership.statements import Presence, statement_frame, tracked_exit
-from incumbent.leadership.supervision.body import BodyDied
+from incumbent.leadership.supervision.body import BodyDied, error_of
 from incumbent.leadership.support.cancellation import Cancellation
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term, body_of
@@ -67,6 +67,7 @@ class Block(Job[None]):
         self.name = name
         self.users = [user]
         self.failed = False  # whether the last block to end raised
+        self.error: str | None = None
         self.cancellation: Cancellation | None = None  # while an async block runs
         self.entered: tuple[Any] | None = None
         self.outlasted = Outlasted(portal, partial(_can_leave, self.users))
@@ -82,7 +83,7 @@ class Block(Job[None]):
                 log.error("%s: a block was dropped without being left, so it is released", self.name)
                 raise BodyDied
             if self.failed:
-                raise BlockFailed
+                raise BlockFailed(self.error)
             if self.outlasted.cancelled:
                 raise asyncio.CancelledError
 
@@ -248,7 +249,7 @@ class SharedHold(Hold[T_co]):
         if self._held is None:
             return None
         block, user = self._held
-        block.failed, user.has_left = error is not None, True
+        block.failed, block.error, user.has_left = error is not None, error_of(error), True
         self._held = self._runner = None
         if block.portal.forked:
             return None

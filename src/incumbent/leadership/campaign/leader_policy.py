@@ -18,7 +18,7 @@ from incumbent.leadership.campaign.handover import HandoverProcedure, LeadingCam
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.results import Handover, ResultCode
 from incumbent.leadership.rules.control import NOTHING_SAID, Control, LeaderReply, LeaderRequest
-from incumbent.leadership.rules.lease import EVICTIONS, NS_PER_S, Reason
+from incumbent.leadership.rules.lease import EVICTIONS, NS_PER_MS, NS_PER_S, Reason
 from incumbent.leadership.rules.member_value import CandidateInfo, member_value
 from incumbent.leadership.rules.preference import (
     REASONS,
@@ -38,7 +38,6 @@ has not stepped back by then does so when it becomes first."""
 
 PUBLISH_START_S: Final = 1.0
 """A lock without a history shows its start once it has been held this long, so that short holds need no write."""
-NS_PER_MS: Final = 1_000_000
 
 
 class LeaderPolicy:

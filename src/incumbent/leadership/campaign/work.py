@@ -31,7 +31,7 @@ from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.campaign.leftovers import Leftovers, is_our_module
 from incumbent.leadership.campaign.stop_timer import StopTimer
 from incumbent.leadership.rules.lease import Reason
-from incumbent.leadership.supervision.body import EXIT_CODE
+from incumbent.leadership.supervision.body import EXIT_CODE, WorkEnded
 from incumbent.leadership.supervision.options import GRACE_PARTS, OnStuck, SupervisionOptions
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term, body_of, was_told
@@ -47,8 +47,10 @@ NAMES_MAX: Final = 10
 """A warning lists at most this many tasks and threads."""
 
 
-class WorkFinished(Exception):
+class WorkFinished(WorkEnded):
     """Raised by work in a thread instead of returning: it has finished, and never saw that its term was over."""
+
+    finished = True
 
     def __init__(self, result: object) -> None:
         self.result = result
@@ -129,10 +131,14 @@ class LeaderWork:
         except Exception as error:
             if exits and not (isinstance(error, LeadershipLost) and campaign.ended_for):
                 log.exception("%s: %s failed", term.election, self._name)
+            body_of(term).set_exception(error)
             raise
         finally:
             if exit_now is not None:
-                exit_now()
+                try:
+                    await campaign.record_before_exit()
+                finally:
+                    exit_now()
 
     async def _run(self, term: Term, campaign: CampaignRun, timer: StopTimer, *, exits: bool) -> Any:
         leftovers = None if exits or self._is_ours else Leftovers()

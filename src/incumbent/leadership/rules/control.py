@@ -12,6 +12,7 @@ import msgspec
 
 from incumbent.engines.api import Cell
 from incumbent.errors import EngineError
+from incumbent.leadership.rules.names import host_of
 
 CONTROL_CELL: Final = "incumbent.control"
 DRAINED_MAX: Final = 256
@@ -73,7 +74,7 @@ class Control(msgspec.Struct, frozen=True, omit_defaults=True):
 
     paused: Paused | None = None
     drained: tuple[str, ...] = ()
-    """The names of the drained candidates, sorted."""
+    """The names of the drained candidates and hosts, sorted."""
     successor: Successor | None = None
     ask: LeaderRequest | None = None
     answer: LeaderReply | None = None
@@ -82,6 +83,18 @@ class Control(msgspec.Struct, frozen=True, omit_defaults=True):
 NOTHING_SAID: Final = Control()
 _encoder: Final = msgspec.json.Encoder()
 _decoder: Final[msgspec.json.Decoder[Control]] = msgspec.json.Decoder(Control)
+
+
+def is_drained(candidate: str, control: Control) -> bool:
+    """Return whether the candidate or its host is drained."""
+    return bool(control.drained) and (candidate in control.drained or host_of(candidate) in control.drained)
+
+
+def drained_names(control: Control) -> list[str]:
+    """Return what operators have drained, without the candidates that their host already covers."""
+    return [
+        name for name in control.drained if (host := host_of(name)) == name or host not in control.drained
+    ]
 
 
 def encode(control: Control) -> bytes:

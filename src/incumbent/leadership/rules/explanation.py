@@ -2,14 +2,54 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from incumbent.leadership.rules.control import Control
-from incumbent.leadership.rules.history import NOT_KNOWN, Record, is_open
+from incumbent.leadership.rules.history import LEASE_EXPIRED, NOT_KNOWN, PROCESS_DIED, Record, is_open
 from incumbent.leadership.rules.leader import find_leader
+from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.rules.preference import DecisionReason, QueueEntry, named, obstacle
+from incumbent.leadership.rules.scheduled import ScheduledJob
+
+STUCK_AFTER_MS: Final = 5000
+"""Work that still runs this long after its term is reported as stuck."""
+FAILURES_MIN: Final = 3
+"""This many failures in a row are a problem."""
+STEADY_MS: Final = 20 * 60_000
+"""Work that ran for this long before it failed is not part of such a series."""
+RECOVERED_MS: Final = 60_000
+"""The series is over after this long without a failure, or after twice the time between its failures."""
+JOBS_NAMED_MAX: Final = 3
+
+ENDINGS: Final[Mapping[str, str]] = {
+    Reason.RESIGNED: "it resigned",
+    Reason.BODY_ENDED: "its work ended",
+    Reason.CLOSED: "it shut down",
+    Reason.HANDED_OVER: "it handed over",
+    Reason.PREEMPTED: "it yielded to a higher priority",
+    Reason.DRAINED: "it was drained",
+    Reason.EXPIRED: "its process was paused until the lease expired",
+    Reason.RENEW_TIMEOUT: "it could not reach the engine to renew its lease",
+    Reason.LOOP_STALL: "its event loop was blocked until the lease expired",
+    Reason.SESSION_GONE: "the engine ended its session",
+    Reason.EVICTED: "it was removed from the queue",
+    Reason.MAINTENANCE: "it was evicted for maintenance",
+    Reason.FAULTY: "it was evicted as faulty",
+    Reason.SUPERSEDED: "the engine reported another leader",
+    Reason.ENGINE_RESET: "the engine was restored or replaced",
+    Reason.REFUSED: "the engine rejected its requests",
+    Reason.UNHEALTHY: "its health check failed",
+    Reason.STUCK: "its work made no progress in time",
+    Reason.BODY_DIED: "its block was dropped without being exited",
+    Reason.FORKED: "its process forked",
+    Reason.RENEWER_DIED: "a bug in incumbent stopped its renewals",
+    PROCESS_DIED: "its process died",
+    LEASE_EXPIRED: "it stopped renewing its lease",
+    NOT_KNOWN: "it disappeared without reporting why",
+}
 
 
 class StatementCode(StrEnum):
@@ -31,6 +71,12 @@ class StatementCode(StrEnum):
     SILENT = "silent"  # the leader has stopped renewing, and its session has not been ended yet
     OVERDUE = "overdue"  # scheduled work has not run although it was due
     LAST = "last"  # how the last leadership ended
+    STOPPING = "stopping"  # a term has just ended, and its work is still cleaning up
+    STUCK = "stuck"  # a term has ended, and nobody can lead because its work doesn't stop
+    FAILED = "failed"  # a job's last run failed, or the last leader's work did and there is no candidate
+    FAILING = "failing"  # terms keep ending in failures
+    IDLE = "idle"  # there are no candidates, and none is expected now
+    DEGRADED = "degraded"  # one more failed replica would block writes
 
 
 class Statement(NamedTuple):
@@ -43,102 +89,204 @@ class Statement(NamedTuple):
 
 
 def explain(
-    queue: Sequence[QueueEntry], token: int | None, control: Control, records: tuple[Record, ...]
+    queue: Sequence[QueueEntry],
+    token: int | None,
+    control: Control,
+    records: tuple[Record, ...],
+    *,
+    election: str = "ELECTION",
+    now_ms: int = 0,
+    jobs: Sequence[ScheduledJob] = (),
+    may_idle: bool = False,
+    is_lock: bool = False,
 ) -> tuple[Statement, ...]:
-    """Return the statements, the most important first. `token` is the first member's, None if it may not claim."""
-    return tuple(_statements(queue, token, control, records))
+    """Return the statements, the most important first. `summary.explain_election` works out the keyword arguments.
 
-
-def _statements(
-    queue: Sequence[QueueEntry], token: int | None, control: Control, records: tuple[Record, ...]
-) -> Iterator[Statement]:
+    `token` is the first member's, or None if it may not claim. `may_idle`: having no candidates is normal now.
+    """
     leader = find_leader(queue, token, control, records)
+    # An exception under a lock is the application's business, such as a 404 response.
+    failures = [] if is_lock else list(_failures(records, jobs, now_ms, is_empty=not queue))
     if leader is not None:
-        yield from _why_this_one(leader, token or 0, records)
+        state = [*failures, *_overdue(jobs), *_why_this_one(leader, token or 0, records)]
     elif not queue:
-        yield Statement(
-            StatementCode.NO_CANDIDATES,
-            "nobody leads: there is no candidate; a process that cannot join the queue says why in its log",
-        )
-    elif token is None and control.paused is None and obstacle(queue[0], control) is None:
-        yield Statement(
-            StatementCode.NO_PROOF,
-            f"nobody leads: {queue[0].candidate} is first, and the engine gives it no token: it is about to lead, or the "
-            "engine was restored since it joined",
-        )
-    elif control.paused is None:
-        yield Statement(
-            StatementCode.NOBODY_MAY,
-            f"nobody leads: {queue[0].candidate} is first and may not lead",
-        )
-    if control.paused is not None:
-        nobody = "nobody leads: " if leader is None and queue else ""
-        said = ": " + control.paused.why if control.paused.why else ""
-        by = f" by {control.paused.by}" if control.paused.by else ""
-        stays = "the leader goes on, and no other one begins" if leader else "no candidate begins to lead"
-        yield Statement(
-            StatementCode.PAUSED, f"{nobody}the election is paused{by}{said}; {stays} until it is resumed"
-        )
+        state = [*failures, *_no_candidates(jobs, is_idle=may_idle, has_failed=bool(failures))]
+    else:
+        state = [*_why_nobody(queue[0], token, control, election, now_ms), *_paused(control), *failures]
+    if leader is not None or not queue:
+        state += _paused(control, has_leader=leader is not None)
     for one in queue:
-        yield from _about(one, control)
-    chosen = named(queue, control.successor, control)
-    if chosen is not None:
-        yield Statement(StatementCode.NAMED, f"{chosen.candidate} was named to lead next")
+        state += _about(one, control)
+    if (chosen := named(queue, control.successor, control)) is not None:
+        state.append(Statement(StatementCode.NAMED, f"{chosen.candidate} was chosen to lead next."))
     following = next((q for q in queue if q != leader and obstacle(q, control) is None), None)
     if leader is not None and following is not None and control.paused is None:
-        yield Statement(StatementCode.NEXT, f"{following.candidate} follows when {leader.candidate} ends")
+        state.append(Statement(StatementCode.NEXT, f"{following.candidate} is next in the queue."))
     if leader is None and records and records[-1].reason is not None:
-        yield Statement(StatementCode.LAST, f"the last leader was {_ended(records[-1])}")
+        state.append(Statement(StatementCode.LAST, f"The last leader was {_ended(records[-1])}."))
+    return tuple(state)
+
+
+def describe_end(record: Record) -> str:
+    """Return a clause that says how a term ended, such as "its work failed with ValueError"."""
+    if record.reason is None:
+        return "it has not reported why its term ended"
+    if record.reason == Reason.BODY_ENDED and (record.error or record.finished):
+        return f"its work failed with {record.error}" if record.error else "its work finished"
+    how = describe_reason(record.reason)
+    return f"{how}, and its work failed with {record.error}" if record.error else how
+
+
+def describe_reason(reason: str) -> str:
+    return ENDINGS.get(reason, f"its term ended ({reason})")  # a later release may add reasons
+
+
+def describe_error(error: str) -> str:
+    """Describe a `ScheduledJob.error`."""
+    return f"was interrupted: {ENDINGS[error]}" if error in ENDINGS else f"failed with {error}"
 
 
 def _why_this_one(leader: QueueEntry, token: int, records: tuple[Record, ...]) -> Iterator[Statement]:
+    leads = f"{leader.candidate} leads" + (f" with token {token}" if token else "")
     if leader.info is None:
-        yield Statement(
-            StatementCode.LEADS,
-            f"{leader.candidate} leads{f' with token {token}' if token else ''}: it is first, and another library's candidate",
-        )
+        yield Statement(StatementCode.LEADS, f"{leads}. It is another library's candidate.")
     elif records and not is_open(records, token):
         yield Statement(
-            StatementCode.STARTING,
-            f"{leader.candidate} leads with token {token}, or is about to: "
-            "it is first, and has not written into the history that it began",
+            StatementCode.STARTING, f"{leads}, or is about to: its term is not in the history yet."
+        )
+    else:
+        yield Statement(StatementCode.LEADS, f"{leads}, because it is first in the queue.")
+    before = next((r for r in reversed(records) if not token or r.token < token), None)
+    if before is not None:
+        yield Statement(StatementCode.LAST, f"The previous leader was {_ended(before)}.")
+
+
+def _no_candidates(jobs: Sequence[ScheduledJob], *, is_idle: bool, has_failed: bool) -> Iterator[Statement]:
+    overdue = list(_overdue(jobs))
+    if is_idle:
+        yield from overdue
+        yield Statement(StatementCode.NO_CANDIDATES, "There are no candidates.")
+        if not overdue and not has_failed:
+            yield Statement(StatementCode.IDLE, "That is normal: no work is due now.")
+    else:
+        yield Statement(
+            StatementCode.NO_CANDIDATES,
+            "There is no leader, because there are no candidates. Start one or, if one is running, check its log.",
+        )
+        yield from overdue
+
+
+def _why_nobody(
+    first: QueueEntry, token: int | None, control: Control, election: str, now_ms: int
+) -> Iterator[Statement]:
+    name = first.candidate
+    if first.info is not None and first.ended:
+        ago_ms = max(0, now_ms - (first.info.ended_ms or now_ms))
+        ended = f"The term of {name} has ended ({describe_reason(first.ended)})"
+        if first.ended != Reason.STUCK and ago_ms < STUCK_AFTER_MS:
+            yield Statement(
+                StatementCode.STOPPING, f"{ended}. The next leader starts when its work has stopped."
+            )
+        else:
+            evict = shlex.join(["incumbent", "evict", "URL", election, name, "--force"])
+            yield Statement(
+                StatementCode.STUCK,
+                f"{ended}, but its work is still running, so nobody else can lead. End that process, or run "
+                f"`{evict}` if it is safe for the old work to overlap with the new leader's.",
+            )
+    elif control.paused is not None:
+        return
+    elif token is None and obstacle(first, control) is None:
+        yield Statement(
+            StatementCode.NO_PROOF,
+            f"There is no leader: {name} is first, but has no token yet. If this lasts, the engine was probably "
+            "restored; check that candidate's log.",
         )
     else:
         yield Statement(
-            StatementCode.LEADS,
-            f"{leader.candidate} leads with token {token}: of all candidates, it joined first",
+            StatementCode.NOBODY_MAY,
+            f"There is no leader: {name} is first, but is drained or not eligible. Undrain a candidate, or start "
+            "one that is eligible.",
         )
-    before = next((r for r in reversed(records) if not token or r.token < token), None)
-    if before is not None:
-        yield Statement(StatementCode.LAST, f"the leader before it was {_ended(before)}")
+
+
+def _paused(control: Control, *, has_leader: bool = False) -> Iterator[Statement]:
+    if (paused := control.paused) is not None:
+        by = f" by {paused.by}" if paused.by else ""
+        why = f" ({paused.why})" if paused.why else ""
+        effect = "The current leader continues, but no new one" if has_leader else "No leader"
+        yield Statement(
+            StatementCode.PAUSED,
+            f"The election was paused{by}{why}. {effect} will be elected until you run `incumbent resume`.",
+        )
 
 
 def _about(one: QueueEntry, control: Control) -> Iterator[Statement]:
+    name = one.candidate
     if one.info is None:
         yield Statement(
-            StatementCode.FOREIGN,
-            f"{one.candidate} is another library's candidate and obeys no request",
+            StatementCode.FOREIGN, f"{name} is another library's candidate, and ignores commands."
         )
     match obstacle(one, control):
         case DecisionReason.DRAINED:
-            yield Statement(
-                StatementCode.DRAINED,
-                f"{one.candidate} is drained: it does not lead until an operator undrains it",
-            )
+            yield Statement(StatementCode.DRAINED, f"{name} is drained until you run `incumbent undrain`.")
         case DecisionReason.INELIGIBLE:
-            yield Statement(
-                StatementCode.INELIGIBLE, f"{one.candidate} is not eligible, by its own `eligible`"
-            )
+            yield Statement(StatementCode.INELIGIBLE, f"{name} reports that it is not eligible.")
         case _:
             pass
 
 
+def _failures(
+    records: tuple[Record, ...], jobs: Sequence[ScheduledJob], now_ms: int, *, is_empty: bool
+) -> Iterator[Statement]:
+    series = _series_of_failures(records, now_ms)
+    count = sum(record.restarts + record.failed for record in series)
+    failed_jobs = [job for job in jobs if job.error]
+    for job in failed_jobs[:JOBS_NAMED_MAX]:
+        run = f"The last run of {job.name}" if job.name else "The last run"
+        log = f"the log of {job.host}" if job.host else "its log"
+        yield Statement(StatementCode.FAILED, f"{run} {describe_error(job.error or '')}. Check {log}.")
+    if count >= FAILURES_MIN:
+        last = series[0]
+        how = describe_end(last) if last.failed else f"its command failed with {last.error or 'an error'}"
+        yield Statement(
+            StatementCode.FAILING,
+            f"The leader has failed {count} times in a row. The last was {last.candidate}: {how}. Check its log.",
+        )
+    elif is_empty and not failed_jobs and records and records[-1].failed and records[-1].error:
+        last = records[-1]
+        yield Statement(
+            StatementCode.FAILED,
+            f"The work of {last.candidate} failed with {last.error}, and no candidate is left. Check its log, "
+            "and start it again.",
+        )
+
+
+def _series_of_failures(records: tuple[Record, ...], now_ms: int) -> list[Record]:
+    """Return the latest terms that failed in quick succession, newest first, unless the work has recovered since."""
+    series, longest_ms, last_ms = list[Record](), 0, 0
+    for record in reversed(records):
+        failed_ms = record.ended_ms if record.failed else record.restarted_ms
+        if failed_ms is None:
+            if record.reason is None:
+                continue  # the current term
+            break
+        lasted_ms = (failed_ms - record.began_ms) // (record.restarts + record.failed or 1)
+        if lasted_ms > STEADY_MS:
+            break
+        series.append(record)
+        longest_ms, last_ms = max(longest_ms, lasted_ms), max(last_ms, failed_ms)
+    return series if now_ms - last_ms < max(RECOVERED_MS, 2 * longest_ms) else []
+
+
+def _overdue(jobs: Sequence[ScheduledJob]) -> Iterator[Statement]:
+    if late := [job.name for job in jobs if job.overdue]:
+        what = f"{len(late)} jobs are" if len(late) > 1 else f"{late[0] or 'The next run'} is"
+        yield Statement(
+            StatementCode.OVERDUE,
+            f"{what} overdue. Check that the scheduler is running, and that no run hangs.",
+        )
+
+
 def _ended(record: Record) -> str:
-    match record.reason:
-        case None:
-            how = "which has not written yet why it ended"
-        case reason if reason == NOT_KNOWN:
-            how = "which ended without saying why"
-        case reason:
-            how = f"which ended: {reason}"
-    return f"{record.candidate} (token {record.token}), {how}"
+    return f"{record.candidate} (token {record.token}): {describe_end(record)}"

@@ -1,22 +1,25 @@
 """PURE. Who led, from when to when, and why it ended: one bounded cell of the election's group.
 
 Each leader writes its own record, after it began and after it ended (`history_writer`). So the history delays no leader, and it
-is no proof of who leads: only the engine is. A leader that died wrote no end. Its successor closes the record with what it knows:
-the former leader was gone by then. On the same host it can also see whether that process is dead or stopped.
+is no proof of who leads: only the engine is. A leader that died wrote no end. Its successor closes the record with a range: the
+term ended after the last renewal, and before the next term began. On the same host it can also see whether that process is dead
+or paused.
 
 Times are wall clock, in milliseconds since 1970, for people. No decision depends on them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from incumbent.engines.api import Cell
 from incumbent.errors import EngineError
+from incumbent.leadership.rules.lease import EVICTIONS, RELEASED
 
 HISTORY_CELL: Final = "incumbent.history"
 RECORDS_MAX: Final = 64
@@ -33,6 +36,8 @@ LEASE_EXPIRED: Final = "lease_expired"
 """The successor saw the leader's session run out, or found that its process was stopped."""
 WRITTEN_BY_SUCCESSOR: Final = (NOT_KNOWN, PROCESS_DIED, LEASE_EXPIRED)
 """With these reasons, `ended_ms` is only the latest possible time. The leader's own report replaces them."""
+CLOCK_SKEW_MS: Final = 500
+"""A term may appear to overlap the next by this much, because two hosts' clocks differ."""
 
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -42,12 +47,43 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     candidate: str
     began_ms: int
     ended_ms: int | None = None
-    """When the term ended. None if it continues, or no successor has noticed its end yet."""
+    """When the term ended, or the latest possible time if `ended_after_ms` is set.
+
+    None if the term continues, or no successor has noticed its end yet.
+    """
     reason: str | None = None
     gap_ms: int | None = None
-    """The time without a leader before this term. None if the end of the previous term is unknown."""
+    """The time without a leader before this term. None if that is not known exactly; see `gap_max_ms`."""
     process: str | None = None
     """Identifies the leader's process to its successor, until the record is closed."""
+    ttl_ms: int | None = None
+    """The leader's TTL, until the record is closed."""
+    ended_after_ms: int | None = None
+    """The earliest possible end of a term whose leader did not report it."""
+    gap_max_ms: int | None = None
+    """If `gap_ms` is None, the time without a leader before this term was at most this long."""
+    error: str | None = None
+    """How the work failed: the exception's type, such as ``"ValueError"``, or ``"exit code 1"``."""
+    finished: bool = False
+    """Whether the work returned by itself, rather than failing or being stopped."""
+    restarts: int = 0
+    """How often ``incumbent run --restart`` started a failed command again during this term."""
+    restarted_ms: int | None = None
+    """When it last did so."""
+
+    @property
+    def failed(self) -> bool:
+        """Whether the term has ended with an error, or for a reason that neither the program nor an operator chose."""
+        if self.reason is None:
+            return False
+        return self.error is not None or not (self.reason in RELEASED or self.reason in EVICTIONS)
+
+
+class Watched(NamedTuple):
+    """The period in which a successor saw a leader's session exist, in milliseconds before its own term."""
+
+    since_ms: int
+    until_ms: int
 
 
 _encoder: Final = msgspec.json.Encoder()
@@ -79,11 +115,13 @@ def with_start(
     now_ms: int,
     *,
     process: str | None = None,
+    ttl_ms: int | None = None,
     why_gone: Callable[[str | None], str] = lambda _: NOT_KNOWN,
+    watched: Mapping[int, Watched] = MappingProxyType({}),
 ) -> tuple[Record, ...]:
-    """Add the beginning of the leader with `token`. Earlier records that are still open are closed: those leaders are gone, and
-    the time of their end is not known. `why_gone` returns the reason for such a record's `process`.
+    """Add the start of the term with `token`, and close earlier records that are still open, because those leaders are gone.
 
+    `why_gone` returns the reason for such a record's `process`, and `watched` bounds its end.
     Later leaders may have written first. A record that is older than a full history is left out.
     """
     before: tuple[Record, ...]
@@ -92,42 +130,80 @@ def with_start(
         # The usual case: all earlier records are closed.
         before, after = (records, ())
     else:
-        before = tuple(_closed(record, now_ms, why_gone) for record in records if record.token < token)
+        before = tuple(
+            _closed(record, now_ms, why_gone, watched.get(record.token))
+            for record in records
+            if record.token < token
+        )
         after = records[len(before) :]
     if any(record.token == token for record in after) or (not before and len(records) >= RECORDS_MAX):
         return records
     gap_ms = _gap_ms(before[-1], now_ms) if before else None
-    mine = Record(token, candidate, now_ms, gap_ms=gap_ms)
     if not after:
-        return (*before, replace(mine, process=process))
-    mine = replace(mine, ended_ms=after[0].began_ms, reason=NOT_KNOWN)
+        return (*before, Record(token, candidate, now_ms, gap_ms=gap_ms, process=process, ttl_ms=ttl_ms))
+    mine = Record(token, candidate, now_ms, after[0].began_ms, NOT_KNOWN, gap_ms)
     return (*before, mine, replace(after[0], gap_ms=None), *after[1:])
 
 
-def with_end(records: tuple[Record, ...], token: int, reason: str, now_ms: int) -> tuple[Record, ...]:
-    """Add the end of the leader with `token`, as that leader reports it. This replaces what its successor had guessed."""
-    if records and records[-1].token == token and records[-1].reason in (None, *WRITTEN_BY_SUCCESSOR):
-        # The usual case: there is no successor yet.
-        return (*records[:-1], replace(records[-1], ended_ms=now_ms, reason=reason, process=None))
-    ended: list[Record] = []
-    for record in records:
-        before = ended[-1] if ended else None
-        if record.token == token and record.reason in (None, *WRITTEN_BY_SUCCESSOR):
-            ended.append(replace(record, ended_ms=now_ms, reason=reason, process=None))
-        elif before is not None and before.token == token and record.gap_ms is None:
-            ended.append(replace(record, gap_ms=_gap_ms(before, record.began_ms)))
-        else:
-            ended.append(record)
-    return tuple(ended)
+def with_end(
+    records: tuple[Record, ...],
+    token: int,
+    reason: str,
+    ended_ms: int,
+    *,
+    error: str | None = None,
+    finished: bool = False,
+) -> tuple[Record, ...]:
+    """Add the end of the term with `token`, as its leader reports it. This replaces what its successor had inferred.
+
+    If the end is already there, only the work's error is added: work can fail long after its term.
+    """
+    index = _index_of(records, token)
+    if index is None:
+        return records
+    record, after = records[index], records[index + 1 :]
+    if record.reason not in (None, *WRITTEN_BY_SUCCESSOR):
+        return (*records[:index], replace(record, error=record.error or error), *after)
+    record = replace(
+        record,
+        ended_ms=ended_ms,
+        reason=reason,
+        error=error,
+        finished=finished,
+        process=None,
+        ttl_ms=None,
+        ended_after_ms=None,
+    )
+    if after and after[0].gap_ms is None:
+        after = (replace(after[0], gap_ms=_gap_ms(record, after[0].began_ms)), *after[1:])
+    return (*records[:index], record, *after)
+
+
+def with_restart(records: tuple[Record, ...], token: int, error: str, at_ms: int) -> tuple[Record, ...]:
+    """Add a failure of the work that did not end the term with `token`."""
+    index = _index_of(records, token)
+    if index is None or (record := records[index]).reason is not None:
+        return records
+    if record.restarted_ms is not None and record.restarted_ms >= at_ms:
+        return records  # the write was repeated because its response was lost
+    record = replace(record, error=error, restarts=record.restarts + 1, restarted_ms=at_ms)
+    return (*records[:index], record, *records[index + 1 :])
 
 
 def as_told(records: tuple[Record, ...], now_ms: int) -> tuple[Record, ...]:
-    """Return the records for people. A successor closes its predecessor's record at once, mostly before the predecessor has
-    written why it ended."""
-    records = tuple(record if record.process is None else replace(record, process=None) for record in records)
-    if len(records) < 2 or now_ms - records[-1].began_ms > SAY_WHY_MS or records[-2].reason != NOT_KNOWN:
-        return records
-    return (*records[:-2], replace(records[-2], reason=None), records[-1])
+    """Return the records as they are shown: with a range for each time that is not known exactly."""
+    told = list[Record]()
+    for record in records:
+        gap_ms, gap_max_ms = record.gap_ms, None
+        if told:
+            before = told[-1] = _ending_by(told[-1], record.began_ms)
+            if before.ended_after_ms is not None:
+                gap_ms, gap_max_ms = None, record.began_ms - before.ended_after_ms
+        told.append(replace(record, process=None, ttl_ms=None, gap_ms=gap_ms, gap_max_ms=gap_max_ms))
+    # A successor usually closes its predecessor's record before the predecessor has written why it ended.
+    if len(told) > 1 and now_ms - told[-1].began_ms <= SAY_WHY_MS and told[-2].reason == NOT_KNOWN:
+        told[-2] = replace(told[-2], reason=None)
+    return tuple(told)
 
 
 def is_open(records: tuple[Record, ...], token: int) -> bool:
@@ -135,11 +211,40 @@ def is_open(records: tuple[Record, ...], token: int) -> bool:
     return any(record.token == token and record.reason is None for record in records)
 
 
-def _closed(record: Record, by_ms: int, why_gone: Callable[[str | None], str]) -> Record:
+def _index_of(records: tuple[Record, ...], token: int) -> int | None:
+    return next((index for index in reversed(range(len(records))) if records[index].token == token), None)
+
+
+def _closed(
+    record: Record, by_ms: int, why_gone: Callable[[str | None], str], watched: Watched | None
+) -> Record:
     """Close a record that is still open."""
     if record.reason is not None:
         return record
-    return replace(record, ended_ms=by_ms, reason=why_gone(record.process), process=None)
+    after_ms = None
+    # A session that lasted for more than its TTL while it was watched must have been renewed in that time.
+    if watched and record.ttl_ms and (renewed_ago_ms := watched.until_ms + record.ttl_ms) <= watched.since_ms:
+        after_ms = max(record.began_ms, by_ms - renewed_ago_ms)
+    return replace(
+        record,
+        ended_ms=by_ms,
+        ended_after_ms=after_ms,
+        reason=why_gone(record.process),
+        error=None,
+        process=None,
+        ttl_ms=None,
+    )
+
+
+def _ending_by(record: Record, next_began_ms: int) -> Record:
+    """Limit a term to the start of the next one, and give it an earliest end unless its leader reported the time."""
+    if record.ended_ms is None:
+        return record
+    # Before 0.4.0, a leader recorded when it reached the engine again, which can be long after its term.
+    is_exact = record.reason not in WRITTEN_BY_SUCCESSOR and record.ended_ms <= next_began_ms + CLOCK_SKEW_MS
+    ended_ms = min(record.ended_ms, next_began_ms)
+    after_ms = None if is_exact else min(record.ended_after_ms or record.began_ms, ended_ms)
+    return replace(record, ended_ms=ended_ms, ended_after_ms=after_ms)
 
 
 def _gap_ms(before: Record, began_ms: int) -> int | None:

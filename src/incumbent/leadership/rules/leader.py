@@ -61,6 +61,8 @@ class Candidate:
     """False for another library's candidate, which ignores operators' requests."""
     value: bytes
     tags: dict[str, str] = field(default_factory=dict)
+    ended: str | None = None
+    """The `Reason`, while its term is over but its work is still running. Nobody else can lead until that stops."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,7 +79,7 @@ def find_leader(
 ) -> QueueEntry | None:
     """Return the queue's leader, or None.
 
-    The first member leads. In a pause, or while it is drained, a first member may also be one that does not begin. It leads only
+    The first member leads, unless it reports that its term is over. In a pause, or while it is drained, a first member may also be one that does not begin. It leads only
     if the history has its beginning. Another library's candidate obeys no pause and needs no token.
     """
     if not queue:
@@ -85,7 +87,7 @@ def find_leader(
     first = queue[0]
     if first.info is None:
         return first
-    if token is None:
+    if token is None or first.ended:
         return None
     if needs_history(queue, control) and not is_open(records, token):
         return None
@@ -111,7 +113,7 @@ def is_unsettled(roster: Roster, control: Control, records: tuple[Record, ...]) 
         and roster.token is not None
         and queue[0].info is not None
         and queue[0].info.eligible  # a leader is: it says so before it begins
-        and not queue[0].info.waits
+        and not (queue[0].info.waits or queue[0].ended)
         and all(record.token != roster.token for record in records)
     )
 
@@ -139,6 +141,7 @@ def candidates_of(roster: Roster, control: Control, records: tuple[Record, ...])
             ours=one.info is not None,
             value=one.value,
             tags={} if one.info is None else one.info.tags,
+            ended=one.ended,
         )
         for position, one in enumerate(queue, 1)
     )

@@ -17,6 +17,7 @@ from typing import Final
 from incumbent.errors import invariant
 
 NS_PER_S: Final = 1_000_000_000
+NS_PER_MS: Final = 1_000_000
 
 RATE_SLOW: Final = 999
 RATE_FAST: Final = 1001

@@ -24,7 +24,7 @@ import msgspec
 from incumbent.engines.api import Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.results import ResultCode
-from incumbent.leadership.rules.control import Control, Successor
+from incumbent.leadership.rules.control import Control, Successor, is_drained
 from incumbent.leadership.rules.lease import NS_PER_S, Reason
 from incumbent.leadership.rules.member_value import PRIORITY_MAX, CandidateInfo, read_member
 
@@ -98,6 +98,11 @@ class QueueEntry(NamedTuple):
     def priority(self) -> int:
         return 0 if self.info is None else self.info.priority
 
+    @property
+    def ended(self) -> str | None:
+        """Why its term is over, if it only stays in the queue because its work is still running."""
+        return None if self.info is None else self.info.ended
+
 
 class Lead(NamedTuple):
     code: DecisionReason = DecisionReason.FIRST
@@ -129,7 +134,7 @@ def obstacle(one: QueueEntry, control: Control) -> DecisionReason | None:
     """Return why this candidate may not lead even if it is first. Nothing is known of another library's candidate."""
     if one.info is None:
         return None
-    if one.candidate in control.drained:
+    if is_drained(one.candidate, control):
         return DecisionReason.DRAINED
     return None if one.info.eligible else DecisionReason.INELIGIBLE
 
@@ -196,7 +201,7 @@ def decide_as_leader(
     if control.paused is not None:
         return Lead()
     able = [q for q in queue if q != me and obstacle(q, control) is None]
-    if me.candidate in control.drained:
+    if is_drained(me.candidate, control):
         # Also if no candidate follows: an operator drains a candidate to switch it off.
         return Yield(DecisionReason.DRAINED, able[0].candidate if able else "")
     chosen = named(queue, control.successor, control)

@@ -39,6 +39,8 @@ class ScheduledJob:
     next_run_ms: int | None
     """When the next run is due."""
     overdue: bool | None
+    error: str | None = None
+    """How the last run failed: the exception's type, ``"exit code N"``, or why its term ended."""
 
 
 class _ScheduleCell(msgspec.Struct):
@@ -61,18 +63,24 @@ class _SchedulerCell(msgspec.Struct):
     next: list[float | None] = []  # these two are in the order of `last`
     by: list[int | None] = []  # indexes into `hosts`
     hosts: list[str] = []
+    errors: dict[str, str] = {}
 
 
 def read_jobs(cells: Mapping[str, bytes], records: Sequence[Record], now_ms: int) -> tuple[ScheduledJob, ...]:
     """Return the jobs recorded in `cells`. A cell that a program uses for something else is ignored."""
     leaders = {str(record.token): record.candidate for record in records}
+    failed = {str(record.token): record for record in records if record.failed}
     jobs = list[ScheduledJob]()
 
-    def add(name: str, last: float | None, host: str | None, due: float | None, late_s: float) -> None:
+    def add(
+        name: str, last: float | None, host: str | None, due: float | None, late_s: float, error: str | None
+    ) -> None:
         due_ms = _ms(due)
         overdue = None if due_ms is None else now_ms > due_ms + late_s * 1000
         jobs.append(
-            ScheduledJob(name=name, last_run_ms=_ms(last), host=host, next_run_ms=due_ms, overdue=overdue)
+            ScheduledJob(
+                name=name, last_run_ms=_ms(last), host=host, next_run_ms=due_ms, overdue=overdue, error=error
+            )
         )
 
     for cell, value in cells.items():
@@ -80,17 +88,22 @@ def read_jobs(cells: Mapping[str, bytes], records: Sequence[Record], now_ms: int
             if cell == SCHEDULE_CELL:
                 tick = msgspec.json.decode(value, type=_ScheduleCell)
                 host = tick.by or leaders.get(tick.token)
-                add("", tick.at if tick.ran else None, host if tick.ran else None, tick.next, LATE_S)
+                # A schedule's term can be lost between runs, so only the work's own error counts.
+                error = failed[tick.token].error if tick.token in failed else None
+                add("", tick.at if tick.ran else None, host if tick.ran else None, tick.next, LATE_S, error)
             elif cell == ONCE_PER_CELL and (once := msgspec.json.decode(value, type=_OncePerCell)).runs:
                 due = None if once.period is None else once.runs[0] + once.period
                 late_s = max(LATE_S, (once.period or 0) / ONCE_PER_LATE_PARTS)
-                add("", once.runs[0], once.by or leaders.get(once.token), due, late_s)
+                error = (term.error or term.reason) if (term := failed.get(once.token)) else None
+                add("", once.runs[0], once.by or leaders.get(once.token), due, late_s, error)
             elif cell == SCHEDULER_CELL:
                 ticks = msgspec.json.decode(value, type=_SchedulerCell)
                 dues, hosts = dict(enumerate(ticks.next)), dict[int | None, str](enumerate(ticks.hosts))
                 by = dict(enumerate(ticks.by))
                 for index, (name, at) in enumerate(ticks.last.items()):
-                    add(name, at, hosts.get(by.get(index)), dues.get(index), LATE_S)
+                    # No later run would clear the error of a one-off or removed job.
+                    error = None if dues.get(index) is None else ticks.errors.get(name)
+                    add(name, at, hosts.get(by.get(index)), dues.get(index), LATE_S, error)
         except (msgspec.DecodeError, UnicodeError):
             continue
     return tuple(sorted(jobs, key=lambda job: job.name))

@@ -7,13 +7,15 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from msgspec.structs import replace
+
 from incumbent.engines.api import Cell, Roster
 from incumbent.errors import EngineError
 from incumbent.leadership.rules import control as controls
 from incumbent.leadership.rules import history as histories
 from incumbent.leadership.rules.control import CONTROL_CELL, NOTHING_SAID, Control, Paused
 from incumbent.leadership.rules.explanation import Statement, StatementCode, explain
-from incumbent.leadership.rules.history import HISTORY_CELL, Record
+from incumbent.leadership.rules.history import HISTORY_CELL, NOT_KNOWN, Record
 from incumbent.leadership.rules.leader import leader_of
 from incumbent.leadership.rules.preference import QueueEntry, queue_of
 from incumbent.leadership.rules.scheduled import ONCE_PER_CELL, RUN_CELLS, ScheduledJob, read_jobs
@@ -49,6 +51,8 @@ KIND_BY_CELL: Final[Mapping[str, ElectionKind]] = {
 SUMMARY_CELLS: Final = (CONTROL_CELL, HISTORY_CELL, *RUN_CELLS)
 """The cells whose values a summary needs. Of the others it only needs the names."""
 _OFTEN_EMPTY: Final = (ElectionKind.LOCK, ElectionKind.SEMAPHORE, ElectionKind.MEMBERSHIP)
+FAILURES: Final = (StatementCode.FAILED, StatementCode.FAILING, StatementCode.OVERDUE)
+"""The problems that an election can have while it has a leader, or needs none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,7 +94,7 @@ def summary_of(
     records: tuple[Record, ...] = ()
     try:
         control = controls.read(Cell(values.get(CONTROL_CELL), 0))
-        records = histories.read(Cell(values.get(HISTORY_CELL), 0))
+        records = histories.as_told(histories.read(Cell(values.get(HISTORY_CELL), 0)), now_ms)
     except EngineError as error:
         unreadable = Statement(StatementCode.ENGINE, str(error))
     leader = None if kind is ElectionKind.MEMBERSHIP else leader_of(roster, control, records)
@@ -98,16 +102,20 @@ def summary_of(
         since_ms = _leads_since_ms(queue[0], leader.token, records)
     else:
         since_ms = records[-1].ended_ms if records else None
-    jobs = read_jobs(values, records, now_ms)
-    needs_leader = kind is not ElectionKind.MEMBERSHIP and bool(
-        queue or (records and kind not in _OFTEN_EMPTY and ONCE_PER_CELL not in values)
+    jobs = _jobs(values, records, now_ms, is_empty=not queue)
+    statements = (
+        ()
+        if kind is ElectionKind.MEMBERSHIP
+        else _explain(name, roster, control, records, values, jobs, now_ms)
     )
-    if leader is None and needs_leader:
-        problem = _no_leader(roster, control, records)
-    elif leader is not None and roster.members[0].expires_in is not None:
-        problem = Statement(StatementCode.SILENT, f"{leader.candidate} has stopped renewing and may be dead")
+    if leader is not None and roster.members[0].expires_in is not None:
+        problem: Statement | None = Statement(
+            StatementCode.SILENT, f"{leader.candidate} has stopped renewing its lease, and may be dead."
+        )
+    elif leader is None and (queue or (records and not _may_idle(kind, records, values))):
+        problem = next(iter(statements), None)
     else:
-        problem = _overdue(jobs)
+        problem = next((one for one in statements if one.code in FAILURES), None)
     return ElectionSummary(
         name=name,
         kind=kind,
@@ -128,13 +136,52 @@ def _leads_since_ms(leader: QueueEntry, token: int, records: tuple[Record, ...])
     return next((record.began_ms for record in records if record.token == token), None)
 
 
-def _no_leader(roster: Roster, control: Control, records: tuple[Record, ...]) -> Statement | None:
-    return next(iter(explain(queue_of(roster), roster.token, control, records)), None)
+def explain_election(
+    name: str,
+    roster: Roster,
+    control: Control,
+    records: tuple[Record, ...],
+    values: Mapping[str, bytes],
+    now_ms: int,
+) -> tuple[Statement, ...]:
+    """Return what `incumbent why` shows. `records` is from `as_told`, and `values` has the RUN_CELLS that exist."""
+    jobs = _jobs(values, records, now_ms, is_empty=not roster.members)
+    return _explain(name, roster, control, records, values, jobs, now_ms)
 
 
-def _overdue(jobs: tuple[ScheduledJob, ...]) -> Statement | None:
-    late = [job.name for job in jobs if job.overdue]
-    if not late:
-        return None
-    what = f"{len(late)} jobs are" if len(late) > 1 else f"{late[0] or 'the next run'} is"
-    return Statement(StatementCode.OVERDUE, f"{what} overdue")
+def _explain(
+    name: str,
+    roster: Roster,
+    control: Control,
+    records: tuple[Record, ...],
+    values: Mapping[str, bytes],
+    jobs: tuple[ScheduledJob, ...],
+    now_ms: int,
+) -> tuple[Statement, ...]:
+    kind = kind_of(name, values)
+    return explain(
+        queue_of(roster),
+        roster.token,
+        control,
+        records,
+        election=name,
+        now_ms=now_ms,
+        jobs=jobs,
+        may_idle=_may_idle(kind, records, values),
+        is_lock=kind in _OFTEN_EMPTY,
+    )
+
+
+def _may_idle(kind: ElectionKind, records: tuple[Record, ...], values: Mapping[str, bytes]) -> bool:
+    """Return whether having no candidates is normal: for a lock, a cron job, and a one-off job that succeeded."""
+    has_finished = kind is ElectionKind.ELECTION and bool(records) and records[-1].finished
+    return kind in _OFTEN_EMPTY or ONCE_PER_CELL in values or has_finished
+
+
+def _jobs(
+    values: Mapping[str, bytes], records: tuple[Record, ...], now_ms: int, *, is_empty: bool
+) -> tuple[ScheduledJob, ...]:
+    if is_empty and records and records[-1].reason is None:
+        # The leader was killed, and there is no successor to close its record.
+        records = (*records[:-1], replace(records[-1], reason=NOT_KNOWN, error=None))
+    return read_jobs(values, records, now_ms)

@@ -65,6 +65,7 @@ class SessionKeepalive:
         self.opened_ns = sent_ns
         self.over: Reason | None = None
         self.cause = ""  # why it ended, for people
+        self.disturbed_ns: int | None = None  # when a renewal last failed or was overdue
         self.lease = SessionLease(
             ttl_ns=round(session.ttl * NS_PER_S),
             lag_ns=round(session.lag * NS_PER_S),
@@ -206,7 +207,8 @@ class SessionKeepalive:
 
     def _unconfirmed(self, number: int, why: str) -> None:
         log.info("a renewal was not confirmed: %s", why)
-        self.lease.renewal_failed(number, self._environment.clock.now_ns())
+        self.disturbed_ns = now_ns = self._environment.clock.now_ns()
+        self.lease.renewal_failed(number, now_ns)
         self._tell_news()
 
     def _tell_news(self) -> None:
@@ -260,6 +262,7 @@ class SessionKeepalive:
         self._overdue = self._loop.call_later(left_ns / NS_PER_S + OVERDUE_SLACK_S, self._on_overdue)
 
     def _on_overdue(self) -> None:
+        self.disturbed_ns = self._environment.clock.now_ns()
         for observer in list(self._observers):
             observer.on_overdue()
 

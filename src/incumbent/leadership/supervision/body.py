@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import signal
 from contextlib import suppress
 from typing import Final
 
@@ -18,14 +19,44 @@ from incumbent.system.threads import yield_to_other_threads
 
 EXIT_CODE: Final = 75
 """EX_TEMPFAIL: a supervisor may start this process again."""
-
+STOP_CODES: Final = (0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
+"""The exit codes of a process that has not failed."""
+ERROR_CHARS_MAX: Final = 64
 
 THREAD_LOOK_S: Final = 1.0
 """How often to check whether a thread that outlives its task has ended."""
 
 
-class BodyDied(Exception):
+class WorkEnded(Exception):
+    """Ends a block on the event loop, on behalf of work that ran elsewhere."""
+
+    error: str | None = None
+    """How that work failed, if it did."""
+    finished = False
+    """Whether it returned."""
+
+
+class BodyDied(WorkEnded):
     """The program has dropped a block without leaving it."""
+
+
+def error_of(exception: BaseException | None) -> str | None:
+    """Name a failure for the history. Returns None for an exception that only stops the work.
+
+    The message is left out, because it can contain secrets or personal data.
+    """
+    match exception:
+        case WorkEnded():
+            return exception.error
+        case BaseExceptionGroup():
+            return next(filter(None, map(error_of, exception.exceptions)), None)
+        case SystemExit(code=code):
+            code = code if isinstance(code, int) else int(code is not None)
+            return None if code in STOP_CODES else f"exit code {code}"
+        case Exception() if not isinstance(exception, LeadershipLost):
+            return type(exception).__name__[:ERROR_CHARS_MAX]
+        case _:
+            return None
 
 
 class Body:
@@ -34,6 +65,9 @@ class Body:
 
     def __init__(self, loop: asyncio.AbstractEventLoop, task: asyncio.Task[object]) -> None:
         self.task = task
+        self.error: str | None = None  # how the work failed
+        self.finished = False  # whether it returned by itself, rather than failing or being stopped
+        self._has_outcome = False
         self._loop = loop
         self._loop_thread = native.ThreadOrGreenlet()
         self._lock = native.new_lock()
@@ -92,6 +126,16 @@ class Body:
 
     def in_this_thread(self) -> bool:
         return (thread := self._thread) is not None and thread.is_current
+
+    def set_outcome(self, error: str | None, *, finished: bool) -> None:
+        """The first outcome counts, so code that knows an exit code can report it before the block ends."""
+        if not self._has_outcome:
+            self._has_outcome, self.error, self.finished = True, error, finished
+
+    def set_exception(self, exception: BaseException | None) -> None:
+        """Set the outcome from what ended the block."""
+        finished = exception is None or (isinstance(exception, WorkEnded) and exception.finished)
+        self.set_outcome(None if finished else error_of(exception), finished=finished)
 
     def end(self) -> None:
         """The body has ended: no force is used any more."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial, reduce
 from random import Random
@@ -21,7 +21,9 @@ from incumbent.leadership.rules.history import (
     PROCESS_DIED,
     RECORDS_MAX,
     Record,
+    Watched,
     with_end,
+    with_restart,
     with_start,
 )
 from incumbent.leadership.support.environment import Tasks, log, until_answered
@@ -64,28 +66,55 @@ class HistoryWriter:
         self._writing = set[asyncio.Task[None]]()
         self._closing = asyncio.Event()
 
-    def began(self, election: str, token: int, candidate: str, *, after_expiry: bool = False) -> None:
-        now_ms = self._wall_ms()
+    def began(
+        self,
+        election: str,
+        token: int,
+        candidate: str,
+        *,
+        after_expiry: bool = False,
+        ago_ms: int = 0,
+        ttl_ms: int | None = None,
+        watched: Mapping[int, Watched] | None = None,
+    ) -> None:
         start = partial(
             with_start,
             token=token,
             candidate=candidate,
-            now_ms=now_ms,
+            now_ms=self._wall_ms() - ago_ms,
             process=self._process,
+            ttl_ms=ttl_ms,
             why_gone=partial(_why_gone, after_expiry=after_expiry),
+            watched=watched or {},
         )
         self._note(election, start, GATHER_S)
 
-    def ended(self, election: str, token: int, reason: str) -> None:
-        """The member has left."""
-        now_ms = self._wall_ms()
-        self._note(election, lambda records: with_end(records, token, reason, now_ms), LAST_WORDS_S)
+    def ended(
+        self,
+        election: str,
+        token: int,
+        reason: str,
+        *,
+        ago_ms: int = 0,
+        error: str | None = None,
+        finished: bool = False,
+    ) -> None:
+        at_ms = self._wall_ms() - ago_ms
+        end = partial(with_end, token=token, reason=reason, ended_ms=at_ms, error=error, finished=finished)
+        self._note(election, end, LAST_WORDS_S)
 
-    async def close(self) -> None:
-        """Write what is left, for at most TTL/3."""
+    def restarted(self, election: str, token: int, error: str) -> None:
+        self._note(election, partial(with_restart, token=token, error=error, at_ms=self._wall_ms()), GATHER_S)
+
+    async def close(self, timeout_s: float | None = None) -> None:
+        """Write what is left, by default for at most TTL/3."""
         self._closing.set()
         if self._writing:
-            await asyncio.wait(tuple(self._writing), timeout=self._ttl / CLOSE_PARTS)
+            await asyncio.wait(tuple(self._writing), timeout=timeout_s or self._ttl / CLOSE_PARTS)
+        for election in self._pending:
+            log.warning(
+                "%s: the history lacks this process's last entries; the engine did not respond", election
+            )
 
     def _note(self, election: str, alter: Alteration, within_s: float) -> None:
         if election not in self._pending:
@@ -104,14 +133,13 @@ class HistoryWriter:
             alterations = tuple(pending)
             pending.clear()
             try:
-                async with asyncio.timeout(self._ttl):
-                    await until_answered(
-                        partial(change_history, self._engine, election, self._rng, all_of(alterations)),
-                        self._rng,
-                    )
-            except (TimeoutError, EngineError) as error:
+                # Without a time limit: the end of a term matters most when an outage has caused it.
+                await until_answered(
+                    partial(change_history, self._engine, election, self._rng, all_of(alterations)), self._rng
+                )
+            except EngineError as error:
                 log.warning(
-                    "%s: %d entries were not written into the history: %r", election, len(alterations), error
+                    "%s: %d entries were not added to the history: %r", election, len(alterations), error
                 )
             within_s = BUSY_GATHER_S
         del self._pending[election]
