@@ -4,8 +4,11 @@
 groups:
   - name: incumbent-elections
     rules:
+      # A job that has finished its work needs no leader until the next campaign.
       - alert: IncumbentNoLeader
-        expr: sum by (election) (incumbent_leads{election!~"lock/.*|semaphore/.*|[(]other[)]"}) == 0
+        expr: >-
+          sum by (election) (incumbent_leads{election!~"lock/.*|semaphore/.*|[(]other[)]"}) == 0
+          unless (sum by (election) (incumbent_idle) > 0 unless sum by (election) (incumbent_campaigns) > 0)
         for: 1m
         labels:
           severity: critical
@@ -32,6 +35,32 @@ groups:
         annotations:
           summary: Leaders of {{ $labels.election }} keep losing their term
           description: Run `incumbent history URL {{ $labels.election }}` for the reasons.
+
+      - alert: IncumbentWorkFailsRepeatedly
+        expr: >-
+          sum by (election) (increase(incumbent_terms_failed_total{
+            election!~"lock/.*|semaphore/.*|[(]other[)]"}[15m])) >= 3
+        labels:
+          severity: critical
+        annotations:
+          summary: The work of {{ $labels.election }} keeps failing
+          description: Run `incumbent history URL {{ $labels.election }}` for the errors, and read the leader's log.
+
+      # A process that crashes takes its counters along, so the first part counts its starts. The second part is for
+      # a server with several workers, whose counters survive: it counts terms that began and never ended.
+      - alert: IncumbentRestartsRepeatedly
+        expr: >-
+          changes(max by (election, instance) (incumbent_start_time_seconds{
+            election!~"lock/.*|semaphore/.*|[(]other[)]"})[15m:15s]) >= 3
+          or
+          sum by (election, instance) (increase(incumbent_terms_total{
+            election!~"lock/.*|semaphore/.*|[(]other[)]"}[15m]))
+          - sum by (election, instance) (increase(incumbent_terms_ended_total[15m])) >= 3
+        labels:
+          severity: warning
+        annotations:
+          summary: A candidate of {{ $labels.election }} on {{ $labels.instance }} keeps restarting
+          description: Read its log, and check whether it is killed for lack of memory.
 
       - alert: IncumbentRenewalsLate
         expr: max by (election) (avg_over_time(incumbent_jeopardy[10m])) > 0.1

@@ -42,7 +42,7 @@ def value(registry, name, election, **labels):
     return registry.get_sample_value(f"incumbent_{name}", {"election": election, **labels})
 
 
-def event(kind, deadline_ns=2**62, reason=None):
+def event(kind, deadline_ns=2**62, reason=None, error=None):
     return TermEvent(
         kind=kind,
         election="e",
@@ -52,6 +52,7 @@ def event(kind, deadline_ns=2**62, reason=None):
         pid=1,
         deadline_ns=deadline_ns,
         reason=reason,
+        error=error,
     )
 
 
@@ -89,6 +90,20 @@ def test_jeopardy_and_the_deadline(registry):
     assert value(registry, "leads", "e") == 0
     report.tell(event(EventKind.LOST, reason=Reason.EXPIRED))
     assert (value(registry, "jeopardy", "e"), value(registry, "renewals_total", "e")) == (0, 1)
+
+
+@pytest.mark.parametrize(
+    ("reason", "error", "idle", "failed"),
+    [(Reason.BODY_ENDED, None, 1, 0), (Reason.BODY_ENDED, "ValueError", 0, 1), (Reason.RESIGNED, None, 0, 0)],
+)
+def test_only_work_that_succeeded_is_idle_until_its_next_campaign(registry, reason, error, idle, failed):
+    report = report_campaign("e", "a")
+    report.tell(event(EventKind.ELECTED))
+    report.tell(event(EventKind.RELEASED, reason=reason, error=error))
+    report.close()
+    assert (value(registry, "idle", "e"), value(registry, "terms_failed_total", "e")) == (idle, failed)
+    report_campaign("e", "a").close()
+    assert value(registry, "idle", "e") == 0
 
 
 def test_many_names_give_a_bounded_number_of_labels(registry):
@@ -162,6 +177,8 @@ def test_a_new_worker_forgets_the_lock_of_a_killed_one(tmp_path, monkeypatch, is
         with worker(7):
             report_campaign("lock/a", "a").tell(event(EventKind.ELECTED))
         assert value(scraped, "leads", "lock/*") == 1
+        assert value(scraped, "terms_ended_total", "lock/*", reason="expired") == 0
+        assert value(scraped, "terms_failed_total", "lock/*") == 0
         if not is_same_pid:
             states[7] = prometheus.ProcessState.DEAD
         with worker(7 if is_same_pid else 8):
@@ -189,11 +206,14 @@ def test_workers_add_up_and_a_killed_leader_stops_counting(tmp_path):
     MultiProcessCollector(registry, str(tmp_path))
     command = [sys.executable, "-c", WORKER, f"local://{tmp_path}/engine"]
     env = os.environ | {"PROMETHEUS_MULTIPROC_DIR": str(tmp_path)}
+    starts = set()
     for terms in (1, 2):
         with subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:
             try:
                 assert worker.stdout.readline() == b"leads\n"
                 assert value(registry, "leads", "jobs") == 1
                 assert value(registry, "terms_total", "jobs") == terms
+                starts.add(value(registry, "start_time_seconds", "jobs"))
             finally:
                 worker.kill()
+    assert len(starts - {None}) == 1, "a new worker is not a restart of the server"

@@ -93,6 +93,16 @@ def test_it_says_that_it_leads_until_the_deadline_and_not_after(
     assert get(server, "/leader")[0] == 503
 
 
+def test_failures_are_counted_from_zero(server: StatusServer, board: Board) -> None:
+    for error, count in ((None, 0), ("ValueError", 1)):
+        board(event(EventKind.ELECTED, deadline_s=5))
+        board(replace(event(EventKind.RELEASED, deadline_s=5, reason=Reason.BODY_ENDED), error=error))
+        values = dict(line.rsplit(" ", 1) for line in get(server, "/metrics")[1].splitlines())
+        who = '{election="e/1",candidate="a\\"b"}'
+        assert values[f"incumbent_terms_failed_total{who}"] == str(count)
+        assert 0 <= time.time() - float(values[f"incumbent_start_time_seconds{who}"]) < 60
+
+
 def test_metrics_count_terms_renewals_and_reasons(server: StatusServer, board: Board) -> None:
     board(event(EventKind.ELECTED, deadline_s=5))
     board(event(EventKind.EXTENDED, deadline_s=7))

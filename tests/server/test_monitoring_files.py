@@ -27,6 +27,7 @@ RULES = [
     rule for group in yaml.safe_load((FILES / "alerts.yml").read_text())["groups"] for rule in group["rules"]
 ]
 FSYNC = "incumbent_voter_fsync_duration_seconds_bucket"
+STARTED = "incumbent_start_time_seconds"
 
 # For each alert: series with one sample a minute. After 20 minutes it must fire for "bad" and nothing else.
 CASES = {
@@ -36,6 +37,11 @@ CASES = {
         'incumbent_leads{election="failover",instance="a"}': "1x19 0",
         'incumbent_leads{election="led",instance="a"}': "1x20",
         'incumbent_leads{election="led",instance="b"}': "0x20",
+        'incumbent_idle{election="bad",instance="a"}': "1x20",
+        'incumbent_campaigns{election="bad",instance="b"}': "1x20",
+        'incumbent_leads{election="cron"}': "0x20",
+        'incumbent_idle{election="cron"}': "1x20",
+        'incumbent_campaigns{election="cron"}': "0x20",
         'incumbent_leads{election="lock/*"}': "0x20",
         'incumbent_leads{election="(other)"}': "0x20",
     },
@@ -50,6 +56,25 @@ CASES = {
         'incumbent_terms_ended_total{election="bad",reason="loop_stall"}': "0+1x20",
         'incumbent_terms_ended_total{election="deployed",reason="closed"}': "0+1x20",
         'incumbent_terms_ended_total{election="once",reason="expired"}': "0x10 1x10",
+    },
+    "IncumbentWorkFailsRepeatedly": {
+        **{
+            f'incumbent_terms_failed_total{{election="bad",instance="{name}"}}': "0x10 1x10" for name in "abc"
+        },
+        'incumbent_terms_failed_total{election="once"}': "0x10 1x10",
+        'incumbent_terms_failed_total{election="lock/*"}': "0+9x20",
+    },
+    "IncumbentRestartsRepeatedly": {
+        # A default candidate name changes with each start.
+        **{
+            f'{STARTED}{{election="bad",instance="a",candidate="{n}"}}': f"{'_ ' * 4 * n}{n}x2 stale"
+            for n in range(6)
+        },
+        **{f'{STARTED}{{election="deployed",instance="{name}"}}': "1x10 2x10" for name in "abc"},
+        **{f'incumbent_terms_total{{election="deployed",instance="{name}"}}': "0x10 1x10" for name in "abc"},
+        **{f'incumbent_terms_ended_total{{election="deployed",instance="{name}"}}': "0x20" for name in "abc"},
+        'incumbent_terms_total{election="busy"}': "1+9x20",
+        'incumbent_terms_ended_total{election="busy"}': "0+9x20",
     },
     "IncumbentRenewalsLate": {
         'incumbent_jeopardy{election="bad"}': "0 1 " * 11,

@@ -18,12 +18,12 @@ from typing import Final, NamedTuple
 
 from incumbent.errors import Unsupported
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.rules.lease import NS_PER_S
+from incumbent.leadership.rules.lease import NS_PER_S, Reason
 from incumbent.leadership.support.instruments import INSTRUMENTS, CampaignReport
 from incumbent.server.board import HOLDING
 from incumbent.server.labels import ElectionLabels
 from incumbent.server.terms import LOSSES, METRICS
-from incumbent.system.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock, wall_ms
 from incumbent.system.process_state import ProcessState, process_state
 from incumbent.text import get_logger
 
@@ -80,9 +80,18 @@ class ElectionCollector:
             leads=gauge("incumbent_leads", "terms that are held now"),
             jeopardy=gauge("incumbent_jeopardy", "terms with an overdue renewal"),
             campaigns=gauge("incumbent_campaigns", "campaigns that wait or lead"),
+            idle=gauge("incumbent_idle", "1 from the successful end of the work until the next campaign"),
+            started=Gauge(
+                "incumbent_start_time_seconds",
+                METRICS["incumbent_start_time_seconds"][1],
+                ["election"],
+                registry=None,
+                multiprocess_mode="min",  # a server that replaces its workers has not restarted
+            ),
             begun=counter("incumbent_terms_total"),
             renewals=counter("incumbent_renewals_total"),
             ended=counter("incumbent_terms_ended_total", "reason"),
+            failed=counter("incumbent_terms_failed_total"),
             waits=histogram("incumbent_campaign_duration_seconds", "time until a campaign was won"),
             lengths=histogram("incumbent_term_duration_seconds", "length of the terms that have ended"),
         )
@@ -116,9 +125,12 @@ class _Families(NamedTuple):
     leads: Gauge
     jeopardy: Gauge
     campaigns: Gauge
+    idle: Gauge
+    started: Gauge
     begun: Counter
     renewals: Counter
     ended: Counter
+    failed: Counter
     waits: Histogram
     lengths: Histogram
 
@@ -130,11 +142,14 @@ class _Series:
         self.leads = families.leads.labels(label)
         self.jeopardy = families.jeopardy.labels(label)
         self.campaigns = families.campaigns.labels(label)
+        self.idle = families.idle.labels(label)
+        families.started.labels(label).set(wall_ms() / 1000)
         self.begun = families.begun.labels(label)
         self.renewals = families.renewals.labels(label)
         self.ended = partial(families.ended.labels, label)
         for reason in LOSSES:
             self.ended(reason)
+        self.failed = families.failed.labels(label)
         self.waits = families.waits.labels(label)
         self.lengths = families.lengths.labels(label)
         self.terms = dict[object, TermEvent]()  # the last event of each term that has not ended
@@ -175,6 +190,7 @@ class _CampaignMetrics:
         self._series = series
         self._since_ns = _clock.now_ns()
         series.campaigns.inc()
+        series.idle.set(0)
         series.refresh()
 
     def tell(self, event: TermEvent) -> None:
@@ -202,6 +218,10 @@ class _CampaignMetrics:
             series.leads.dec()
             series.ended(str(event.reason)).inc()
             series.lengths.observe(elapsed_s)
+            if event.error is not None:
+                series.failed.inc()
+            elif event.reason is Reason.BODY_ENDED:
+                series.idle.set(1)
 
     def close(self) -> None:
         self._series.campaigns.dec()

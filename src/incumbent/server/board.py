@@ -35,11 +35,14 @@ class CandidateStatus:
     """The number of renewals during those terms."""
     ended: tuple[tuple[str, int], ...]
     """Sorted pairs of a reason and the number of terms that ended for that reason."""
+    failed: int = 0
+    """The number of terms whose work failed."""
 
 
 @dataclass(slots=True)
 class _Totals:
     token: int = 0
+    failed: int = 0
     events: Counter[EventKind] = field(default_factory=Counter)
     ended: Counter[str] = field(default_factory=Counter)
 
@@ -75,6 +78,7 @@ class Board:
             else:
                 self._terms.pop(key, None)
                 totals.ended[str(event.reason)] += 1
+                totals.failed += event.error is not None
 
     def standings(self) -> Sequence[CandidateStatus]:
         """Return every candidate, sorted by election and name. Some are merged, to limit the number of metric
@@ -105,4 +109,5 @@ class Board:
             terms=totals.events[EventKind.ELECTED],
             renewals=totals.events[EventKind.EXTENDED],
             ended=tuple(sorted(totals.ended.items())),
+            failed=totals.failed,
         )

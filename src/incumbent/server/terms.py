@@ -22,6 +22,7 @@ from incumbent.errors import NotAllowed
 from incumbent.leadership.rules.lease import RELEASED, Reason
 from incumbent.server.board import Board, CandidateStatus
 from incumbent.server.http import JSON, TEXT, PageAnswer, Pages
+from incumbent.system.clock import wall_ms
 
 METRICS: Final = {
     "incumbent_leads": ("gauge", "1 while this candidate leads, by the clock"),
@@ -30,6 +31,8 @@ METRICS: Final = {
     "incumbent_terms_total": ("counter", "terms begun"),
     "incumbent_renewals_total": ("counter", "renewals confirmed during terms"),
     "incumbent_terms_ended_total": ("counter", "terms ended, by reason"),
+    "incumbent_terms_failed_total": ("counter", "terms whose work failed"),
+    "incumbent_start_time_seconds": ("gauge", "when these metrics began to count, since 1970"),
 }
 
 
@@ -47,12 +50,13 @@ LOSSES: Final = tuple(str(reason) for reason in Reason if reason not in RELEASED
 def pages(board: Board, cluster: HasLastError | None = None) -> Pages:
     """Return the endpoints for `StatusServer`. They include ``/ready`` if you pass a `cluster`."""
     ready: Pages = {} if cluster is None else {"/ready": lambda _: _ready(cluster)}
+    started_s = wall_ms() / 1000
     return {
         **ready,
         "/livez": lambda _: (HTTPStatus.OK, TEXT, "ok\n"),
         "/leader": lambda _: _leader(board.leading()),
         "/leader/": lambda election: _leader([s for s in board.leading() if s.election == election]),
-        "/metrics": lambda _: _metrics(board.standings()),
+        "/metrics": lambda _: _metrics(board.standings(), started_s),
     }
 
 
@@ -78,11 +82,11 @@ def _leader(leads: Sequence[CandidateStatus]) -> PageAnswer:
     return HTTPStatus.OK if leads else HTTPStatus.SERVICE_UNAVAILABLE, JSON, json.dumps(body) + "\n"
 
 
-def _metrics(standings: Sequence[CandidateStatus]) -> PageAnswer:
-    return HTTPStatus.OK, TEXT, "".join(f"{line}\n" for line in _exposition(standings))
+def _metrics(standings: Sequence[CandidateStatus], started_s: float) -> PageAnswer:
+    return HTTPStatus.OK, TEXT, "".join(f"{line}\n" for line in _exposition(standings, started_s))
 
 
-def _exposition(standings: Sequence[CandidateStatus]) -> Iterator[str]:
+def _exposition(standings: Sequence[CandidateStatus], started_s: float) -> Iterator[str]:
     values = {
         "incumbent_leads": [(s, "", float(s.leads)) for s in standings],
         "incumbent_jeopardy": [(s, "", float(s.jeopardy)) for s in standings],
@@ -94,6 +98,8 @@ def _exposition(standings: Sequence[CandidateStatus]) -> Iterator[str]:
             for s in standings
             for reason, n in {**dict.fromkeys(LOSSES, 0), **dict(s.ended)}.items()
         ],
+        "incumbent_terms_failed_total": [(s, "", float(s.failed)) for s in standings],
+        "incumbent_start_time_seconds": [(s, "", started_s) for s in standings],
     }
     for name, (kind, text) in METRICS.items():
         yield f"# HELP {name} {text}"
