@@ -62,7 +62,10 @@ class CampaignSpans:
             self._span = _start("incumbent.term", attributes, set_span_in_context(span, self._parent))
         else:
             span.set_attribute("incumbent.reason", str(event.reason))
-            if event.kind is EventKind.LOST:
+            if event.error is not None:
+                span.set_attribute("error.type", event.error)
+                _fail(span, f"the work failed with {event.error}")
+            elif event.kind is EventKind.LOST:
                 _fail(span, f"leadership lost: {event.reason}")
             self.close()
 
