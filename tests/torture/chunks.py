@@ -20,15 +20,16 @@ from tests.torture.engines.run import run
 
 ROOT: Final = Path(__file__).parents[2]
 KEPT: Final = ROOT / ".cache" / "torture"
+SOURCES: Final = ("src", "tests/torture", "tests/incidents")
 CHUNK_S: Final = 240.0
 SUMMED: Final = ("seconds", "faults_total", "terms", "accepted", "refused")
-COUNTED: Final = ("faults", "notes")
-LISTED: Final = ("excused", "findings", "gaps", "broken")
+COUNTED: Final = ("faults", "notes", "compared")
+LISTED: Final = ("excused", "findings", "gaps", "broken", "misreported")
 
 
 def source_hash() -> str:
     digest = hashlib.sha256()
-    for path in sorted(path for place in ("src", "tests/torture") for path in (ROOT / place).rglob("*.py")):
+    for path in sorted(path for place in SOURCES for path in (ROOT / place).rglob("*.py")):
         digest.update(str(path.relative_to(ROOT)).encode() + b"\0" + path.read_bytes())
     return digest.hexdigest()[:12]
 

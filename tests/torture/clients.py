@@ -24,6 +24,7 @@ from incumbent.demo.election.recorder import CLOCK
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown, Overloaded
 from incumbent.kv import api as kv
 from incumbent.leadership.connect import connect
+from incumbent.leadership.events import Listener
 from incumbent.leadership.term import Term
 from incumbent.net.address import Address
 from incumbent.voter.client.client import ClusterClient
@@ -139,7 +140,7 @@ class Terms:
         self.look()
 
 
-async def stand(number: int, url: str, terms: Terms) -> None:
+async def stand(number: int, url: str, terms: Terms, listener: Listener) -> None:
     """A candidate, without end: it leads for a while, resigns, and campaigns again."""
     while True:
         try:
@@ -157,7 +158,7 @@ async def stand(number: int, url: str, terms: Terms) -> None:
 
                 while True:
                     try:
-                        await cluster.election(ELECTION).run(reign)
+                        await cluster.election(ELECTION, listener=listener).run(reign)
                     finally:
                         terms.now.pop(number, None)
         except IncumbentError:

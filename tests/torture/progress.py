@@ -16,9 +16,13 @@ class ProgressLog:
         self.events.append(HistoryEvent(HistoryEventKind(kind), CLOCK.now_ns(), 0, **fields))
 
     async def wait_for_work(self):
-        """Faults follow each other faster than the bound, so without this wait the rule could never fail."""
+        """Faults follow each other faster than the bound, so without this wait the rule could never fail.
+
+        Returns whether work was done in time.
+        """
         began_ns = CLOCK.now_ns()
         while self._last_work_ns() <= began_ns:
             if CLOCK.now_ns() - began_ns > self.bound_ns:
-                return
+                return False
             await asyncio.sleep(0.02)
+        return True

@@ -15,6 +15,8 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
+from incumbent import Recorder
+from incumbent.check.history import parse
 from incumbent.check.linear import Verdict, judge
 from incumbent.check.models import UNKNOWN, Get, Registers
 from incumbent.check.progress import progress_bound_ns, stalls
@@ -24,9 +26,11 @@ from incumbent.kv.api import Range
 from incumbent.leadership.election import RELEASE_DELAY_S
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.client.operator import Operator
+from tests.lines import complete_lines
 from tests.torture.clients import ELECTION, TTL_S, Recorded, Terms, one_operation, stand, work
 from tests.torture.hosts import NAMES, Hosts
 from tests.torture.progress import ProgressLog
+from tests.torture.reported import ReportedHistory
 
 CLIENTS: Final = 24
 CANDIDATES: Final = 3
@@ -51,7 +55,7 @@ class Torture:
 
     # --- faults ----------------------------------------------------------------------------------------------------
 
-    async def faults_until(self, end_s: float, at_least: int = 0) -> None:
+    async def faults_until(self, end_s: float, reported: ReportedHistory, at_least: int = 0) -> None:
         kinds: dict[str, Callable[[str], Awaitable[None]]] = {
             "kill": self._kill, "kill_leader": self._kill_leader, "kill_all": self._kill_all, "stop": self._stop,
             "stop_leader": self._stop_leader, "isolate": self._isolate, "one_way": self._one_way,
@@ -72,6 +76,7 @@ class Torture:
             await asyncio.gather(
                 asyncio.sleep(self.random.uniform(*BETWEEN_S)), self.progress.wait_for_work()
             )
+            await reported.sample()
 
     def _start_those_that_ended(self) -> None:
         for name in self.hosts.ended():
@@ -179,20 +184,23 @@ async def torture(
         progress_bound_ns(TTL_S, RELEASE_DELAY_S), lambda: terms.worked[-1].time_ns if terms.worked else 0
     )
     run = Torture(hosts, Random(seed), progress)
+    history, reported = directory / "history.jsonl", ReportedHistory(run.url, ELECTION)
     async with cluster(hosts) as client:
         tasks = [
             asyncio.create_task(work(n, hosts.addresses, recorded, seed, PAUSE_S)) for n in range(CLIENTS)
         ]
-        candidates = [asyncio.create_task(stand(n, run.url, terms)) for n in range(CANDIDATES)]
+        recorder = Recorder(history)
+        candidates = [asyncio.create_task(stand(n, run.url, terms, recorder)) for n in range(CANDIDATES)]
         began = time.monotonic()
         progress.note("available", election=ELECTION, process="candidates")
-        await run.faults_until(began + seconds, faults_min)
+        await run.faults_until(began + seconds, reported, faults_min)
         progress.note("unavailable", election=ELECTION, process="candidates")
         run._start_those_that_ended()
         await client.read(Range(b"k"), timeout=HEALED_TIMEOUT_S)
         for task in [*tasks, *candidates]:
             task.cancel()
         ends = await asyncio.gather(*tasks, *candidates, return_exceptions=True)
+        comparison = await reported.compare(parse(complete_lines(history)))
         asked: list[Any] = [operation.input for operation in recorded.operations]
         keys = sorted({one.key for one in asked})
         for key in keys:  # what was acknowledged is still there
@@ -217,9 +225,12 @@ async def torture(
         "terms": len(terms.tokens),
         "longest_stall_s": round(stall_ns / 1e9, 2),
         "overlaps": terms.overlaps,
+        "misreported": comparison.findings,
+        "compared": comparison.counts,
         "broken": [repr(end) for end in ends if not isinstance(end, asyncio.CancelledError)],
         "clean": judged.verdict is Verdict.LINEARIZABLE
         and not terms.overlaps
+        and comparison.is_clean
         and stall_ns <= progress.bound_ns
         and all(isinstance(end, asyncio.CancelledError) for end in ends),
     }

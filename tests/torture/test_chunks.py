@@ -25,6 +25,7 @@ def ran(monkeypatch: pytest.MonkeyPatch) -> RAN:
             "terms": 3, "accepted": 10, "refused": 1, "leaderless_s": seed / 10,
             "leaderless_during": [str(seed)], "excused": [], "gaps": [],
             "findings": ["overlap"] if seed == 13 else [], "broken": [], "notes": {}, "clean": seed != 13,
+            "misreported": [], "compared": {"ends": 2},
         }  # fmt: skip
 
     monkeypatch.setattr(chunks, "run", run)
@@ -37,6 +38,7 @@ def test_a_long_run_is_summed_over_its_chunks(ran: RAN, tmp_path: Path) -> None:
     assert whole["seeds"] == [5, 6, 7]
     assert (whole["seconds"], whole["faults"]) == (600, {"kill holder": 6})
     assert (whole["leaderless_s"], whole["leaderless_during"]) == (0.7, ["7"])
+    assert whole["compared"] == {"ends": 6}
     assert whole["clean"]
 
 

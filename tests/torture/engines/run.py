@@ -6,7 +6,7 @@ import asyncio
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -28,6 +28,7 @@ from tests.torture.engines.verdict import Struck, report
 from tests.torture.engines.world import World
 from tests.torture.engines.worlds import SETTINGS
 from tests.torture.progress import ProgressLog
+from tests.torture.reported import ReportedHistory
 
 T = TypeVar("T")
 
@@ -43,6 +44,7 @@ class Run:
     world: World
     standing: Standing
     progress: ProgressLog
+    when_calm: Callable[[], Awaitable[None]]
     struck: list[Struck] = field(default_factory=list)
     broken: list[str] = field(default_factory=list)
     notes: Counter[str] = field(default_factory=Counter)
@@ -81,7 +83,8 @@ class Run:
             await self.ask(self.world.wait)
             self.progress.note("recovered")
         self._calm_after = len(self.struck)
-        await self.progress.wait_for_work()
+        if await self.progress.wait_for_work():
+            await self.when_calm()
 
     async def _victims(self, fault: Fault) -> Sequence[str]:
         """The processes for this fault. None while they are still affected by another one, except for steps of the clock."""
@@ -207,7 +210,8 @@ async def run(engine: str, directory: Path, seconds: float, seed: int, faults_mi
         ) as candidates,
     ):
         progress = ProgressLog(progress_bound_ns(TTL_S, 0.0), lambda: candidates.history.led[1])
-        torment = Run(world, candidates, progress)
+        reported = ReportedHistory(world.url(0), ELECTION)
+        torment = Run(world, candidates, progress, reported.sample)
         if await torment.until_led(BEGUN_TIMEOUT_S) is None:
             raise TimeoutError("nobody led before the first fault")
         for name in NAMES:
@@ -224,6 +228,7 @@ async def run(engine: str, directory: Path, seconds: float, seed: int, faults_mi
             visitor = Candidate("cron", TTL_S, str(socket), str(seed), TermRecorder(recorder))
             await torment.short_lived_clients(visitor)
         lasted_s = time.monotonic() - began
+        comparison = await reported.compare(parse(complete_lines(history)), candidates.steps)
     judged = report(
         sorted([*parse(complete_lines(history)), *progress.events], key=lambda event: event.time_ns),
         torment.struck,
@@ -232,6 +237,7 @@ async def run(engine: str, directory: Path, seconds: float, seed: int, faults_mi
         torment.broken,
         torment.notes,
         progress.bound_ns,
+        comparison,
     )
     return {
         "engine": engine,

@@ -12,6 +12,7 @@ from typing import Final
 from incumbent.check.history import HistoryEventKind
 from incumbent.demo.election.recorder import CLOCK
 from tests.engines.candidates import Candidates
+from tests.incidents.truth import ClockStep, now_ms
 from tests.servers.spaces import Spaces
 from tests.servers.wallclock import WallClock
 from tests.torture.engines.faults import Verb
@@ -35,6 +36,7 @@ class Standing:
         url: Callable[[int], str],
     ) -> None:
         self.history = Tail(candidates.history)
+        self.steps = list[ClockStep]()
         self._candidates = candidates
         self._spaces = spaces
         self._servers = servers
@@ -61,6 +63,7 @@ class Standing:
                 self._candidates.stop(name)
             case Verb.STEP:
                 self._clocks[name].step(step_s)
+                self.steps.append(ClockStep(name, now_ms(), step_s * 1000))
             case Verb.CUT:
                 self._spaces.isolate(name, cut=True)
             case Verb.PART | Verb.MUTE:

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from itertools import islice
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -82,7 +83,7 @@ def standing(done: list[Done]) -> Standing:
 
 @pytest.fixture
 def running(done: list[Done], standing: Any) -> Run:
-    return Run(World(done), standing, ProgressLog(10**9, CLOCK.now_ns))
+    return Run(World(done), standing, ProgressLog(10**9, CLOCK.now_ns), AsyncMock())
 
 
 @pytest.mark.parametrize("engine", SETTINGS)

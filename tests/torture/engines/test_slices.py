@@ -34,6 +34,7 @@ def test_a_slice_of_torture_is_survived(engine: str, tmp_path: Path, seed: int) 
     assert summary["clean"], f"{replay(engine, seed, SECONDS)}\n{json.dumps(summary, indent=2)}"
     assert summary["faults_total"] > 0
     assert summary["accepted"] > 0
+    assert summary["compared"]["starts"] > 0
     # A real API server has other kinds of faults, so the same seed gives another plan.
     if seed == SEEDS[engine] and kubernetes.VERSION == kubernetes.FAKE:
         assert {"kill", "stop"} <= {fault.split()[0] for fault in summary["faults"]}

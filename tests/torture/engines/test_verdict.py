@@ -7,6 +7,9 @@ import json
 from incumbent.check import history
 from incumbent.check.leadership import ElectionFault
 from tests.check.test_leadership import Line, accepted, acting, elected, ended, refused
+from tests.incidents.comparison import Comparison
+from tests.incidents.truth import Truth
+from tests.incidents.views import Sample, ShownTerm
 from tests.torture.engines.faults import Kind, Verb, Whom
 from tests.torture.engines.verdict import Report, Struck, report
 
@@ -61,6 +64,22 @@ def test_an_overlap_is_excused_only_while_the_engine_declares_it() -> None:
     assert not reported(TWO_LEAD, soon).clean
     assert not reported(TWO_LEAD, long_ago, excuse=1.0).clean
     assert not reported(TWO_LEAD, after, excuse=1.0).clean
+
+
+def test_a_history_that_is_wrong_or_empty_is_not_clean() -> None:
+    events = history.parse(json.dumps(line) for line in CLEAN)
+    truth = Truth.of(events)
+
+    def showing(*terms: ShownTerm) -> Report:
+        comparison = Comparison(truth).add_samples([Sample("history", 0, 0, terms=terms)])
+        return report(events, [], {}, TTL_S, comparison=comparison)
+
+    right = ShownTerm(5, "a", truth.terms[0].began_ms)
+    assert showing(right).clean
+    assert not showing().clean
+    late = showing(right._replace(began_ms=right.began_ms + 1000))
+    assert not late.clean
+    assert len(late.as_json()["misreported"]) == 1
 
 
 def test_what_else_went_wrong_is_not_clean() -> None:

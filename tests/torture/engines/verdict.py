@@ -9,6 +9,7 @@ from typing import Any
 
 from incumbent.check.history import HistoryEvent, HistoryEventKind
 from incumbent.check.leadership import ElectionFault, ElectionFinding, ElectionJudgement, judge
+from tests.incidents.comparison import Comparison
 from tests.torture.engines import faults
 
 
@@ -33,10 +34,13 @@ class Report:
     broken: Sequence[str]
     """Other failures: no candidate led at the end, or a process ended by itself."""
     notes: Mapping[str, int] = field(default_factory=dict)
+    comparison: Comparison | None = None
+    """Of the history that the engine reports with the real one."""
 
     @property
     def clean(self) -> bool:
-        return not self.faults and not self.broken and not self.judgement.gaps
+        is_truthful = self.comparison is None or self.comparison.is_clean
+        return is_truthful and not self.faults and not self.broken and not self.judgement.gaps
 
     @property
     def leaderless_ns(self) -> tuple[int, int]:
@@ -64,6 +68,8 @@ class Report:
             "findings": [f"{finding.fault}: {finding.explanation}" for finding in self.faults],
             "gaps": list(self.judgement.gaps),
             "broken": list(self.broken),
+            "misreported": self.comparison.findings if self.comparison else [],
+            "compared": self.comparison.counts if self.comparison else {},
             "notes": dict(self.notes),
             "clean": self.clean,
         }
@@ -77,6 +83,7 @@ def report(
     broken: Sequence[str] = (),
     notes: Mapping[str, int] | None = None,
     progress_within_ns: int | None = None,
+    comparison: Comparison | None = None,
 ) -> Report:
     """`events` in order of time. `excuses`: for how many TTLs after such a fault two may believe that they lead."""
     judgement = judge(events, progress_within_ns=progress_within_ns)
@@ -95,4 +102,4 @@ def report(
 
     excused = [finding for finding in judgement.findings if is_excused(finding)]
     others = [finding for finding in judgement.findings if finding not in excused]
-    return Report(judgement, struck, excused, others, broken, notes or {})
+    return Report(judgement, struck, excused, others, broken, notes or {}, comparison)
