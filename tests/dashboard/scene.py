@@ -25,10 +25,11 @@ from incumbent.system.clock import wall_ms
 from tests.net.ports import free_addresses
 
 HOSTILE = '<script>window.hacked=1</script><img src=x onerror="window.hacked=1">&amp;#?/' + "w" * 80
+UNSURE_MS = 10_000  # how well the end of a leader that did not report it is known
 HOSTS = ("web-1", "web-2", "web-3")
 PAST = (  # leader, seconds as leader, reason, seconds until the next leader
     ("web-1", 760, "handed_over", 0.012),
-    ("web-2", 540, "expired", 5.2),
+    ("web-2", 540, "lease_expired", 0),
     ("web-3", 620, "closed", 170),
     ("web-2", 480, "drained", 0.031),
 )
@@ -53,13 +54,15 @@ async def claim(engine, name, host):
 
 async def make_past(cluster, name, until_s_ago):
     at = wall_ms() - round(1000 * (until_s_ago + sum(term[1] + term[3] for term in PAST)))
-    records, gap = [], None
+    records, gap = [], {}
     for host, length_s, reason, gap_s in PAST:
         term = await claim(cluster.engine, name, host)
         await cluster.engine.leave(term.member)
-        records.append(history.Record(term.token, host, at, at + length_s * 1000, reason, gap))
-        gap = round(gap_s * 1000)
-        at += length_s * 1000 + gap
+        ended, reported = at + length_s * 1000, reason not in history.WRITTEN_BY_SUCCESSOR
+        after = None if reported else ended - UNSURE_MS
+        records.append(history.Record(term.token, host, at, ended, reason, ended_after_ms=after, **gap))
+        gap = {"gap_ms": round(gap_s * 1000)} if reported else {}
+        at = ended + round(gap_s * 1000)
     return records, at, gap
 
 
@@ -94,14 +97,20 @@ async def main(url, directory):
 
         records, at, gap = await make_past(first, "billing", 900)
         term = await claim(first.engine, "billing", "web-1")
-        await store("billing", [*records, history.Record(term.token, "web-1", at, gap_ms=gap)])
+        await store("billing", [*records, history.Record(term.token, "web-1", at, **gap)])
         await store("search-indexer", (await make_past(first, "search-indexer", 250))[0])
+        starts = [wall_ms() - 60_000 * (30 - number) for number in range(30)]
+        await store("thumbnails", [
+            history.Record(number + 1, f"pod-{number}", at, at + 20_000, "body_ended", 40_000, finished=True)
+            for number, at in enumerate(starts)
+        ])  # fmt: skip
         await campaign("billing", HOSTS[1:], ahead=1)
         await campaign("email-sender", HOSTS[::-1])
         await campaign("outbox-relay", HOSTS)
         await campaign("migrations", HOSTS[1:], pause="upgrading PostgreSQL")
 
         await enter(Lock(first, "invoice-8841", holder="web-1").hold())
+        tasks.create_task(enter(Lock(clusters[1], "invoice-8841", holder="web-2").hold()))
         tasks.create_task(Schedule(first, "reports", every=5, candidate="web-1").run(tick))
         addresses = {host: "{}:{}".format(*address) for host, address in free_addresses(*HOSTS).items()}
         replicas = []

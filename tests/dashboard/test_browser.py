@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
+import time
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from urllib.parse import urlencode
@@ -18,14 +20,17 @@ from tests.benches.scripts import printed
 from tests.contrib.differential import until
 from tests.dashboard.processes import WAIT_S, served
 from tests.dashboard.scene import HOSTILE
+from tests.dashboard.workers import TTL_S
 from tests.servers import browser as browsers
 from tests.servers.packages import ROOT
+from tests.servers.postgres import postgres
 from tests.servers.redis import redis
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
 
 LOGIN = {"username": "ada", "password": "correct-horse-battery"}
 DESKTOP, PHONE = {"width": 1200, "height": 820}, {"width": 360, "height": 740}
+POSE_MS = 6000
 HIDE_IF_LIVE = """() => {
   if ((document.getElementById("connection")?.textContent ?? "Live") !== "Live") return false;
   Object.defineProperty(document, "hidden", { value: true, configurable: true });
@@ -97,13 +102,19 @@ def show(page, site, name):
     expect(page.locator("h1")).to_have_text(name)
 
 
-def screenshot(page, name, selector=None):
+def screenshot(page, name, selector=None, *, whole=False):
     if folder := os.environ.get("INCUMBENT_TEST_SCREENSHOTS"):
         path = Path(folder, f"dashboard-{name}.png")
         if selector:
             page.locator(selector).screenshot(path=path)
         else:
-            page.screenshot(path=path)
+            page.screenshot(path=path, full_page=whole)
+
+
+def pose(page):
+    """Lets the current term grow long enough for a picture."""
+    if os.environ.get("INCUMBENT_TEST_SCREENSHOTS"):
+        page.wait_for_timeout(POSE_MS)
 
 
 @contextmanager
@@ -136,17 +147,56 @@ def fact(page, label):
     return page.locator(".facts div", has=page.get_by_text(label, exact=True)).locator("dd")
 
 
+def state(page):
+    return page.locator(".title .pill")
+
+
+def notice(page):
+    return page.locator("#view .notice")
+
+
+@contextmanager
+def worker(url, name, work):
+    command = [sys.executable, "-m", "tests.dashboard.workers", url, name, work]
+    with subprocess.Popen(command, cwd=ROOT) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def run(*arguments):
+    command = [sys.executable, "-m", "incumbent", "run", *arguments]
+    return subprocess.run(command, timeout=WAIT_S, check=False).returncode
+
+
+@pytest.fixture
+def own(tmp_path):
+    """An engine for one test, and its dashboard."""
+    url, users = f"local://{tmp_path}/engine", tmp_path / "users"
+    users.write_text("{username}:{password}\n".format(**LOGIN))
+    with served("dashboard", url, "--allow-changes", "--credentials-file", users) as dashboard:
+        yield url, dashboard.url
+
+
+def confirm(page, button):
+    page.locator("main").get_by_role("button", name=button).first.click()
+    page.get_by_label("Reason").fill("testing")
+    page.keyboard.press("Enter")
+    expect(page.locator("dialog")).to_be_hidden()
+
+
 def test_the_overview_puts_problems_first_and_searches(browser, site):
     with opened(browser, site) as page:
         first = page.locator("li.row").first
         expect(first).to_contain_text("search-indexer")
-        expect(first).to_contain_text("Nobody leads: there is no candidate")
-        expect(first).to_contain_text("Start a candidate")
+        expect(first.locator(".pill.problem")).to_have_text("No leader")
+        expect(first.locator(".reason")).to_be_visible()
         page.get_by_role("searchbox").fill("LOCK web-1")
         expect(page.locator("li.row a")).to_have_text(["lock/invoice-8841"])
         page.get_by_role("searchbox").fill("")
         page.get_by_role("button", name="Problems").click()
-        expect(page.locator("li.row a")).to_have_text(["search-indexer"])
+        expect(page.locator("li.row a")).to_have_text(["search-indexer", "standby/ledger"])
         page.goto(f"{site}#/?q=web-")
         page.reload()
         expect(page.get_by_role("searchbox")).to_have_value("web-")
@@ -161,15 +211,24 @@ def test_the_timeline_has_lanes_bars_gaps_and_reasons(browser, site):
             expired, closed, gap = (
                 page.get_by_role("img", name=re.compile(name)).bounding_box()
                 for name in (
-                    "web-2.*for 9 min, ended: lease expired",
+                    "web-2.*for 8 min 50 s \N{EN DASH} 9 min, ended: lease expired",
                     "web-3.*ended: shut down",
                     "No leader for 2 min 50 s",
                 )
             )
         assert expired["width"] / closed["width"] == pytest.approx(540 / 620, abs=0.02)
         assert gap["x"] == pytest.approx(closed["x"] + closed["width"], abs=10)
+        expect(page.get_by_role("img", name="No leader for 0\N{EN DASH}10.0 s")).to_be_visible()
         page.get_by_role("button", name="1 min").click()
         expect(page.locator(".bar")).to_have_count(1)
+
+
+def test_many_names_share_a_lane(browser, site):
+    with opened(browser, site) as page:
+        show(page, site, "thumbnails")
+        names = [f"pod-{number}" for number in range(23, 30)]
+        expect(page.locator(".lane-name")).to_have_text([*names, "23 others", "Idle"])
+        expect(page.locator(".bar.past")).to_have_count(30)
 
 
 def test_data_systems_and_schedules_have_their_views(browser, site):
@@ -183,7 +242,8 @@ def test_data_systems_and_schedules_have_their_views(browser, site):
         screenshot(page, "ring", section("Cache ring"))
         assert accessibility_faults(page) == []
         show(page, site, "standby/ledger")
-        expect(page.locator("tr", has_text=re.compile(r"Out of sync\d\d+ records"))).to_have_count(1)
+        expect(state(page)).to_have_text("Degraded")
+        expect(page.locator("tr", has_text=re.compile(r"Down\d\d+ records"))).to_have_count(1)
         expect(page.locator("tr", has_text="Active")).to_contain_text("In sync0 records")
         screenshot(page, "standby", section("Replicas"))
         show(page, site, "schedule/reports")
@@ -229,7 +289,7 @@ def test_names_stay_text(browser, scene, site):
         page.get_by_role("link", name=HOSTILE).click()
         expect(page.locator("h1")).to_have_text(f"odd/{HOSTILE}")
         expect(page.locator(".lane-name").first).to_have_text(f"{HOSTILE}web-1")
-        expect(page.locator("#view .notice strong")).to_contain_text(f"paused by ada: {HOSTILE}")
+        expect(page.locator("#view .notice strong")).to_contain_text(HOSTILE)
         page.get_by_role("button", name="Resume").click()
         expect(page.locator("dialog h2")).to_have_text(f"Resume odd/{HOSTILE}")
         assert page.locator("main script, main img, dialog script, dialog img").count() == 0
@@ -262,7 +322,7 @@ def test_an_operator_needs_only_the_keyboard(browser, site):
         page.keyboard.press("Enter")
         expect(page.get_by_role("heading", name="outbox-relay")).to_be_focused()
         change("Pause", "maintenance")
-        expect(page.locator("#view .notice")).to_contain_text("paused by ada: maintenance")
+        expect(page.locator("#view .notice")).to_contain_text(re.compile("ada.*maintenance"))
         change("Resume", "finished")
         expect(page.locator("#view .notice")).to_have_count(0)
         change("Hand over: web-3", "rebalancing")
@@ -283,11 +343,128 @@ def test_old_data_is_marked_during_an_outage(browser, engine, site):
             expect(page.get_by_role("alert")).to_contain_text("last known state")
             expect(page.locator("#view")).to_have_class("stale")
             expect(page.get_by_role("button", name="Pause")).to_be_disabled()
-            screenshot(page, "outage")
         finally:
             engine.go_on()
         expect(page.locator("#connection")).to_have_text("Live")
         expect(page.get_by_role("alert")).to_be_empty()
+
+
+def test_an_outage_of_postgresql_is_shown_while_it_lasts_and_afterwards(browser):
+    with (
+        postgres() as server,
+        worker(server.url(), "billing", "works"),
+        worker(server.url(), "billing", "works"),
+        served("dashboard", server.url()) as dashboard,
+        opened(browser, dashboard.url) as page,
+    ):
+        show(page, dashboard.url, "billing")
+        expect(page.locator(".queue li")).to_have_count(2)
+        expect(page.locator(".bar.current")).to_be_visible()
+        pose(page)
+        stopped_s = time.monotonic()
+        server.shut_down()
+        expect(page.locator("#connection")).to_have_text("Engine unreachable")
+        expect(page.get_by_role("alert")).to_contain_text("incumbent doctor")
+        expect(page.locator("#view")).to_have_class("stale")
+        time.sleep(3 * TTL_S)
+        screenshot(page, "outage")
+        down_s = time.monotonic() - stopped_s
+        server.start()
+        expect(page.locator(".bar.past")).not_to_have_count(0)
+        expect(page.locator(".bar.current")).to_be_visible()
+        gaps = page.locator('[data-label="Gap before"]').all_inner_texts()
+        longest_s = max(float(found) for gap in gaps for found in re.findall(r"([\d.]+) s$", gap))
+        assert down_s - TTL_S - 2 < longest_s < time.monotonic() - stopped_s + TTL_S
+        expect(page.locator(".track .end.failed")).not_to_have_count(0)
+        pose(page)
+        screenshot(page, "incident-after-outage", whole=True)
+
+
+def test_a_hung_leader_is_a_problem_and_can_be_forced_out(browser, own):
+    url, site = own
+    with worker(url, "exports", "hangs") as hung, opened(browser, site) as page:
+        show(page, site, "exports")
+        expect(page.locator(".queue li")).to_have_count(1)
+        with worker(url, "exports", "works") as standby:
+            expect(page.locator(".queue li")).to_have_count(2)
+            expect(state(page)).to_have_text("Stuck")
+            expect(notice(page)).to_contain_text(f"-{hung.pid}-")
+            expect(notice(page)).to_contain_text("--force")
+            expect(page.locator(".bar.stuck")).to_be_visible()
+            expect(page.locator("#view .ok, .bar.current")).to_have_count(0)
+            assert accessibility_faults(page) == []
+            screenshot(page, "stuck", "main")
+            confirm(page, "Force out")
+            expect(page.locator("#dialog-effect")).to_contain_text("fencing")
+            expect(fact(page, "Leader")).to_contain_text(f"-{standby.pid}-")
+            expect(state(page)).to_have_text("Leading")
+            screenshot(page, "incident-after-stuck", whole=True)
+
+
+def test_a_crash_loop_is_a_problem_in_one_lane(browser, own):
+    url, site = own
+    with opened(browser, site) as page:
+        for _ in range(5):  # as a service manager would
+            with worker(url, "email-sender", "crashes") as process:
+                assert process.wait(WAIT_S) == 1
+        row = page.locator("li.row.problem")
+        expect(row.locator(".pill")).to_have_text("Failing")
+        expect(row).to_contain_text("ConnectionRefusedError")
+        expect(row).not_to_contain_text("prune")
+        screenshot(page, "incident-crash-loop-overview")
+        show(page, site, "email-sender")
+        expect(page.locator(".lane-name")).to_have_text([socket.gethostname(), "No leader"])
+        expect(page.locator(".track .end")).to_have_class(["end failed"] * 5)
+        expect(page.locator('[data-label="Ended"]', has_text="ConnectionRefusedError")).to_have_count(5)
+        assert accessibility_faults(page) == []
+        screenshot(page, "incident-crash-loop", whole=True)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="`incumbent run` needs Linux")
+def test_a_job_is_red_only_if_its_run_failed(browser, own):
+    url, site = own
+    assert run("--once-per", "1d", url, "backup", "--", "sh", "-c", "sleep 0.5; exit 3") == 3
+    assert run("--once-per", "1d", url, "cleanup", "--", "true") == 0
+    assert run(url, "migration", "--", "true") == 0
+    with opened(browser, site) as page:
+        expect(page.locator("li.row .pill")).to_have_text(["Failed", "Idle", "Idle"])
+        screenshot(page, "incident-jobs-overview")
+        show(page, site, "backup")
+        expect(notice(page)).to_contain_text("exit code 3")
+        expect(page.locator(f"{section('Scheduled work')} .pill")).to_have_text(["Failed"])
+        expect(page.locator(".track .end.failed")).to_have_count(1)
+        screenshot(page, "incident-failed-job", whole=True)
+        for name in ("cleanup", "migration"):
+            show(page, site, name)
+            expect(page.locator(".bar.rest")).to_be_visible()
+            expect(page.locator("#view .problem, .bar.gap, .track .end.failed")).to_have_count(0)
+            screenshot(page, f"incident-{name}", whole=True)
+        assert accessibility_faults(page) == []
+
+
+def test_a_host_is_drained_with_its_later_processes(browser, own):
+    url, site = own
+    with opened(browser, site) as page:
+        show(page, site, "jobs")
+        with worker(url, "jobs", "works"):
+            expect(state(page)).to_have_text("Leading")
+            confirm(page, "Drain host")
+            expect(fact(page, "Leader")).to_have_text("None")
+        with worker(url, "jobs", "works") as restarted:
+            expect(page.locator(".queue li")).to_have_text([re.compile(f"-{restarted.pid}-.*Drained")])
+            expect(fact(page, "Leader")).to_have_text("None")
+            confirm(page, "Undrain host")
+            expect(fact(page, "Leader")).to_contain_text(f"-{restarted.pid}-")
+
+
+def test_a_lock_has_a_holder_and_waiters(browser, site):
+    with opened(browser, site) as page:
+        show(page, site, "lock/invoice-8841")
+        expect(fact(page, "Holder")).to_have_text("web-1")
+        expect(fact(page, "Held for")).to_have_text(re.compile(r"\d+ (s|min)"))
+        expect(fact(page, "Waiters")).to_have_text("1")
+        expect(page.locator("#view")).not_to_contain_text(re.compile("lead|candidate", re.IGNORECASE))
+        screenshot(page, "incident-lock")
 
 
 def test_the_demo_shows_a_kill_a_pause_and_a_partition(browser, tmp_path):
@@ -301,6 +478,7 @@ def test_the_demo_shows_a_kill_a_pause_and_a_partition(browser, tmp_path):
                 ("Partition", "Partitioned", "Reconnect"),
             ):
                 expect(page.locator(".queue li")).to_have_count(3)
+                pose(page)
                 victim = page.locator(".lane:has(.bar.current) .lane-name").inner_text()
                 page.get_by_role("button", name=f"{fault} {victim}").click()
                 expect(page.locator(".demo li", has_text=f"Node {victim}")).to_contain_text(state)
@@ -314,9 +492,14 @@ def test_the_demo_shows_a_kill_a_pause_and_a_partition(browser, tmp_path):
                     screenshot(page, "voters", section("Built-in cluster"))
                     page.go_back()
                 page.get_by_role("button", name=f"{repair} {victim}").click()
+                if fault == "Pause":  # after a third failure, a notice would take up much of the picture
+                    expect(page.locator(".queue li")).to_have_count(3)
+                    pose(page)
+                    screenshot(page, "demo")
             expect(page.locator(".queue li")).to_have_count(3)
             expect(page.locator("#connection")).to_have_text("Live")
-            screenshot(page, "demo")
+            expect(page.locator(".bar.gap")).not_to_have_count(0)
+            expect(page.locator("#view")).not_to_contain_text("unknown")
             running.close()
             expect(page.locator("#connection")).to_have_text("Disconnected")
             expect(page.locator("#view")).to_have_class("stale")

@@ -17,9 +17,10 @@ from incumbent.dashboard.reader import SharedReader
 from incumbent.engines import registry
 from incumbent.engines.api import CellWrite
 from incumbent.errors import InvalidInput, NotAllowed, Unsupported
-from incumbent.leadership.rules import history
+from incumbent.leadership.rules import explanation, history
 from incumbent.leadership.rules.control import CONTROL_CELL
-from incumbent.leadership.rules.member_value import member_value
+from incumbent.leadership.rules.member_value import CandidateInfo, member_value
+from incumbent.system.clock import wall_ms
 
 
 class Plain:
@@ -142,7 +143,7 @@ async def test_a_leader_that_recorded_no_end_is_not_shown_as_leading(engine):
         await until(lambda: leaders(reader) == {"jobs": None})
         page = reader.index.election("jobs")
     assert (page["row"].state, page["terms"][0]["leads"]) == ("problem", False)
-    assert page["terms"][0]["ended"] is not None
+    assert page["terms"][0]["ended_after"] == 1000 < page["terms"][0]["ended"]
 
 
 async def test_an_end_that_was_recorded_late_does_not_look_like_two_leaders(engine):
@@ -153,10 +154,43 @@ async def test_an_end_that_was_recorded_late_does_not_look_like_two_leaders(engi
     await engine.write_cells("jobs", [CellWrite(history.HISTORY_CELL, history.encode(records), None)], None)
     async with reading(Listing(engine)) as reader:
         terms = reader.index.election("jobs")["terms"]
-    assert [(t["ended"], t["estimated"], t["gap"]) for t in terms] == [
-        (5000, True, None),
-        (6000, False, None),
+    assert [(t["ended_after"], t["ended"], t["estimated"], t["gap"], t["gap_max"]) for t in terms] == [
+        (1000, 5000, True, None, None),
+        (None, 6000, False, None, 4000),
     ]
+
+
+async def test_work_that_does_not_stop_becomes_stuck_without_an_announcement(engine, monkeypatch):
+    info = CandidateInfo(ended="expired", ended_ms=wall_ms())
+    session = await engine.open_session(600, token_hex(16))
+    await engine.stand(session, "jobs", token_hex(16), member_value("one", b"", info))
+    monkeypatch.setattr(explanation, "STUCK_AFTER_MS", 600_000)
+    async with reading(Announcing(engine)) as reader:
+        row = reader.index.election("jobs")["row"]
+        assert (row.state, row.code, row.leader) == ("warning", "stopping", None)
+        monkeypatch.setattr(explanation, "STUCK_AFTER_MS", 0)
+        await until(lambda: reader.index.election("jobs")["row"].code == "stuck")
+        row = reader.index.election("jobs")["row"]
+    assert row.state == "problem"
+    assert "--force" in row.remedy
+
+
+@pytest.mark.parametrize(
+    ("outcome", "state", "end", "idle_after"),
+    [({"finished": True}, "idle", "planned", True), ({"error": "ValueError"}, "problem", "failed", False)],
+)
+async def test_a_one_off_job_is_a_problem_only_if_it_failed(engine, outcome, state, end, idle_after):
+    record = history.Record(1, "web-1-4711-0123abcd", 1000, 2000, "body_ended", **outcome)
+    await engine.write_cells("jobs", [CellWrite(history.HISTORY_CELL, history.encode((record,)), None)], None)
+    async with reading(Listing(engine)) as reader:
+        page = reader.index.election("jobs")
+    (term,) = page["terms"]
+    assert (page["row"].state, term["end"], term["idle_after"], term["lane"]) == (
+        state,
+        end,
+        idle_after,
+        "web-1",
+    )
 
 
 async def test_a_damaged_election_does_not_hide_the_others(engine):

@@ -156,6 +156,12 @@ def test_a_change_is_stored_logged_and_shown(cluster, files, guarded):
     assert "ada requests pause on jobs: first\\nsecond\n" in (files / "log").read_text()
 
 
+def test_a_leader_that_works_is_not_forced_out(cluster, guarded):
+    response = request(guarded, "/api/operations", ADA | JSON, PAUSE | {"verb": "evict", "candidate": "a"})
+    assert (response.status, json.loads(response.text)["ok"]) == (200, False)
+    assert cluster.election("jobs").leader().candidate == "a"
+
+
 def test_an_outage_is_reported_without_the_password_and_ends_by_itself(tmp_path):
     user = ("--user", "app", "on", f">{ENGINE_PASSWORD}", "~*", "&*", "+@all")
     with redis(tmp_path, *user) as server, ExitStack() as stack:

@@ -13,9 +13,8 @@ from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
 
-from incumbent.cli.elections import WORDS, engine_faults, open_engine
+from incumbent.cli.elections import VERBS, WORDS, engine_faults, open_engine
 from incumbent.cli.options import find_url, parse_address
-from incumbent.cli.recipes import until_drained
 from incumbent.dashboard.feed import DemoControls, FeedSources
 from incumbent.dashboard.reader import SharedReader
 from incumbent.engines import registry
@@ -129,7 +128,13 @@ async def _operate(election: Election, asked: OperationRequest, user: str) -> tu
         case "resume":
             outcome = await operations.resume()
         case "drain":
-            outcome = await until_drained(election, await operations.drain(candidate), candidate, DRAIN_S)
+            output = await VERBS["drain"](election, argparse.Namespace(candidate=candidate, timeout=DRAIN_S))
+            return output.code == 0, WORDS.get(output.data["code"], "done")
+        case "evict":
+            # The dialog may have been open for a while, and a leader that works must not be forced out.
+            if not any(one.candidate == candidate and one.ended for one in await election.candidates()):
+                return False, "this candidate is not stuck, so it was not removed"
+            outcome = await operations.evict(candidate, force=True)
         case "undrain":
             outcome = await operations.undrain(candidate)
         case _:

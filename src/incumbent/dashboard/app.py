@@ -42,7 +42,7 @@ OPERATION_S_MAX: Final = 45.0
 
 class OperationRequest(msgspec.Struct, frozen=True):
     election: str
-    verb: Literal["pause", "resume", "drain", "undrain", "handover"]
+    verb: Literal["pause", "resume", "drain", "undrain", "handover", "evict"]
     reason: Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)]
     candidate: str | None = None
 
@@ -100,7 +100,7 @@ async def _carry_out(feed: EventFeed, operate: Operate, asked: OperationRequest,
     reader = feed.reader
     if not asked.reason.strip():
         raise InvalidInput("reason", "is empty", "enter the reason for this change")
-    if asked.candidate is None and asked.verb in ("drain", "undrain"):
+    if asked.candidate is None and asked.verb in ("drain", "undrain", "evict"):
         raise InvalidInput("candidate", "is missing", "specify the name of a candidate")
     if asked.election not in reader.index.names:
         return _result("There is no election with this name.", HTTPStatus.NOT_FOUND)

@@ -3,25 +3,33 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict
-from itertools import zip_longest
 from typing import Any, Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
+from incumbent.dashboard.terms import term_of
 from incumbent.engines.api import Cell, Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.rules import control as controls
 from incumbent.leadership.rules import history as histories
-from incumbent.leadership.rules.control import CONTROL_CELL
-from incumbent.leadership.rules.explanation import Statement, StatementCode, explain
-from incumbent.leadership.rules.history import HISTORY_CELL, WRITTEN_BY_SUCCESSOR, Record
+from incumbent.leadership.rules.control import CONTROL_CELL, Control, drained_names
+from incumbent.leadership.rules.explanation import Statement, StatementCode, describe_error
+from incumbent.leadership.rules.history import HISTORY_CELL, Record
 from incumbent.leadership.rules.leader import Candidate, candidates_of
 from incumbent.leadership.rules.member_value import candidate_of
-from incumbent.leadership.rules.preference import queue_of
-from incumbent.leadership.rules.summary import SUMMARY_CELLS, ElectionKind, ElectionSummary, summary_of
+from incumbent.leadership.rules.names import host_of, is_called, process_of
+from incumbent.leadership.rules.scheduled import ONCE_PER_CELL
+from incumbent.leadership.rules.summary import (
+    SUMMARY_CELLS,
+    ElectionKind,
+    ElectionSummary,
+    explain_election,
+    summary_of,
+)
 from incumbent.recipes.cache_ring.node import SLOTS_CELL
 from incumbent.recipes.cache_ring.slots import decode_slots
 from incumbent.recipes.partitions.admin import read_overview
@@ -30,24 +38,24 @@ from incumbent.recipes.standby.status import read_standby_status
 
 CANDIDATES_SHOWN_MAX: Final = 50
 VALUE_CHARS_MAX: Final = 200
-SKEW_MS: Final = 100
-"""Recorded terms may overlap by this much merely because clocks differ."""
 STATES: Final = ("problem", "warning", "ok", "idle")
 """In the order of the overview."""
 LABELS: Final[Mapping[StatementCode, str]] = {
     StatementCode.ENGINE: "Unreadable",
     StatementCode.BLOCKED: "Writes blocked",
-    StatementCode.SILENT: "Leader silent",
+    StatementCode.DEGRADED: "Degraded",
+    StatementCode.SILENT: "Not renewing",
     StatementCode.OVERDUE: "Overdue",
+    StatementCode.STOPPING: "Stopping",
+    StatementCode.STUCK: "Stuck",
+    StatementCode.FAILED: "Failed",
+    StatementCode.FAILING: "Failing",
 }
-REMEDIES: Final[Mapping[StatementCode, str]] = {
-    StatementCode.NO_CANDIDATES: "Start a candidate. If this election is no longer used, remove it with `incumbent prune`.",
-    StatementCode.NOBODY_MAY: "Allow a candidate to lead with `incumbent undrain`, or start an eligible one.",
-    StatementCode.PAUSED: "End the pause with `incumbent resume`.",
-    StatementCode.NO_PROOF: "If this lasts, check the engine with `incumbent doctor`.",
-    StatementCode.SILENT: "A waiting candidate takes over when the lease expires. Start one if there is none.",
-    StatementCode.OVERDUE: "Check that the scheduler is running, and that its last run has finished.",
-}
+"""The label of any other problem is "No leader"."""
+SILENT_REMEDY: Final = "A waiting candidate takes over when the lease expires. Start one if there is none."
+_LOCKS: Final = (ElectionKind.LOCK, ElectionKind.SEMAPHORE)
+_SHOWN_FOR_LOCKS: Final = (StatementCode.PAUSED, StatementCode.STUCK, StatementCode.DRAINED)
+"""The other statements repeat a lock's queue, and call its holder a leader."""
 
 
 class OverviewRow(msgspec.Struct, frozen=True, gc=False):
@@ -60,6 +68,7 @@ class OverviewRow(msgspec.Struct, frozen=True, gc=False):
     candidates: int = 0
     reason: str = ""
     remedy: str = ""
+    code: str | None = None  # the StatementCode of the reason
 
 
 class ElectionPage(NamedTuple):
@@ -74,7 +83,8 @@ class ElectionPage(NamedTuple):
 class _SystemView(NamedTuple):
     data: dict[str, Any]
     blocked: str = ""
-    degraded: str = ""
+    degraded: str = ""  # one more failure would block writes
+    behind: str = ""  # a replica is down or out of sync
 
 
 async def read_page(
@@ -108,54 +118,94 @@ async def read_page(
     system = await _read_system(context, summary, roster)
     candidates = candidates_of(roster, control, records)[:CANDIDATES_SHOWN_MAX]
     has_leader = summary.kind is not ElectionKind.MEMBERSHIP
-    why = explain(queue_of(roster), roster.token, control, records) if has_leader else ()
+    why = explain_election(name, roster, control, records, values, now_ms) if has_leader else ()
+    if summary.kind in _LOCKS:
+        why = tuple(statement for statement in why if statement.code in _SHOWN_FOR_LOCKS)
+    row = _row(summary, why, system)
     detail = {
         "token": str(summary.token) if summary.token else None,
         "paused": control.paused is not None,
         "candidates": [
-            _candidate(one, entry.order, has_leader=has_leader)
+            _candidate(one, entry.order, control, has_leader=has_leader)
             for one, entry in zip(candidates, roster.members, strict=False)
         ],
-        "absent": [drained for drained in control.drained if drained not in summary.candidates],
-        "terms": list(_terms(records, summary.token, unrecorded_end)),
+        "absent": [
+            drained
+            for drained in drained_names(control)
+            if not any(is_called(candidate, drained) for candidate in summary.candidates)
+        ],
+        "terms": _terms(summary, records, unrecorded_end, is_cron_job=ONCE_PER_CELL in values),
         "why": [statement.text for statement in why[:CANDIDATES_SHOWN_MAX]],
-        "jobs": summary.jobs,
+        "jobs": [asdict(job) | {"failure": job.error and describe_error(job.error)} for job in summary.jobs],
         **system.data,
     }
     words = "\n".join((name, summary.kind, *summary.candidates[:CANDIDATES_SHOWN_MAX])).casefold()
-    return ElectionPage(_row(summary, why, system), detail, words, cells, unrecorded_end)
+    return ElectionPage(row, detail, words, cells, unrecorded_end)
 
 
 def unreadable_page(name: str, cells: Collection[str], error: str) -> ElectionPage:
-    row = OverviewRow(name, ElectionKind.ELECTION, "problem", LABELS[StatementCode.ENGINE], reason=error)
+    code = StatementCode.ENGINE
+    row = OverviewRow(
+        name, ElectionKind.ELECTION, "problem", LABELS[code], reason=_sentence(error), code=code
+    )
     empty: dict[str, Any] = {key: [] for key in ("candidates", "absent", "terms", "why", "jobs")}
     return ElectionPage(row, empty, name.casefold(), tuple(cells))
 
 
 def _row(summary: ElectionSummary, why: Sequence[Statement], system: _SystemView) -> OverviewRow:
-    problem = Statement(StatementCode.BLOCKED, system.blocked) if system.blocked else summary.problem
-    paused = next((statement for statement in why if statement.code is StatementCode.PAUSED), None)
+    def row(
+        state: str, label: str, reason: str = "", remedy: str = "", code: str | None = None
+    ) -> OverviewRow:
+        count = len(summary.candidates)
+        return OverviewRow(
+            summary.name,
+            summary.kind,
+            state,
+            label,
+            summary.leader,
+            summary.since_ms,
+            count,
+            reason,
+            remedy,
+            code,
+        )
+
+    problem = summary.problem
+    if system.blocked or (system.degraded and problem is None):
+        code = StatementCode.BLOCKED if system.blocked else StatementCode.DEGRADED
+        reason, _, remedy = _sentence(system.blocked or system.degraded).partition(". ")
+        return row("problem", LABELS[code], _sentence(reason), remedy, code)
     if problem is not None:
-        state, label = "problem", LABELS.get(problem.code, "No leader")
-    elif paused is not None:
-        state, label, problem = "warning", "Paused", paused
-    elif system.degraded:
-        state, label, problem = "warning", "Degraded", Statement(StatementCode.BLOCKED, system.degraded)
-    elif summary.kind in (ElectionKind.LOCK, ElectionKind.SEMAPHORE):
-        state, label = ("ok", "Held") if summary.candidates else ("idle", "Free")
-    elif summary.candidates:
-        state, label = "ok", "Active" if summary.leader is None else "Leading"
-    else:
-        state, label = "idle", "Idle"
-    reason, remedy = ("", "") if problem is None else (problem.text, REMEDIES.get(problem.code, ""))
-    count = len(summary.candidates)
-    return OverviewRow(
-        summary.name, summary.kind, state, label, summary.leader, summary.since_ms, count, reason, remedy
-    )
+        state = "warning" if problem.code is StatementCode.STOPPING else "problem"
+        return row(state, LABELS.get(problem.code, "No leader"), *_reason_and_remedy(problem), problem.code)
+    if paused := next((statement for statement in why if statement.code is StatementCode.PAUSED), None):
+        return row("warning", "Paused", *_reason_and_remedy(paused), paused.code)
+    if system.behind:
+        return row("warning", "Out of sync", _sentence(system.behind))
+    if summary.kind in _LOCKS:
+        return row("ok", "Held") if summary.candidates else row("idle", "Free")
+    if summary.candidates:
+        return row("ok", "Active" if summary.leader is None else "Leading")
+    return row("idle", "Idle")
 
 
-def _candidate(one: Candidate, order: int, *, has_leader: bool) -> dict[str, Any]:
+def _reason_and_remedy(statement: Statement) -> tuple[str, str]:
+    """The last of a statement's sentences says what to do."""
+    if statement.code is StatementCode.SILENT:
+        return statement.text, SILENT_REMEDY
+    reason, stop, remedy = statement.text.rpartition(". ")
+    return (f"{reason}.", remedy) if stop else (statement.text, "")
+
+
+def _sentence(text: str) -> str:
+    return f"{text[:1].upper()}{text[1:].removesuffix('.')}."
+
+
+def _candidate(one: Candidate, order: int, control: Control, *, has_leader: bool) -> dict[str, Any]:
+    host = host_of(one.candidate)
+    pid = process_of(one.candidate).removeprefix(host).lstrip("-")
     facts = [
+        f"process {pid} on {host}" if pid else "",
         f"priority {one.priority}" if one.priority else "",
         "" if one.eligible else "not eligible",
         "" if one.ours else "from another library",
@@ -166,32 +216,42 @@ def _candidate(one: Candidate, order: int, *, has_leader: bool) -> dict[str, Any
         "key": f"{order}/{one.candidate}",
         "name": one.candidate,
         "leads": one.leads and has_leader,
+        "host": host,
+        "ended": one.ended,
         "drained": one.drained,
+        "drained_as": next((name for name in (host, one.candidate) if name in control.drained), None),
         "facts": [fact[:VALUE_CHARS_MAX] for fact in facts if fact],
     }
 
 
 def _terms(
-    records: Sequence[Record], leading: int | None, unrecorded_end: tuple[int, int] | None
-) -> Iterator[dict[str, Any]]:
-    gap_known = True
-    for record, successor in zip_longest(records, records[1:]):
-        ended_ms, estimated = record.ended_ms, record.reason in (None, *WRITTEN_BY_SUCCESSOR)
-        if ended_ms is None and unrecorded_end is not None and unrecorded_end[0] == record.token:
-            ended_ms = unrecorded_end[1]
-        # A paused leader records its end when it wakes up, but its lease was over before the next term began.
-        late_ms = 0 if successor is None or ended_ms is None else ended_ms - successor.began_ms
-        yield {
-            "token": str(record.token),  # JavaScript's numbers lose digits above 2**53
-            "candidate": record.candidate,
-            "began": record.began_ms,
-            "ended": max(record.began_ms, successor.began_ms) if late_ms > 0 else ended_ms,
-            "estimated": estimated or late_ms > SKEW_MS,
-            "reason": record.reason,
-            "gap": record.gap_ms if gap_known else None,
-            "leads": record.token == leading and record.ended_ms is None,
-        }
-        gap_known = late_ms <= SKEW_MS
+    summary: ElectionSummary,
+    records: Sequence[Record],
+    unrecorded_end: tuple[int, int] | None,
+    *,
+    is_cron_job: bool,
+) -> list[dict[str, Any]]:
+    if unrecorded_end is not None:
+        last = records[-1]
+        closed = replace(last, ended_ms=unrecorded_end[1], ended_after_ms=last.began_ms, error=None)
+        records = (*records[:-1], closed)
+    is_awaited = summary.leader is None and bool(
+        summary.candidates or any(job.overdue for job in summary.jobs)
+    )
+
+    def is_idle_after(record: Record) -> bool:
+        if is_awaited and record is records[-1]:
+            return False
+        return (
+            is_cron_job
+            or summary.kind in _LOCKS
+            or (summary.kind is ElectionKind.ELECTION and record.finished)
+        )
+
+    return [
+        term_of(one, leads=one.token == summary.token and one.ended_ms is None, idle_after=is_idle_after(one))
+        for one in records
+    ]
 
 
 async def _read_system(context: ClientContext, summary: ElectionSummary, roster: Roster) -> _SystemView:
@@ -215,7 +275,8 @@ async def _partitions(context: ClientContext, name: str) -> _SystemView:
     return _SystemView(
         {"partitions": asdict(found)},
         f"writes are blocked in {found.blocked} partitions: {found.problem}" if found.blocked else "",
-        f"{short} of {found.count} partitions have a replica that is out of sync" if short else "",
+        found.degraded,
+        f"{short} of {found.count} partitions have a replica that is down or out of sync" if short else "",
     )
 
 
@@ -240,19 +301,22 @@ async def _standby(context: ClientContext, summary: ElectionSummary, roster: Ros
     if found is None:
         return _SystemView({})
     lag = await read_lag(context.engine, summary.name, roster.token)
-    behind = [name for name in lag if name not in found.in_sync]
-    lag |= dict.fromkeys(found.in_sync, 0)  # they have every committed record
+    in_sync = set(found.in_sync).difference(found.missing)
+    behind = sorted({*lag, *found.missing} - in_sync)
+    lag |= dict.fromkeys(in_sync, 0)  # they have every committed record
     replicas = [
         {
             "name": name,
             "active": name == summary.leader,
-            "in_sync": name in found.in_sync,
+            "in_sync": name in in_sync,
+            "up": name in summary.candidates,
             "lag": lag.get(name),
         }
-        for name in sorted({*summary.candidates, *lag})
+        for name in sorted({*summary.candidates, *lag, *behind})
     ]
     return _SystemView(
         {"standby": {"minimum": found.minimum, "replicas": replicas}},
         f"writes are blocked: {found.blocked}" if found.blocked else "",
-        f"replicas out of sync: {', '.join(behind)}" if behind else "",
+        found.degraded,
+        f"these replicas are down or out of sync: {', '.join(behind)}" if behind else "",
     )

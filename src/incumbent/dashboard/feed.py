@@ -116,9 +116,10 @@ class EventFeed:
     def _status(self) -> dict[str, Any]:
         reader, demo = self.reader, self.sources.demo
         health = reader.health
+        faults = [fault for fault in self._faults if health.error not in fault]  # they may only repeat it
         return {
             "state": health.state,
-            "error": [health.error, *self._faults] if health.error else [],
+            "error": [health.error, *faults] if health.error else [],
             "now": wall_ms(),
             "as_of": reader.as_of_ms,
             "engine": self.sources.engine,

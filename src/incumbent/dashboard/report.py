@@ -13,6 +13,9 @@ from typing import Any, Final
 
 from incumbent.check.history import HistoryEvent, HistoryEventKind
 from incumbent.check.leadership import ElectionJudgement
+from incumbent.dashboard.terms import end_of
+from incumbent.leadership.rules.history import Record
+from incumbent.leadership.rules.names import process_of
 
 TERMS_SHOWN_MAX: Final = 1000
 """For each election. Terms that a finding names are kept first, then the latest."""
@@ -80,9 +83,11 @@ def _timelines(events: Sequence[HistoryEvent], judgement: ElectionJudgement) -> 
             {
                 "token": str(one.token),
                 "candidate": one.candidate,
+                "lane": process_of(one.candidate),  # not the host, whose processes' terms may overlap here
                 "began": ms(one.start_ns),
                 "ended": ms(one.end_ns),
                 "reason": reason,
+                "end": end_of(Record(one.token, one.candidate, 0, reason=reason)),
                 "gap": None if before_ns is None else max(0, one.start_ns - before_ns) / 1e6,
                 "faulty": one.line in faulty,
             }
@@ -95,7 +100,7 @@ def _timelines(events: Sequence[HistoryEvent], judgement: ElectionJudgement) -> 
                 "name": name,
                 "terms": sorted(kept, key=lambda term: term["began"]),
                 "omitted": len(all_terms) - len(kept),
-                "candidates": [],
+                "lanes": [],
                 "now": ms(led_until[name]),
                 "relative": True,
             }

@@ -1,5 +1,5 @@
 // Routes, and keeps the page in step with the server's event stream.
-import { age, clock, h, named, pill, update } from "./dom.js";
+import { age, clock, h, named, pill, prose, update } from "./dom.js";
 import { election } from "./election.js";
 import { ask, post } from "./operations.js";
 import { overview } from "./overview.js";
@@ -7,6 +7,9 @@ import { demo, voters } from "./systems.js";
 
 const SILENCE_MS_MAX = 5000; // the server sends its status every second
 const RETRY_MS = 1000;
+const DOCTOR = "Check the engine and the URL with `incumbent doctor`.";
+const OUTAGE = "If the candidates can't reach it either, each leader stops when its lease expires, and nobody leads "
+  + `until the engine is back. ${DOCTOR}`;
 const VIEWS = { overview, election, voters };
 const element = (id) => document.getElementById(id);
 
@@ -51,25 +54,29 @@ function condition() {
     return ["problem", "Disconnected", "The dashboard's server is not responding."];
   }
   if (!status) return ["idle", "Connecting"];
-  if (status.state === "unreachable") return ["problem", "Engine unreachable", "The engine is unreachable.", status.error];
-  if (status.state === "refused") return ["problem", "Engine error", "The engine can't be read.", status.error];
+  if (status.state === "unreachable") return ["problem", "Engine unreachable", "The engine is unreachable.", status.error, OUTAGE];
+  if (status.state === "refused") return ["problem", "Engine error", "The engine can't be read.", status.error, DOCTOR];
   if (status.state === "loading") return ["warning", "Loading", "Reading the elections…"];
   return ["ok", "Live"];
 }
 
 function render() {
-  const [tone, label, headline, details = []] = condition();
+  const [tone, label, headline, details = [], advice] = condition();
   const live = tone === "ok";
   const asOf = status?.as_of;
+  const serverNow = status?.now + performance.now() - heardAt;
   // Clocks stop while the data is old, so that no term appears to continue.
-  const now = live ? status.now + performance.now() - heardAt : asOf ?? status?.now;
+  const now = live ? serverNow : asOf ?? status?.now;
   const ownSource = shown?.view === "voters" && label !== "Disconnected";
   update(element("connection"), pill(tone, label));
   update(element("banner"), headline && h(`div.notice.${tone}`, null,
     h("strong", null, headline),
-    asOf != null && !ownSource && h("span", null, `Below is the last known state, from ${clock(asOf)}. Leaders may have changed since.`),
+    advice && h("span", null, prose(advice)),
+    asOf != null && !ownSource && h("span", null,
+      `Below is the last known state, from ${clock(asOf)} (${age(serverNow - asOf)} ago). Leaders may have changed since.`),
     details.map((text) => h("small", null, named(text)))));
   element("view").classList.toggle("stale", !live && !ownSource);
+  element("demo").classList.toggle("stale", label === "Disconnected");
   if (!status || !shown) return;
   const tab = (view, href, text) => h("a", { href, "aria-current": (shown.view === "voters") === (view === "voters") && "page" }, text);
   update(element("nav"), status.voters && [tab("overview", "#/", "Elections"), tab("voters", "#/voters", "Voters")]);

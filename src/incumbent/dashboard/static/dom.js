@@ -53,6 +53,8 @@ function copy(from, to) {
 }
 
 export const named = (text) => h("span.name", null, text);
+// Backticks in a message mark a command.
+export const prose = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", null, part) : part));
 export const pill = (tone, text) => h(`span.pill.${tone}`, null, text);
 export const number = (value) => value.toLocaleString("en");
 export const plural = (count, word) => `${number(count)} ${word}${count === 1 ? "" : "s"}`;
@@ -72,18 +74,28 @@ export function table(headings, rows) {
 }
 
 export function duration(ms) {
-  const s = Math.max(0, ms) / 1000;
+  const s = ms < 59950 ? Math.max(0, ms) / 1000 : Math.round(ms / 1000);
   const two = (big, bigUnit, small, smallUnit) =>
     `${Math.floor(big)} ${bigUnit}` + (small >= 1 ? ` ${Math.floor(small)} ${smallUnit}` : "");
   if (s < 1) return `${Math.round(s * 1000)} ms`;
-  if (s < 10) return `${s.toFixed(1)} s`;
-  if (s < 60) return `${Math.floor(s)} s`;
+  if (s < 60) return `${s.toFixed(1)} s`;
   if (s < 3600) return two(s / 60, "min", s % 60, "s");
   if (s < 86400) return two(s / 3600, "h", (s % 3600) / 60, "min");
   return two(s / 86400, "d", (s % 86400) / 3600, "h");
 }
 
-export const age = (ms) => (ms < 10000 ? `${Math.floor(Math.max(0, ms) / 1000)} s` : duration(ms));
+// A duration of which only the bounds are known. They are rounded outwards, so the range contains the truth.
+export function range(least, most) {
+  if (least >= most) return duration(most);
+  const step = (ms) => (ms < 1000 ? 1 : ms < 60e3 ? 100 : ms < 3600e3 ? 1000 : ms < 86400e3 ? 60e3 : 3600e3);
+  const low = duration(Math.floor(least / step(least)) * step(least));
+  const high = duration(Math.ceil(most / step(most)) * step(most));
+  if (least <= 0) return `0–${high}`;
+  const unit = high.match(/^[\d.]+( \w+)$/)?.[1];
+  return unit && low.split(" ").length === 2 && low.endsWith(unit) ? `${low.split(" ")[0]}–${high}` : `${low} – ${high}`;
+}
+
+export const age = (ms) => (ms < 60e3 ? `${Math.floor(Math.max(0, ms) / 1000)} s` : duration(ms));
 
 export function clock(ms) {
   const date = new Date(ms);

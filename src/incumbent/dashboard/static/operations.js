@@ -3,8 +3,10 @@ const element = (id) => document.getElementById(id);
 const TEXTS = {
   pause: ["Pause", "No new leader starts until you resume. The current leader continues."],
   resume: ["Resume", "Candidates can become the leader again."],
-  drain: ["Drain", "The candidate can't lead until you undrain it. If it leads now, it stops."],
-  undrain: ["Undrain", "The candidate can lead again."],
+  drain: ["Drain", "No candidate with this name, or on this host, can lead until you undrain it. If one leads now, it stops."],
+  undrain: ["Undrain", "Candidates with this name, or on this host, can lead again."],
+  evict: ["Force out", "The next candidate starts while the stuck work may still be running, so both may work at the same time. "
+    + "Only fencing tokens keep their writes apart. It is safer to kill the stuck process."],
   handover: ["Hand over", "The successor warms up, and then the leader steps down."],
 };
 let request = null;

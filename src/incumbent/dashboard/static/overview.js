@@ -1,5 +1,5 @@
 // The list of all elections, with problems first.
-import { age, capital, h, named, number, pill, plural } from "./dom.js";
+import { age, h, named, number, pill, plural, prose } from "./dom.js";
 
 export const PAGE_ROWS = 50;
 export const linkTo = (name) => `#/election?${new URLSearchParams({ name })}`;
@@ -37,14 +37,16 @@ function row(one, now) {
     h("span.state", null, pill(one.state, one.label)),
     h("span.leader", null, one.leader == null ? h("span.muted", null, "–") : named(one.leader)),
     h("span.muted", null, one.since != null && age(now - one.since)),
-    h("span.muted", null, plural(one.candidates, one.kind === "membership" ? "member" : "candidate")),
-    one.reason && h("p.reason", null, named(capital(one.reason)), remedy(one)));
+    h("span.muted", null, participants(one)),
+    one.reason && h("p.reason", null, named(prose(one.reason)), remedy(one)));
+}
+
+export const waiters = (one) => one.candidates - (one.leader == null ? 0 : 1);
+
+function participants(one) {
+  if (one.kind === "lock") return plural(waiters(one), "waiter");
+  return plural(one.candidates, one.kind === "membership" ? "member" : "candidate");
 }
 
 export const kind = (one) => one.kind !== "election" && !one.name.startsWith(`${one.kind}/`) && h("span.kind", null, one.kind);
-
-// Backticks mark a command. The text has no user-supplied parts.
-export function remedy(one) {
-  const parts = one.remedy.split("`").map((text, index) => (index % 2 ? h("code", null, text) : text));
-  return one.remedy && h("span.remedy", null, parts);
-}
+export const remedy = (one) => one.remedy && h("span.remedy", null, prose(one.remedy));

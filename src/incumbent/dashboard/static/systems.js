@@ -43,7 +43,7 @@ export function standby(data) {
   return card("Replicas", note(`A commit needs ${data.minimum} in sync`),
     table(["Replica", "Role", "State", "Lag"], data.replicas.map((one) => [
       `=${one.name}`, named(one.name), one.active ? "Active" : "Standby",
-      one.in_sync ? pill("ok", "In sync") : pill("problem", "Out of sync"),
+      one.in_sync ? pill("ok", "In sync") : pill("problem", one.up ? "Out of sync" : "Down"),
       one.lag == null ? note("not reported") : [meter(one.lag, most), plural(one.lag, "record")],
     ])));
 }
