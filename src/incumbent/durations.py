@@ -38,12 +38,12 @@ def seconds(field: str, value: Duration, least: float | None = None, most: float
         raise InvalidInput(
             field,
             f"{value!r} is not a duration",
-            'give seconds, a timedelta, or text such as "5s", "1h" or "7d"',
+            'use a number of seconds, a timedelta, or a string such as "5s", "1h" or "7d"',
         )
     if not (found > 0 if least is None else found >= least) or found > most or found == math.inf:
         lower = "above 0" if least is None else f"at least {least:g}"
         upper = "" if most == math.inf else f" and at most {most:g}"
-        raise InvalidInput(field, f"is {value!r}", f"give seconds, {lower}{upper}")
+        raise InvalidInput(field, f"is {value!r}", f"use a number of seconds that is {lower}{upper}")
     return found
 
 

@@ -169,7 +169,7 @@ class LeaseTooShort(IncumbentError):
     """
 
     def __init__(self, remaining: float, min_remaining: float) -> None:
-        super().__init__(f"{remaining:.3f} s of leadership are left, {min_remaining:.3f} s are needed")
+        super().__init__(f"the lease has {remaining:.3f} s left, but {min_remaining:.3f} s are required")
         self.remaining = remaining
         self.min_remaining = min_remaining
 
@@ -226,7 +226,7 @@ class NotOwner(IncumbentError):
         why = (
             "this node has not seen that view yet"
             if behind
-            else f"ask {address or 'again later'}, epoch {epoch}"
+            else f"try {address or 'again later'} (epoch {epoch})"
         )
         super().__init__(f"{key[:64]!r} is not served here: {why}")
         self.address = address

@@ -54,7 +54,9 @@ def make_node_id(name: str, disk: DiskId) -> NodeId:
     Raises InvalidInput when the name is empty or has other characters than ASCII letters, digits, ``-`` and ``_``.
     """
     if not name or not all(c.isascii() and (c.isalnum() or c in "-_") for c in name):
-        raise InvalidInput("node", f"{name!r} is not a node name", "use ASCII letters, digits, '-' and '_'")
+        raise InvalidInput(
+            "node", f"{name!r} is not a valid node name", "use ASCII letters, digits, '-' and '_'"
+        )
     return NodeId(f"{name}.{disk}")
 
 

@@ -43,3 +43,8 @@ def get_logger(name: str) -> logging.Logger:
     logger = logging.getLogger(name)
     logger.addFilter(_FILTER)
     return logger
+
+
+def describe_damage(error: Exception) -> str:
+    """Describe an error from decoding a stored JSON object. The text of a KeyError is only the key."""
+    return f"the key {error} is missing" if isinstance(error, KeyError) else str(error)

@@ -74,10 +74,10 @@ async def test_what_is_wrong_is_named(
 @pytest.mark.parametrize(
     ("url", "says"),
     [
-        ("cluster://10.0.0.1:7001/data", "names hosts and a directory"),
+        ("cluster://10.0.0.1:7001/data", "directory"),
         ("cluster://10.0.0.1:7001,10.0.0.2", "a host without a port"),
-        ("cluster://10.0.0.1:7001?node=a", "does not know the option 'node'"),
-        ("cluster://me:hunter2@10.0.0.1:7001", "names a user"),
+        ("cluster://10.0.0.1:7001?node=a", "'node'"),
+        ("cluster://me:hunter2@10.0.0.1:7001", "user name"),
     ],
 )
 async def test_what_is_wrong_with_a_remote_url_is_named(url: str, says: str) -> None:

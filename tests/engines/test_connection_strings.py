@@ -51,7 +51,7 @@ def test_an_ambiguous_url_is_rejected(scheme, rest, says):
 )
 def test_unusual_paths_keep_their_released_meaning(start, path, warns, caplog):
     assert registry.resolve(start + path).parsed.path == path
-    assert ("may name other elections" in caplog.text) == warns
+    assert ("different elections" in caplog.text) == warns
 
 
 def test_an_encoded_path_is_not_ambiguous():

@@ -99,7 +99,7 @@ async def test_the_doctor_knows_its_etcd(service: EtcdService) -> None:
     assert version in examination.server
     assert examination.ttl_min_s == 1.0
     assert known <= codes(examination) <= {"etcd-one-member"} | known
-    with pytest.raises(NotAllowed, match="refuses the login"):
+    with pytest.raises(NotAllowed, match="credentials"):
         await registry.examine(url.replace("hush", "wrong"))
 
     async with engine_on(url.replace("app:hush", "root:root")) as operator:

@@ -254,7 +254,7 @@ async def test_a_lease_id_that_another_session_has_is_left_to_it(engine: EtcdEng
 async def test_a_request_opens_one_ttl(engine: EtcdEngine) -> None:
     request = "same" * 8
     await engine.open_session(60.0, request)
-    with pytest.raises(InvalidInput, match="another ttl"):
+    with pytest.raises(InvalidInput, match="^request_id: .*ttl"):
         await engine.open_session(61.0, request)
 
 
@@ -358,7 +358,7 @@ async def test_requests_wait_for_others_and_not_for_ever(service: EtcdService) -
         for _ in range(CONNECTIONS_MAX):
             await places.acquire()
         async with asyncio.timeout(PATIENCE_S):
-            with pytest.raises(EngineUnavailable, match="under way"):
+            with pytest.raises(EngineUnavailable, match="in progress"):
                 await engine.roster("g")
 
 

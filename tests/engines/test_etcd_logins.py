@@ -142,7 +142,7 @@ async def test_a_password_file_is_read_for_every_login(
                 "/v3/auth/user/changepw", {"name": "app", "password": "second"}, timeout_s=30
             )
             for call in (engine.renew(session), engine.roster("g")):
-                with pytest.raises(NotAllowed, match="refuses the login"):
+                with pytest.raises(NotAllowed, match="credentials"):
                     await call
             file.write_text("second\n")
             await engine.renew(session)

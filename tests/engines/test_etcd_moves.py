@@ -401,7 +401,7 @@ async def test_a_deposed_leaders_list_of_keys_ends_no_move(
 
     with monkeypatch.context() as patch:
         patch.setattr(engine._gateway, "read", stale)
-        with pytest.raises(EngineUnavailable, match="lags behind"):
+        with pytest.raises(EngineUnavailable, match="out of date"):
             await engine.renew(session)
     await engine.renew(session)
     assert await lease_under(engine, member) != lease_of(member.id)

@@ -77,7 +77,7 @@ async def test_who_stands_where_the_incarnation_is_unreadable_leaves_nothing(ser
         session = await engine.open_session(60.0, f"request {next(NUMBERS)} of many")
         put = {"key": text(engine._layout.incarnation_key), "value": text(b"junk")}
         await engine._gateway.ask("/v3/kv/put", put, timeout_s=5.0)
-        with pytest.raises(ProtocolViolation, match="not hold an incarnation"):
+        with pytest.raises(ProtocolViolation, match="valid incarnation"):
             await engine.stand(session, "g", "r", b"")
         found = await engine._store.read(Txn(then=(Range(*engine._layout.members("g")),)), timeout=5.0)
         assert found.results[0].kvs == ()

@@ -115,7 +115,7 @@ def test_plain_names_keep_out_of_our_own_keys() -> None:
 @pytest.mark.parametrize("value", [b"", b"x", b"-1", b"128", b"0000", "²".encode()])
 def test_what_is_no_incarnation_is_refused(value: bytes) -> None:
     """P77: Input from the network never runs code, and never stops a node."""
-    with pytest.raises(ProtocolViolation, match="not hold an incarnation"):
+    with pytest.raises(ProtocolViolation, match="valid incarnation"):
         incarnation_of(OperationResult((KeyValue(b"k", value, Revision(1), Revision(1), 1, NO_LEASE),)))
 
 
@@ -142,7 +142,7 @@ def test_another_etcd_is_noticed_and_nothing_led_until_a_bump(header: AnswerHead
     sight = seen()
     with pytest.raises(IncarnationChanged, match=why):
         sight.see(sight.mark(), header, linearizable=True)
-    with pytest.raises(IncarnationChanged, match="raised to 1"):
+    with pytest.raises(IncarnationChanged, match="incarnation to 1"):
         sight.see_incarnation(sight.mark(), 0)
     sight.see(sight.mark(), header._replace(revision=header.revision + 1), linearizable=True)
     with pytest.raises(IncarnationChanged):
@@ -156,7 +156,7 @@ def test_a_restore_with_raised_revisions_needs_no_bump(term: int) -> None:
     """P31: tokens rise by themselves then. What began before it is over all the same: the backup knows old members."""
     sight = seen()
     raised = AnswerHeader(1, 7, term, 10 + 1_000_000_000)
-    with pytest.raises(IncarnationChanged, match="revisions were raised") if term < 3 else nullcontext():
+    with pytest.raises(IncarnationChanged, match="can resume") if term < 3 else nullcontext():
         sight.see(sight.mark(), raised, linearizable=True)
     sight.see_incarnation(sight.mark(), 0)
     assert sight.is_over(10)
@@ -185,7 +185,7 @@ def test_answers_out_of_order_and_members_that_lag_are_no_other_etcd() -> None:
 def test_a_backup_older_than_the_last_bump_needs_another_one() -> None:
     """P31: the incarnation itself went back: the same number again would not do."""
     sight = seen(incarnation=3)
-    with pytest.raises(IncarnationChanged, match="raised to 4"):
+    with pytest.raises(IncarnationChanged, match="incarnation to 4"):
         sight.see_incarnation(sight.mark(), 2)
     with pytest.raises(IncarnationChanged):
         sight.see_incarnation(sight.mark(), 3)

@@ -105,7 +105,7 @@ async def test_a_watch_of_a_member_that_is_stopped_ends_in_time(tmp_path: Path) 
             watch = asyncio.ensure_future(anext(engine.watch("g", roster.cursor)))
             await asyncio.sleep(0.2)
             service.server.signal("m0", signal.SIGSTOP)
-            with pytest.raises(WatchLost, match="does not serve"):
+            with pytest.raises(WatchLost, match="unavailable"):
                 async with asyncio.timeout(watches.PULSE_S + watches.PULSE_TIMEOUT_S + 2.0):
                     await watch
             with pytest.raises(WatchLost):
@@ -119,7 +119,7 @@ async def test_watches_have_a_bound(engine: EtcdEngine, monkeypatch: pytest.Monk
     cursor = (await engine.roster("g")).cursor
     opened = [asyncio.ensure_future(anext(engine.watch("g", cursor))) for _ in range(2)]
     await asyncio.sleep(0.1)
-    with pytest.raises(WatchLost, match="no more"):
+    with pytest.raises(WatchLost, match="limit"):
         await anext(engine.watch("g", cursor))
     for watch in opened:
         watch.cancel()

@@ -7,6 +7,7 @@ import base64
 import json
 import os
 import ssl
+import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
@@ -78,21 +79,33 @@ def test_a_kubeconfig_in_yaml_is_read(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("{", "neither JSON nor YAML"),
-        ("a: [", "neither JSON nor YAML"),
-        ("[]", "no object"),
+        ('{\n"a": 1,\n}', "line 3"),
+        ("a: 1\nb: [", "line 2"),
+        ("apiVersion: v1\nclusters:\n- name: dev\n\tcluster: {}\n", "line 4"),
+        ("a: 1\nb: \x07\n", "line 2"),
+        ("a: 2024-13-45", "date"),
+        ("[]", "object"),
         ("{}", "current-context"),
-        (config(user={"exec": {"command": "aws"}}), "exec"),
+        (config(user={"exec": {"command": "aws"}}), "users[u].user.exec.apiVersion"),
         (config(user={"auth-provider": {"name": "gcp"}}), "auth-provider"),
         (config(user={"username": "u", "password": "p"}), "username"),
-        (config(user={"as": "root"}), "`as`"),
+        (config(user={"as": "root"}), "users[u].user.as"),
         (config(**{"insecure-skip-tls-verify": True}), "insecure-skip-tls-verify"),
         (config(**{"proxy-url": "http://p"}), "proxy-url"),
-        (config(server="ftp://h"), "http or https"),
-        (config(server=7), "not a string"),
+        (config(server="ftp://h"), "clusters[c].cluster.server"),
+        (config(server="http://h:port"), "clusters[c].cluster.server"),
+        (config(server="http://[::1"), "clusters[c].cluster.server"),
+        (config(server=7), "clusters[c].cluster.server"),
         (config(server="https://h", **{"certificate-authority-data": "?"}), "not base64"),
-        (config(server="https://h", **{"certificate-authority-data": "eA=="}), "certificates"),
-        (config(server="https://h", **{"certificate-authority": "missing.pem"}), "certificates"),
+        (
+            config(server="https://h", **{"certificate-authority-data": "eA=="}),
+            "cluster.certificate-authority-data ",
+        ),
+        (
+            config(server="https://h", **{"certificate-authority": "missing.pem"}),
+            "cluster.certificate-authority ",
+        ),
+        (config({"client-certificate": "missing.pem"}, server="https://h"), "user.client-certificate "),
         (config().replace('"one"', '"x"', 1), "no context named 'x'"),
     ],
 )
@@ -100,7 +113,25 @@ def test_what_a_kubeconfig_may_not_say_is_refused(tmp_path: Path, text: str, say
     with pytest.raises(InvalidInput) as caught:
         open_access(place(tmp_path, text))
     assert caught.value.field == "kubeconfig"
-    assert says in str(caught.value)
+    assert says in caught.value.problem
+    assert str(tmp_path / "config") in caught.value.problem
+
+
+def test_a_syntax_error_does_not_reveal_the_line(tmp_path: Path) -> None:
+    text = YAML.replace("sesame", "*sesame")
+    with pytest.raises(InvalidInput, match="line 15") as caught:
+        open_access(place(tmp_path, text))
+    assert "sesame" not in "".join(traceback.format_exception(caught.value, limit=0))
+
+
+def test_an_error_names_the_one_of_several_kubeconfigs_that_has_it(tmp_path: Path) -> None:
+    good, bad = tmp_path / "good", tmp_path / "bad"
+    good.write_text('{"current-context": "one"}')
+    bad.write_text(config(server=7))
+    with pytest.raises(InvalidInput) as caught:
+        open_access(KubernetesSettings(f"{good}{os.pathsep}{bad}", "", ""))
+    assert str(bad) in caught.value.problem
+    assert str(good) not in caught.value.problem
 
 
 @pytest.mark.parametrize(

@@ -99,7 +99,7 @@ async def test_a_right_that_is_gone_for_a_while_ends_nothing(lab: KubernetesLab)
     session, lead = await leading(engine)
     lab.api.forbidden = set(VERBS)
     for call in (engine.renew(session), engine.claim(lead.member), engine.open_session(5.0, "r" * 32)):
-        with pytest.raises(EngineUnavailable, match="there before"):
+        with pytest.raises(EngineUnavailable, match="now denied"):
             await call
     lab.api.forbidden = set()
     await engine.renew(session)

@@ -66,7 +66,7 @@ async def test_who_was_connected_leads_nothing_until_the_incarnation_is_raised(
     await seen_again(engine, lab)
     for _ in range(2):
         _, member = await joined(engine)
-        with pytest.raises(IncarnationChanged, match="engine bump 'kubernetes://default.*printed 1 "):
+        with pytest.raises(IncarnationChanged, match="engine bump 'kubernetes://default.*prints 1 "):
             await engine.claim(member)
         await engine.leave(member)
     assert await bump(lab.url) == 1

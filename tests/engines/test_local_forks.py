@@ -80,7 +80,7 @@ def test_a_leader_whose_parent_had_the_directory_open_keeps_its_locks(tmp_path: 
 def test_a_fork_that_python_does_not_know_of_is_refused(tmp_path: Path) -> None:
     code, said = run(FORKED_WITHOUT_HOOKS, f"local://{tmp_path}/x")
     assert code == 0
-    assert "connect after the fork only" in said
+    assert "lazy-apps" in said
 
 
 @pytest.mark.slow

@@ -28,10 +28,10 @@ from tests.closing import CloseLater
 @pytest.mark.parametrize(
     ("url", "says"),
     [
-        ("local://", "names no directory"),
-        ("local:///", "names no directory"),
-        ("local://relative/dir", "takes no host"),
-        ("local:///d%00x", "names no directory"),
+        ("local://", "no directory"),
+        ("local:///", "no directory"),
+        ("local://relative/dir", "a host"),
+        ("local:///d%00x", "no directory"),
         ("local:///tmp/x?busy=1", "'busy'"),
         ("local:///tmp/x?busy_timeout=-1", "busy_timeout"),
         ("local:///" + "d" * 200 + ("/" + "d" * 200) * 20, "too long"),
@@ -118,7 +118,7 @@ async def test_nobody_is_told_to_lock_others_out(tmp_path: Path) -> None:
         tmp_path.chmod(mode)
         with pytest.raises(InvalidInput) as refused:
             await connect(f"local://{tmp_path}")
-        assert refused.value.fix == f"name a directory of its own, {tmp_path}/incumbent for example"
+        assert f"{tmp_path}/incumbent" in refused.value.fix
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may give a directory away")
@@ -213,7 +213,7 @@ async def test_wall_clock_steps_change_nothing(
 async def test_a_retried_open_with_another_ttl_is_refused(tmp_path: Path, close_later: CloseLater) -> None:
     engine = close_later(await LocalEngine.open(tmp_path))
     await engine.open_session(60.0, "r")
-    with pytest.raises(InvalidInput, match="another ttl"):
+    with pytest.raises(InvalidInput, match="^request_id: .*ttl"):
         await engine.open_session(61.0, "r")
     await engine.close()
 

@@ -208,7 +208,7 @@ async def test_what_no_standby_has_is_not_acknowledged() -> None:
             assert engine.guarantees.survives_failover
             session, _ = await lead(engine)
             server.stop(STANDBY)
-            with pytest.raises(OutcomeUnknown, match="no answer"):
+            with pytest.raises(OutcomeUnknown, match="no response"):
                 await engine.renew(session)
             joining = asyncio.create_task(engine.open_session(60.0, secrets.token_hex(16)))
             waits = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'BEGIN%'"

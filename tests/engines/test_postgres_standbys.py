@@ -139,7 +139,7 @@ async def test_after_a_timeout_the_next_call_uses_a_new_connection():
         async with opened(f"postgresql://postgres@{front.host}/postgres?timeout=1") as engine:
             await asyncio.gather(*(engine.roster("g") for _ in range(4)))
             assert front.forget() >= 4
-            with pytest.raises(EngineUnavailable, match="no answer"):
+            with pytest.raises(EngineUnavailable, match="no response"):
                 await engine.roster("g")
             assert (await engine.roster("g")).members == ()
 

@@ -84,7 +84,7 @@ def test_a_url_says_where_and_its_password_is_not_shown() -> None:
     assert context.verify_mode is ssl.CERT_REQUIRED
     assert context.check_hostname
     assert RedisSettings.parse("redis://h").context() is None
-    with pytest.raises(InvalidInput, match="TLS file"):
+    with pytest.raises(InvalidInput, match="^tls_ca: /nowhere"):
         RedisSettings.parse("redis://h?tls_ca=/nowhere").context()
 
 
@@ -133,5 +133,5 @@ async def test_a_server_that_is_no_redis_is_refused() -> None:
 
     async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
         _, port = server.sockets[0].getsockname()
-        with pytest.raises(EngineUnavailable, match="not RESP"):
+        with pytest.raises(EngineUnavailable, match="RESP"):
             await connect(f"redis://127.0.0.1:{port}")

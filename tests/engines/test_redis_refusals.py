@@ -180,7 +180,7 @@ async def test_a_server_that_takes_no_writes_now_is_waited_for(
                 await engine.stand(session, "h", "r", b"")
             assert await engine.claim(claimed.member) == claimed
             (refusal,) = (f for f in (await registry.examine(url)).findings if f.code == "redis-refuses")
-            assert "no writes now" in refusal.words
+            assert "rejecting writes" in refusal.words
             if trouble is full_memory:
                 await engine.renew(session)
                 await engine.leave(claimed.member)
@@ -262,6 +262,6 @@ async def test_a_server_that_is_not_redis_is_said() -> None:
     server = await asyncio.start_server(answer_one, "127.0.0.1", 0)
     async with server:
         host, port = server.sockets[0].getsockname()
-        with pytest.raises(EngineUnavailable, match="not a Redis server"):
+        with pytest.raises(EngineUnavailable, match="not Redis"):
             await registry.connect(f"redis://{host}:{port}")
         await ended.wait()

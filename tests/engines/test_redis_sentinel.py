@@ -135,7 +135,7 @@ async def test_logins_errors_and_the_declared_limit(tmp_path: Path) -> None:
             assert len((await engine.roster("g")).members) == 1
 
         server.kill("s")
-        with pytest.raises(EngineUnavailable, match="no Sentinel names the primary"):
+        with pytest.raises(EngineUnavailable, match="no Sentinel"):
             await registry.connect(url)
 
 

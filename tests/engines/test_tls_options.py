@@ -71,3 +71,15 @@ def test_renewed_files_are_reloaded_and_broken_ones_are_not(tmp_path, monkeypatc
     files.certificate.write_text("garbage")
     assert tls.context() is renewed
     assert "the old certificate stays in use" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("broken", "field"), [("ca", "tls_ca"), ("certificate", "tls_certificate"), ("key", "tls_certificate")]
+)
+def test_an_unusable_file_is_named(tmp_path, broken, field):
+    files = Authority(tmp_path / "ca").issue("client")
+    getattr(files, broken).write_text("garbage")
+    with pytest.raises(InvalidInput) as caught:
+        ClientTls(str(files.ca), str(files.certificate), str(files.key)).context()
+    assert caught.value.field == field
+    assert str(getattr(files, broken)) in caught.value.problem

@@ -41,7 +41,7 @@ async def test_no_server_shortens_a_session(tmp_path: Path, close_later: CloseLa
         await engine.join(session, "e", "r", b"")
         running.server.options["maxSessionTimeout"] = str(int(SHORT_S * 1000))
         await asyncio.to_thread(running.server.restart)
-        with pytest.raises(EngineUnavailable, match="grants 500 ms and the session needs 30000 ms"):
+        with pytest.raises(EngineUnavailable, match=" 500 ms.* 30000 ms"):
             await engine.renew(session)
         await asyncio.sleep(3 * SHORT_S)
         assert await stands(other), "the session has the time that its holder counts on"

@@ -170,7 +170,7 @@ async def test_curators_candidates_queue_with_us_in_their_layout(
         ("", "_c_6a1f3d2c-0b53-4d4e-9d3c-111122223333-lock-", "library .layout=curator"),
         ("", "_c_6a1f3d2c-0b53-4d4e-9d3c-111122223333-latch-", "LeaderSelector can"),
         ("?layout=curator", "_c_6a1f3d2c-0b53-4d4e-9d3c-111122223333-latch-", "LeaderSelector can"),
-        ("", "0123456789abcdef0123456789abcdef__rlock__", "another name; only"),
+        ("", "0123456789abcdef0123456789abcdef__rlock__", "another election name; only"),
         ("?layout=curator", "0123456789abcdef0123456789abcdef__lock__", "library .layout=kazoo"),
     ],
 )
@@ -343,7 +343,7 @@ async def test_the_right_to_create_is_enough_and_needed(
         client.create(f"/{path}/mine", acl=[ACL(ALL, Id("auth", "")), ACL(right, Id("digest", app))])
         url = zookeeper.url(f"{path}/mine").replace("//", "//app:secret@")
         if right != CREATE:
-            with pytest.raises(NotAllowed, match="right create"):
+            with pytest.raises(NotAllowed, match="create permission"):
                 await connect(url)
             assert client.get_children(f"/{path}/mine") == []
             return
@@ -389,7 +389,7 @@ async def test_nodes_that_somebody_removed_are_made_again(zookeeper: ZooKeeperSe
 async def test_a_request_opens_one_kind_of_session(zookeeper: ZooKeeperService, path: str) -> None:
     async with engine_at(zookeeper.url(path)) as engine:
         session = await engine.open_session(TTL_S, "same")
-        with pytest.raises(InvalidInput, match="another ttl"):
+        with pytest.raises(InvalidInput, match="^request_id: .*ttl"):
             await engine.open_session(TTL_S + 1, "same")
         await engine.end_session(session.ref)
 
@@ -525,7 +525,7 @@ async def test_the_doctor_does_without_four_letter_words(
             assert codes == {
                 "usual-ttl-refused", "server-unreachable", "no-quorum", "standalone", "open-to-all"
             }  # fmt: skip
-            with pytest.raises(EngineUnavailable, match="serves no clients"):
+            with pytest.raises(EngineUnavailable, match="no quorum"):
                 await registry.examine(f"zookeeper://{host}:{port}/x")
         finally:
             alone.close()

@@ -85,7 +85,7 @@ async def test_the_login_stays_out_of_zookeepers_nodes(strict: ZooKeeperService)
 
 
 async def test_a_login_that_is_missing_is_told(strict: ZooKeeperService) -> None:
-    with pytest.raises(NotAllowed, match="demands a login"):
+    with pytest.raises(NotAllowed, match="enforce.auth.enabled"):
         await connect(strict.url("login"))
 
 

@@ -91,7 +91,7 @@ def test_a_sequence_that_runs_over_is_refused(sequence: str) -> None:
     """P35: kazoo compares texts, and "-2147483648" sorts first."""
     names = [f"a__lock__{SEQUENCE_MAX - 1:010d}"]
     assert len(queue(QueueLayout.KAZOO, names)) == 1
-    with pytest.raises(Unsupported, match="runs over"):
+    with pytest.raises(Unsupported, match="overflows"):
         queue(QueueLayout.KAZOO, [*names, f"b__lock__{sequence}"])
 
 

@@ -328,7 +328,7 @@ class LockingSuite(LastingSuite):
         """The inner write would wait for the outer one for ever."""
         fence = sink.fence(wait_s=0.1)
         with (
-            pytest.raises(EngineUnavailable, match="is one inside the other"),
+            pytest.raises(EngineUnavailable, match="nested"),
             fence.write(1),
             fence.write(1),
         ):

@@ -197,10 +197,10 @@ def test_a_rename_that_may_not_be_durable_has_an_unknown_outcome(
         raise OSError(errno.EIO, "Input/output error")
 
     monkeypatch.setattr(atomic_file, "fsync_directory", broken)
-    with pytest.raises(OutcomeUnknown, match="fence is written, perhaps not durably"):
+    with pytest.raises(OutcomeUnknown, match="notes.fence .*durable"):
         write(fence, 9, b"nine")
     # The fence has the token now, so this write only replaces the data.
-    with pytest.raises(OutcomeUnknown, match="notes is replaced, perhaps not durably"):
+    with pytest.raises(OutcomeUnknown, match="notes .*durable"):
         write(fence, 9, b"nine")
 
 
@@ -228,11 +228,27 @@ def test_a_damaged_fence_lets_nobody_through(path: Path, kept: bytes) -> None:
     assert not path.exists()
 
 
+@pytest.mark.parametrize(
+    ("kept", "where"),
+    [
+        (b'{"format": 1,\n"fences": }', "line 2"),
+        (b'{"format": 1}', "key 'fences'"),
+        (b'{"format": 1, "fences": {"other": {"holder": "", "refused": 0}}}', "'other'.*key 'token'"),
+        (b'{"format": 1, "fences": {"other": {"token": "x", "holder": "", "refused": 0}}}', "'other'.*token"),
+    ],
+)
+def test_the_damage_in_a_fence_is_located(path: Path, kept: bytes, where: str) -> None:
+    fence = Fence(path, "scheduler")
+    path.with_name("notes.fence").write_bytes(kept)
+    with pytest.raises(StorageCorrupt, match=f"notes.fence .*{where}"):
+        write(fence, 5, b"never")
+
+
 def test_a_deleted_lock_is_noticed(path: Path) -> None:
     """P33: otherwise two processes could hold the locks of two files with the same name."""
     fence, other = Fence(path, "scheduler"), Fence(path, "scheduler")
     with (
-        pytest.raises(EngineUnavailable, match="was deleted meanwhile; nothing was written"),
+        pytest.raises(EngineUnavailable, match="deleted"),
         fence.write(5) as file,
     ):
         file.write(b"five")
@@ -250,7 +266,7 @@ def test_a_forked_child_cannot_go_on_with_its_parents_write(path: Path) -> None:
         file.write(b"parent")
         assert in_a_child(lambda: file.write(b" and child")) is InvalidInput
         assert in_a_child(fence._lock.check) is InvalidInput
-        with pytest.raises(EngineUnavailable, match=f"process {os.getpid()} did not give"):
+        with pytest.raises(EngineUnavailable, match=f"process {os.getpid()} "):
             write(Fence(path, "scheduler", wait_s=0.0), 9, b"nine")
     assert path.read_bytes() == b"parent"
 
@@ -292,8 +308,8 @@ def test_a_forked_child_may_write_with_its_copy(path: Path) -> None:
 
 def test_a_path_that_cannot_be_fenced_is_refused(tmp_path: Path) -> None:
     for bad, says in (
-        (tmp_path / "missing" / "notes", "is no directory"),
-        (tmp_path, "is no regular file"),
+        (tmp_path / "missing" / "notes", "not a directory"),
+        (tmp_path, "not a regular file"),
         (tmp_path / "x" / ("y" * 4000), "is too long"),
     ):
         with pytest.raises(InvalidInput, match=f"^path: .*{says}"):
@@ -303,7 +319,7 @@ def test_a_path_that_cannot_be_fenced_is_refused(tmp_path: Path) -> None:
 def test_a_network_file_system_is_refused(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P50: locks on network file systems are not reliable."""
     monkeypatch.setattr(mounts, "may_be_shared", lambda _: True)
-    with pytest.raises(InvalidInput, match="other hosts may write to"):
+    with pytest.raises(InvalidInput, match="other hosts"):
         Fence(path, "scheduler")
 
 

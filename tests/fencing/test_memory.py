@@ -52,7 +52,7 @@ def test_a_block_that_does_not_end_is_waited_for_and_then_reported() -> None:
     thread = threading.Thread(target=stay)
     thread.start()
     inside.wait()
-    with pytest.raises(EngineUnavailable, match=r"did not end in 0\.01 s"):
+    with pytest.raises(EngineUnavailable, match=r" 0\.01 s"):
         fence.prime(8)
     leave.set()
     thread.join()

@@ -299,7 +299,7 @@ def test_many_may_make_the_table_at_once(connect: Connect) -> None:
 def test_a_connection_inside_a_transaction_is_refused(connect: Connect, fence: Fence) -> None:
     connection = connect()
     connection.execute("select 1")
-    with pytest.raises(InvalidInput, match="is inside a transaction already"):
+    with pytest.raises(InvalidInput, match="^connection: .*transaction"):
         Fence(connection, "scheduler").prime(5)
 
 
@@ -335,7 +335,7 @@ def test_a_lost_answer_to_the_commit_has_an_unknown_outcome(
         raise psycopg.OperationalError("server closed the connection unexpectedly")
 
     monkeypatch.setattr(fence._connection, "commit", lost)
-    with pytest.raises(OutcomeUnknown, match="the commit was sent, and no answer came"):
+    with pytest.raises(OutcomeUnknown, match="no response"):
         fence.prime(5)
 
 
@@ -391,7 +391,7 @@ def test_a_lost_answer_stays_unknown_and_is_not_asked_again(
         raise psycopg.OperationalError("server closed the connection unexpectedly")
 
     monkeypatch.setattr(lossy, "commit", lost)
-    with pytest.raises(OutcomeUnknown, match="no answer came"), fence.write(5) as cursor:
+    with pytest.raises(OutcomeUnknown, match="no response"), fence.write(5) as cursor:
         cursor.execute("insert into runs (note) values ('once')")
     assert lossy.closed
     assert (fence.highest(), notes(server)) == (5, ["once"])

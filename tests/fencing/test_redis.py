@@ -120,7 +120,7 @@ def test_a_first_command_that_fails_wrote_nothing(connect: Connect, fence: Fence
 def test_a_later_command_that_fails_leaves_what_was_done(connect: Connect, fence: Fence) -> None:
     """Redis has no rollback, so the error must not say that nothing was written."""
     connect().set("text", "x")
-    with pytest.raises(OutcomeUnknown, match="those before it are done"), fence.write(5) as batch:
+    with pytest.raises(OutcomeUnknown, match="were applied"), fence.write(5) as batch:
         batch.call("SET", "a", "b")
         batch.call("RPUSH", "text", "y")
     assert connect().get("a") == b"b"
@@ -166,7 +166,7 @@ def test_a_client_that_decodes(connect: Connect) -> None:
 def test_what_is_not_for_a_batch_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     batch = Batch("orders")
     for command, key, *words in (("GET", NOTES), ("DEL", NOTES, NOTES), ("FLUSHALL", NOTES), ("EVAL", NOTES)):
-        with pytest.raises(InvalidInput, match="is not for a batch"):
+        with pytest.raises(InvalidInput, match="^command: .*not allowed"):
             batch.call(command, key, *words)
     keys: tuple[str | bytes, ...] = (
         "notes",
@@ -183,7 +183,7 @@ def test_what_is_not_for_a_batch_is_refused(monkeypatch: pytest.MonkeyPatch) -> 
         Check("scheduler", tag="orders").script(1, "", ["notes"])
     monkeypatch.setattr(redisscript, "CALLS_MAX", 1)
     batch.call("SET", "x{orders}{a}", "x")
-    with pytest.raises(InvalidInput, match="is one too many"):
+    with pytest.raises(InvalidInput, match="^command: .*limits"):
         batch.call("SET", NOTES, "x")
 
 
@@ -233,7 +233,7 @@ def test_what_was_sent_and_not_answered_is_unknown_and_not_sent_again(
     fence.prime(5)
     server.signal(signal.SIGSTOP)
     try:
-        with pytest.raises(OutcomeUnknown, match="sent, and no answer came"), fence.write(5) as batch:
+        with pytest.raises(OutcomeUnknown, match="no response"), fence.write(5) as batch:
             batch.call("INCR", "n")
     finally:
         server.signal(signal.SIGCONT)
@@ -258,7 +258,7 @@ def test_a_server_that_is_not_there_is_unavailable(tmp_path: Path) -> None:
 
 def test_a_server_that_declines_wrote_nothing(connect: Connect, fence: Fence) -> None:
     connect().set("incumbent:fence:scheduler", "not a hash")
-    with pytest.raises(EngineUnavailable, match="Redis refused the write"), fence.write(5) as batch:
+    with pytest.raises(EngineUnavailable, match="rejected"), fence.write(5) as batch:
         batch.call("SET", "a", "b")
     assert connect().get("a") is None
 
@@ -271,7 +271,7 @@ def test_a_server_that_takes_no_writes_now_is_unavailable(server: Redis, fence: 
         server.ask("CONFIG", "SET", setting, "1")
         try:
             with (
-                pytest.raises(EngineUnavailable, match=trouble if token == 5 else "refused the write"),
+                pytest.raises(EngineUnavailable, match=trouble if token == 5 else "rejected"),
                 fence.write(token) as batch,
             ):
                 batch.call("SET", "a", "b")

@@ -122,7 +122,7 @@ def test_a_reader_that_stands_in_the_way_of_the_commit_leaves_nothing_written(da
     reader = connect(database)
     reader.execute("begin")
     reader.execute("select * from runs").fetchall()
-    with pytest.raises(EngineUnavailable, match="a reader held the database"):
+    with pytest.raises(EngineUnavailable, match="a reader"):
         write(fence, 9, "blocked")
     reader.rollback()
     assert (fence.highest(), notes(database)) == (1, ["before"])
@@ -161,7 +161,7 @@ def test_a_reader_of_another_process_is_named(database: Path) -> None:
     fence = Fence(connect(database, timeout=0.05), "scheduler")
     with another_process(database, "begin", "select * from runs") as (pid, said):
         assert said == "inside"
-        with pytest.raises(EngineUnavailable, match=f"scheduler: process {pid} held the database"):
+        with pytest.raises(EngineUnavailable, match=f"scheduler: process {pid} "):
             write(fence, 1, "blocked")
     write(fence, 1, "free again")
 
@@ -241,7 +241,7 @@ def test_a_connection_inside_a_transaction_is_refused(database: Path) -> None:
     connection = connect(database)
     fence = Fence(connection, "scheduler")
     connection.execute("begin")
-    with pytest.raises(InvalidInput, match="^connection: is inside a transaction"):
+    with pytest.raises(InvalidInput, match="^connection: .*in a transaction"):
         write(fence, 1, "never")
 
 

@@ -67,9 +67,7 @@ def test_a_directory_of_another_is_refused_and_left_as_it_is(
 def test_a_disk_of_another_protocol_is_refused_with_the_fix(tmp_path: Path) -> None:
     open_identity(tmp_path, APP, "a", "paxos").close()
     before = contents(tmp_path)
-    with pytest.raises(
-        IdentityMismatch, match="one of protocol 'paxos', not 'raft'; start the node with protocol"
-    ):
+    with pytest.raises(IdentityMismatch, match="'paxos', not 'raft'"):
         opened(tmp_path)
     assert contents(tmp_path) == before
     open_identity(tmp_path, APP, "a", "paxos").close()
@@ -182,7 +180,7 @@ def test_the_first_configuration_is_stored_once(tmp_path: Path) -> None:
     identity = open_identity(tmp_path, APP, "a")
     formed = identity.with_membership(voters(identity))
     assert formed.with_membership(voters(identity)).membership == voters(identity)
-    with pytest.raises(IdentityMismatch, match="formed with other voters"):
+    with pytest.raises(IdentityMismatch, match="different voters"):
         formed.with_membership(Membership(frozenset({make_node_id("a", identity.disk)})))
     identity.close()
     assert opened(tmp_path).membership == voters(identity)
@@ -207,6 +205,13 @@ def test_an_identity_that_cannot_be_read_means_not_voting(tmp_path: Path, conten
     opened(tmp_path)
     (tmp_path / FILE_NAME).write_bytes(content)
     with pytest.raises(StorageCorrupt, match="must not vote"):
+        opened(tmp_path)
+
+
+def test_a_key_that_an_identity_lacks_is_named(tmp_path: Path) -> None:
+    opened(tmp_path)
+    (tmp_path / FILE_NAME).write_bytes(b"{}")
+    with pytest.raises(StorageCorrupt, match=f"{FILE_NAME} .*key 'format'"):
         opened(tmp_path)
 
 

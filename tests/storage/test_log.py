@@ -241,7 +241,7 @@ def test_a_whole_record_that_says_nothing_is_refused(real: Real, monkeypatch: py
     with monkeypatch.context() as patched:
         patched.setattr(records, "encode", lambda stored: records.EncodedRecord(stored, b"\xc1"))
         storage.persist([DurableRecord(b"x")])
-    with pytest.raises(StorageCorrupt, match="whole and says nothing"):
+    with pytest.raises(StorageCorrupt, match="cannot be decoded"):
         real.saved()
 
 
@@ -348,9 +348,7 @@ def test_without_the_calls_of_linux_it_syncs_past_the_drives_cache(
     assert real.saved().hard_state == b"kept"
 
 
-@pytest.mark.parametrize(
-    ("number", "advice"), [(errno.ENOSPC, "make room"), (errno.EROFS, "mount it for writing")]
-)
+@pytest.mark.parametrize(("number", "advice"), [(errno.ENOSPC, "disk is full"), (errno.EROFS, "remount")])
 def test_a_disk_that_is_full_or_read_only_is_an_error_like_any_other(
     real: Real, monkeypatch: pytest.MonkeyPatch, number: int, advice: str
 ) -> None:

@@ -93,12 +93,12 @@ def test_half_a_snapshot_does_not_outlive_the_process(log: RaftLog, tmp_path: Pa
     log.close()
     log = reopened(tmp_path)
     assert list((tmp_path / "snapshots").iterdir()) == []
-    with pytest.raises(InvariantViolated, match="pieces come in order"):
+    with pytest.raises(InvariantViolated, match="in order"):
         log.persist([DurableRecord(pieces=pieces(STATE, 7)[2:])])
 
 
 def test_pieces_that_are_not_what_they_say_are_a_bug(log: RaftLog) -> None:
-    with pytest.raises(InvariantViolated, match="what was stored is what came"):
+    with pytest.raises(InvariantViolated, match="stored snapshot"):
         log.persist([DurableRecord(pieces=pieces(STATE[1:], 7), snapshot=pieced(STATE, 7))])
 
 
@@ -158,7 +158,7 @@ def test_another_one_in_its_place_is_refused(log: RaftLog, tmp_path: Path) -> No
     log.write_snapshot(Index(9), [b"another"])
     log.close()
     (tmp_path / "snapshots" / f"{9:020d}.snapshot").replace(path)
-    with pytest.raises(StorageCorrupt, match="not the snapshot that the log names"):
+    with pytest.raises(StorageCorrupt, match="not the snapshot"):
         reopened(tmp_path)
 
 

@@ -175,7 +175,7 @@ def test_it_keeps_deadlines_when_somebody_closes_its_descriptors(
         os.close(fd)
     at = alarm.set("x", 10)
     assert alarm.called.get(timeout=5)[1] >= at
-    assert "deadlines are noticed up to" in caplog.text
+    assert "s late" in caplog.text
     alarm.deadlines.close()
 
 
@@ -275,7 +275,7 @@ def test_where_proc_hides_processes_nothing_is_proven(monkeypatch: pytest.Monkey
 
 def test_without_pidfd_it_says_what_protects(monkeypatch: pytest.MonkeyPatch) -> None:
     remove_pidfd(monkeypatch)
-    with pytest.raises(Unsupported, match="the TTL alone protects"):
+    with pytest.raises(Unsupported, match="pidfd"):
         open_pidfd(os.getpid(), 1)
 
 

@@ -109,7 +109,7 @@ def test_a_system_that_keeps_no_lock_with_a_mapping_is_found_out(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lifelock, "_MAP_PRIVATE", lifelock._MAP_PRIVATE | 0x20)  # anonymous: of no file
-    with pytest.raises(Unsupported, match="with its descriptor"):
+    with pytest.raises(Unsupported, match="descriptor"):
         ProcessLock.take(path)
 
 

@@ -49,7 +49,7 @@ class CallQueue:
 
     async def _wait(self) -> None:
         if len(self._waiting) >= WAITING_MAX:
-            raise Overloaded(f"{WAITING_MAX} calls are waiting for the engine")
+            raise Overloaded(f"{WAITING_MAX} calls are already waiting for the engine; retry later")
         waiter: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
         self._waiting.append(waiter)
         try:

@@ -97,7 +97,9 @@ def write_cells(engine: Engine, group: str, writes: Sequence[CellWrite], claimed
     check_name("group", group)
     check_cell_writes(writes, engine.guarantees.cell_bytes_max)
     if claimed is not None and claimed.member.group != group:
-        raise InvalidInput("claimed", "is of another group", "pass the claim of the cells' own group")
+        raise InvalidInput(
+            "claimed", "belongs to another group", "pass a claim for the group that the cells are in"
+        )
 
 
 _CHECKS: Final = (

@@ -43,5 +43,8 @@ class Examination:
 def plain_text(engine: str, hosts: Iterable[str], fix: str) -> tuple[Finding, ...]:
     """The finding for a connection without TLS; none if all `hosts` are this host."""
     beyond = sorted({host for host in hosts if not is_loopback(host)})
-    words = f"there is no TLS to {' and '.join(beyond)}: others on the network can read and change what is sent; {fix}"
+    words = (
+        f"the connection to {' and '.join(beyond)} does not use TLS, so others on the network can read and "
+        f"modify the traffic; {fix}"
+    )
     return (Finding(Severity.WARNING, f"{engine}-plain-text", words),) if beyond else ()

@@ -60,7 +60,10 @@ class History:
         if self._identity not in ("", identity):
             self._refused = "the engine's data was deleted and created again"
         elif here < floor:
-            self._refused = f"the server went back from {floor} to {here}: restored from a backup, or replaced by a server that lags behind"
+            self._refused = (
+                f"the server went back from {floor} to {here}: it was restored from a backup, or replaced "
+                "by a lagging replica"
+            )
 
     def forgive(self) -> None:
         """Stop refusing: it was another server that lacked the data."""

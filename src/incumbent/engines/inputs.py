@@ -22,7 +22,7 @@ class NeverUsed(InvalidInput):
 
     def __init__(self, place: str) -> None:
         super().__init__(
-            "url", f"no program has used {place} for elections yet", "give the URL that the candidates use"
+            "url", f"no program has used {place} for elections yet", "use the same URL as the candidates"
         )
 
 
@@ -47,15 +47,15 @@ def check_release_delay(release_delay: float) -> float:
 def check_name(field: str, name: str) -> str:
     """The name of a group or a cell: any text without NUL, within the size limit (P5)."""
     if not isinstance(name, str):
-        raise InvalidInput(field, f"{name!r} is not text", "give a str")
+        raise InvalidInput(field, f"{name!r} is not a string", "pass a str")
     try:
         size = len(name.encode())
     except UnicodeEncodeError as error:
-        raise InvalidInput(field, "cannot be written as UTF-8", "leave out lone surrogates") from error
+        raise InvalidInput(field, "cannot be encoded as UTF-8", "remove the lone surrogates") from error
     if not 1 <= size <= NAME_BYTES_MAX:
         raise InvalidInput(field, f"has {size} bytes", f"use 1 to {NAME_BYTES_MAX} bytes of UTF-8")
     if "\0" in name:
-        raise InvalidInput(field, f"{name[:40]!r} holds a NUL", "use any character but NUL")
+        raise InvalidInput(field, f"{name[:40]!r} contains a NUL character", "remove it")
     return name
 
 
@@ -72,7 +72,7 @@ def check_request_id(request_id: str) -> str:
         raise InvalidInput(
             "request_id",
             f"has {len(request_id)} characters",
-            f"give at least 128 random bits as text of at most {REQUEST_ID_BYTES_MAX} bytes",
+            f"pass at least 128 random bits, as a string of at most {REQUEST_ID_BYTES_MAX} bytes",
         )
     return request_id
 
@@ -88,29 +88,31 @@ def check_value(value: bytes | str) -> bytes:
     if isinstance(value, str):
         return value.encode(errors="surrogateescape")
     if not isinstance(value, (bytes, bytearray, memoryview)):
-        raise InvalidInput("value", f"is {type(value).__name__}", "give bytes, or text")
+        raise InvalidInput("value", f"has the type {type(value).__name__}", "pass bytes or a str")
     return bytes(value)
 
 
 def check_member_value(value: bytes) -> bytes:
     if len(value) > MEMBER_VALUE_BYTES_MAX:
-        raise InvalidInput("value", f"has {len(value)} bytes", f"at most {MEMBER_VALUE_BYTES_MAX} bytes")
+        raise InvalidInput("value", f"has {len(value)} bytes", f"use at most {MEMBER_VALUE_BYTES_MAX} bytes")
     return value
 
 
 def check_cell_writes(writes: Sequence[CellWrite], cell_bytes_max: int) -> Sequence[CellWrite]:
     if len(writes) > CELL_WRITES_MAX:
         raise InvalidInput(
-            "writes", f"name {len(writes)} cells", f"at most {CELL_WRITES_MAX} cells in one step"
+            "writes", f"include {len(writes)} cells", f"write at most {CELL_WRITES_MAX} cells in one call"
         )
     names = set[str]()
     for write in writes:
         check_name("name", write.name)
         if write.name in names:
-            raise InvalidInput("writes", f"{write.name[:40]!r} comes twice", "write each cell once")
+            raise InvalidInput("writes", f"{write.name[:40]!r} appears twice", "write each cell once")
         names.add(write.name)
         if write.value is not None and len(write.value) > cell_bytes_max:
-            raise InvalidInput("value", f"has {len(write.value)} bytes", f"at most {cell_bytes_max} bytes")
+            raise InvalidInput(
+                "value", f"has {len(write.value)} bytes", f"use at most {cell_bytes_max} bytes"
+            )
         if write.expected_version is not None and write.expected_version < 0:
             raise InvalidInput("expected_version", "is negative", "pass a version that was read, or None")
     return writes
@@ -119,5 +121,7 @@ def check_cell_writes(writes: Sequence[CellWrite], cell_bytes_max: int) -> Seque
 def _check_seconds(field: str, seconds: float, least: float, most: float) -> float:
     # NaN compares false with everything, so the range check alone lets it pass.
     if math.isnan(seconds) or not least <= seconds <= most:
-        raise InvalidInput(field, f"{seconds!r} cannot be honoured", f"give {least} to {most} seconds")
+        raise InvalidInput(
+            field, f"{seconds!r} is not supported by this engine", f"use {least} to {most} seconds"
+        )
     return float(seconds)

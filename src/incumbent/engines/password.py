@@ -32,7 +32,7 @@ class Password:
         if file is None:
             return cls(text)
         if not file:
-            raise InvalidInput(option, "is empty", "name the file that contains the password")
+            raise InvalidInput(option, "is empty", "specify the file that contains the password")
         if text is not None:
             raise InvalidInput(option, "the URL also contains a password", "remove one of them")
         return cls(None, str(Path(file).absolute()))  # the program may change its directory later

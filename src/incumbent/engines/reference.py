@@ -44,7 +44,7 @@ class PackedReference(msgspec.Struct, frozen=True, array_like=True):
     """Base class: the fields of a subclass, in their order, are the body."""
 
     scheme: ClassVar[str]
-    too_long: ClassVar[tuple[str, str]] = ("url", "use shorter names of hosts and files")
+    too_long: ClassVar[tuple[str, str]] = ("url", "use shorter host names and file names")
     """The field to name when the reference has more than its 4 KiB, and the fix."""
 
     def is_valid(self) -> bool:
@@ -59,7 +59,7 @@ class PackedReference(msgspec.Struct, frozen=True, array_like=True):
             raise InvalidInput(
                 field,
                 f"makes a session's reference {len(ref)} bytes long",
-                f"{fix}: at most {REF_BYTES_MAX} bytes",
+                f"{fix} (the limit is {REF_BYTES_MAX} bytes)",
             )
         return ref
 

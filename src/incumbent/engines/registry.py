@@ -36,9 +36,11 @@ BUILT_IN: Final = {
     "redis": "incumbent.engines.redis",
 }
 _SCHEME_HINTS: Final = {
-    "http": "for etcd, write etcd://host:2379,host:2379",
-    "https": "for etcd, write etcd://host:2379,host:2379?tls=1",
-    **dict.fromkeys(("unix", "redis+socket"), "Redis is reached over TCP only: write redis://host:6379/0"),
+    "http": "for etcd, use etcd://host:2379,host:2379",
+    "https": "for etcd, use etcd://host:2379,host:2379?tls=1",
+    **dict.fromkeys(
+        ("unix", "redis+socket"), "only TCP connections to Redis are supported: use redis://host:6379/0"
+    ),
 }
 REQUIRABLE: Final = tuple(f.name for f in fields(Guarantees) if f.type in (bool, "bool"))
 """The guarantees that a caller can require: those that are true or false."""
@@ -183,7 +185,9 @@ def _guarantee_names(require: Iterable[str]) -> tuple[str, ...]:
     required = (require,) if isinstance(require, str) else tuple(require)
     unknown = sorted(set(required) - set(REQUIRABLE))
     if unknown:
-        raise InvalidInput("require", f"{unknown[0]!r} is not a guarantee", f"known: {', '.join(REQUIRABLE)}")
+        raise InvalidInput(
+            "require", f"{unknown[0]!r} is not a guarantee", f"use one of {', '.join(REQUIRABLE)}"
+        )
     return required
 
 
@@ -212,7 +216,7 @@ def _find(scheme: str) -> tuple[str, str]:
         raise InvalidInput(
             "url",
             f"{scheme!r} is not a known engine",
-            _SCHEME_HINTS.get(scheme, f"known: {', '.join(known_schemes())}"),
+            _SCHEME_HINTS.get(scheme, f"use one of {', '.join(known_schemes())}"),
         ) from None
 
 

@@ -42,12 +42,12 @@ def rewrite_sentinel_url(url: str) -> str:
     logins.discard("")
     for what, values in (("logins", logins), ("databases", databases), ("schemes", schemes)):
         if len(values) > 1:
-            raise InvalidInput("url", f"the Sentinels have different {what}", "write the same for each one")
+            raise InvalidInput("url", f"the Sentinels have different {what}", "use the same for each one")
     options = [re.sub(f"^({'|'.join(_NAME_OPTIONS)})=", "master_name=", option) for option in options]
     if not any(option.startswith("master_name=") for option in options):
         raise InvalidInput(
             "url",
-            "the URL does not say which primary to ask the Sentinels for",
+            "the URL does not specify the name of the primary",
             "add ?master_name=NAME, as in Celery's transport options",
         )
     login = "".join(f"{each}@" for each in logins)

@@ -32,7 +32,7 @@ class ClientTls:
         ca, certificate, key = files = [options.get(name, "") for name in TLS_FILE_OPTIONS]
         if key and not certificate:
             raise InvalidInput(
-                "tls_certificate", "is missing", "name the certificate that tls_key belongs to"
+                "tls_certificate", "is missing", "specify the certificate that belongs to tls_key"
             )
         match options.get("tls", "1" if any(files) else "0"):
             case "1":
@@ -41,7 +41,9 @@ class ClientTls:
             case "0" if not any(files):
                 return None
             case other:
-                raise InvalidInput("tls", f"{other[:20]!r} does not fit", "write tls=1, or leave it out")
+                raise InvalidInput(
+                    "tls", f"{other[:20]!r} is not a valid value here", "use tls=1, or omit the option"
+                )
 
     def context(self) -> ssl.SSLContext:
         """The context for a new connection; another object after the files changed. Raises InvalidInput until they have loaded once."""
@@ -55,7 +57,7 @@ class ClientTls:
         try:
             context = checking_context(self.ca or None)
         except OSError as error:  # includes ssl.SSLError
-            raise _unusable("tls_ca", error) from error
+            raise _unusable("tls_ca", self.ca, error) from error
         context.check_hostname = self.verify and self.check_hostname
         if not self.verify:
             context.verify_mode = ssl.CERT_NONE
@@ -63,13 +65,18 @@ class ClientTls:
             try:
                 context.load_cert_chain(self.certificate, self.key)
             except OSError as error:
-                raise _unusable("tls_certificate", error) from error
+                files = (
+                    self.certificate
+                    if self.key in (None, self.certificate)
+                    else f"{self.certificate} with {self.key}"
+                )
+                raise _unusable("tls_certificate", files, error) from error
         return context
 
 
-def _unusable(option: str, error: OSError) -> InvalidInput:
-    fix = "name a readable PEM file" + ("" if option == "tls_ca" else ", and its key with tls_key")
-    return InvalidInput(option, f"the TLS file cannot be used: {error}", fix)
+def _unusable(option: str, files: str, error: OSError) -> InvalidInput:
+    fix = "specify a readable PEM file" + ("" if option == "tls_ca" else ", and its key with tls_key")
+    return InvalidInput(option, f"{files} cannot be used: {error}", fix)
 
 
 def checking_context(authorities: str | None = None, *, inline: str | None = None) -> ssl.SSLContext:

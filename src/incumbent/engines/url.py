@@ -74,7 +74,8 @@ class EngineUrl:
             ) from None
         if len(dict(pairs)) != len(pairs):
             raise _bad_url(
-                "gives an option twice", "give each once, and list several hosts as host:port,host:port"
+                "contains the same option twice",
+                "specify each option once, and list several hosts as host:port,host:port",
             )
         _, implied = ALIASES.get(_written_scheme(url), (scheme, {}))
         options = {**implied, **dict(pairs)}
@@ -104,7 +105,9 @@ class EngineUrl:
             if "@" in query and ":///" not in address:  # the "option" may be the end of a password
                 raise _bad_url("has an unknown option", f"use only {allowed}; {_ESCAPE_PASSWORD}")
             raise InvalidInput(
-                "url", f"{self.scheme}:// does not know the option {unknown[0]!r}", f"it knows {allowed}"
+                "url",
+                f"{self.scheme}:// does not support the option {unknown[0]!r}",
+                f"it supports {allowed}",
             )
 
     def seconds(self, option: str, default: float) -> float:
@@ -117,7 +120,9 @@ class EngineUrl:
         except ValueError:
             value = -1.0
         if not 0.0 < value < float("inf"):
-            raise InvalidInput("url", f"{option}={text!r} is not a duration", "give seconds, above 0")
+            raise InvalidInput(
+                "url", f"{option}={text!r} is not a duration", "use a number of seconds greater than 0"
+            )
         return value
 
     def either(self, option: str, elsewhere: str | None) -> str | None:
@@ -187,7 +192,9 @@ def _reject_ambiguous(url: str) -> None:
     if ":" in netloc and re.search(r"@[^@]*[:/.]", path):
         raise _bad_url("has an @ after the first /", f"{_ESCAPE_PASSWORD}; in a path, write @ as %40")
     if netloc and "://" in f"{netloc}/{path}":
-        raise _bad_url("has a second scheme", "write one, then all hosts: scheme://host:port,host:port/path")
+        raise _bad_url(
+            "has a second scheme", "use one scheme, followed by all hosts: scheme://host:port,host:port/path"
+        )
     if netloc and "," in path:
         root, _, rest = path.partition(",")
         _doubt(
@@ -205,14 +212,14 @@ def _reject_ambiguous(url: str) -> None:
 def _doubt(problem: str, fix: str, *, reject: bool) -> None:
     if reject:
         raise _bad_url(problem, fix)
-    logger.warning("the URL %s, so it may name other elections than you meant: %s", problem, fix)
+    logger.warning("the URL %s, so it may refer to different elections than you intended: %s", problem, fix)
 
 
 def _reject_stray_password(url: EngineUrl) -> None:
     """Messages quote hosts, paths and values, so a password that slipped into one of them must not get that far."""
     values = (value for name, value in url.options.items() if not _is_secret(name))
     if any("password=" in part.lower() for part in (*map(str, url.hosts), url.path, *values)):
-        raise _bad_url("has password= inside a host, the path or another option", "write user:password@host")
+        raise _bad_url("has password= inside a host, the path or another option", "use user:password@host")
 
 
 def _is_secret(option: str) -> bool:
@@ -230,7 +237,7 @@ def _written_scheme(url: str) -> str:
     if url[:1].isspace() or url.startswith(("\ufeff", "'", '"')):
         raise _bad_url("begins with a space, a quote or a byte order mark", "remove it")
     if _LIBPQ_KEYWORDS.match(url):
-        raise _bad_url("is in libpq's keyword form", "write postgresql://user:password@host:port/dbname")
+        raise _bad_url("is in libpq's keyword form", "use postgresql://user:password@host:port/dbname")
     if not separator or not scheme or not all(c.isascii() and (c.isalnum() or c in "+-.") for c in scheme):
         raise _bad_url(
             "has no scheme", "begin with one such as postgresql://, without a prefix such as jdbc:"
@@ -242,11 +249,11 @@ def _host(text: str) -> Host:
     found = split_address(text)
     if found is None or found[1] == 0:
         raise _bad_url(
-            "has an unreadable host", f"write host:port, with a port from 1 to 65535; {_ESCAPE_PASSWORD}"
+            "has an invalid host", f"use host:port, with a port from 1 to 65535; {_ESCAPE_PASSWORD}"
         )
     return Host(*found)
 
 
-def _bad_url(problem: str, fix: str = "write scheme://hosts/path?option=value") -> InvalidInput:
+def _bad_url(problem: str, fix: str = "use scheme://hosts/path?option=value") -> InvalidInput:
     # The URL itself is not shown: it may hold a password, and it could not be parsed to hide it.
     return InvalidInput("url", f"the URL {problem}", fix)

@@ -89,7 +89,7 @@ class Wakeups:
             self._listen = None
             on_ready()
         except EngineError as error:
-            logger.info("the connection for notifications is lost: %s", error)
+            logger.info("the connection for notifications was lost: %s", error)
             if not ready.done():
                 ready.set_exception(WatchLost(f"no connection for notifications: {error}"))
                 ready.exception()  # the caller may have stopped waiting

@@ -146,13 +146,15 @@ class Fenced:
     @asynccontextmanager
     async def _its_turn(self) -> AsyncIterator[None]:
         if self._waiting >= WAITERS_MAX:
-            raise Overloaded(f"{self._fence.name}: {WAITERS_MAX} requests wait for the fence")
+            raise Overloaded(f"{self._fence.name}: {WAITERS_MAX} requests are already waiting for the fence")
         self._waiting += 1
         try:
             async with asyncio.timeout(self._wait_s):
                 await self._turn.acquire()
         except TimeoutError as error:
-            raise EngineUnavailable(f"{self._fence.name}: no turn within {self._wait_s} s") from error
+            raise EngineUnavailable(
+                f"{self._fence.name}: timed out after {self._wait_s} s waiting for earlier requests to finish"
+            ) from error
         finally:
             self._waiting -= 1
         try:

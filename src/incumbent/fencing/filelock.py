@@ -55,10 +55,12 @@ class FileLock:
         Raises InvalidInput in a forked child, and EngineUnavailable when the lock's file was deleted.
         """
         if self._fd < 0:
-            fix = "end the child with os._exit; the parent goes on"
+            fix = "end the child with os._exit, and let the parent finish the block"
             raise InvalidInput("fence", "a forked child cannot leave its parent's block", fix)
         if not self._is_in_place():
-            raise EngineUnavailable(f"{self._name}: {self._path} was deleted meanwhile; nothing was written")
+            raise EngineUnavailable(
+                f"{self._name}: {self._path} was deleted during the write; nothing was written"
+            )
 
     def _take(self) -> int:
         until_ns = self._clock.now_ns() + int(self._wait_s * 1e9)
@@ -73,7 +75,7 @@ class FileLock:
             if self._clock.now_ns() >= until_ns:
                 who = describe(int(holder) if holder.isdecimal() else None)
                 raise EngineUnavailable(
-                    f"{self._name}: {who} did not give {self._path} free in {self._wait_s} s"
+                    f"{self._name}: {who} did not release {self._path} within {self._wait_s} s"
                 )
             time.sleep(backoff.next_s())
 

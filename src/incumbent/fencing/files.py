@@ -138,7 +138,7 @@ class Fence:
         try:
             self._keep(fences)
         except (EngineError, OutcomeUnknown) as error:  # the token is stale, whether it can be counted or not
-            logger.warning("a refusal was not counted: %s", error)
+            logger.warning("could not count a rejected write: %s", error)
 
     def _beside(self, suffix: str) -> Path:
         return self.path.with_name(self.path.name + suffix)
@@ -162,11 +162,11 @@ class Draft:
             EngineUnavailable: The data can't be written, for example because the disk is full.
         """
         if os.getpid() != self._pid:
-            fix = "only the process that began the write goes on with it"
+            fix = "continue the write in the process that began it"
             raise InvalidInput("draft", "was begun by another process, before a fork", fix)
         self._size += len(data)
         if self._size > DRAFT_BYTES_MAX:
-            raise InvalidInput("data", "is too much", f"at most {DRAFT_BYTES_MAX} bytes in one file")
+            raise InvalidInput("data", "is too large", f"write at most {DRAFT_BYTES_MAX} bytes to one file")
         try:
             if self._fd < 0:
                 self._fd = self._open()
@@ -193,7 +193,7 @@ class Draft:
             move_into_place(self._making, self._path)
         except RenameNotDurable as error:
             raise OutcomeUnknown(
-                f"{self._path} is replaced, perhaps not durably: {error.strerror}"
+                f"{self._path} was replaced, but the change may not be durable: {error.strerror}"
             ) from error
         except OSError as error:
             raise EngineUnavailable(f"{self._path} cannot be replaced: {error.strerror}") from error
@@ -223,8 +223,12 @@ def _checked(path: Path) -> Path:
     if len(os.fsencode(real)) > PATH_BYTES_MAX:
         raise InvalidInput("path", "is too long", f"use at most {PATH_BYTES_MAX} bytes")
     if not real.parent.is_dir():
-        raise InvalidInput("path", f"{real.parent} is no directory", "make it first")
+        raise InvalidInput("path", f"{real.parent} is not a directory", "create it first")
     if real.exists() and not real.is_file():
-        raise InvalidInput("path", f"{real} is no regular file", "name a file, or one that is not there yet")
+        raise InvalidInput(
+            "path",
+            f"{real} is not a regular file",
+            "specify a regular file, or a path that does not exist yet",
+        )
     refuse_network_file_system("path", real.parent)
     return real

@@ -11,6 +11,7 @@ from typing import Any, Final
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, Overloaded, StorageCorrupt
 from incumbent.fencing.rule import HighestToken, parse_token
 from incumbent.system.atomic_file import RenameNotDurable, write_atomically
+from incumbent.text import describe_damage
 
 FORMAT: Final = 1
 NAMES_MAX: Final = 1000
@@ -45,19 +46,22 @@ def read_fences(path: Path) -> dict[str, StoredFence]:
     try:
         kept = json.loads(text)
         if kept["format"] != FORMAT:
-            raise ValueError(f"format {kept['format']!r}, this version reads {FORMAT}")
-        return {key: _held(fields) for key, fields in kept["fences"].items()}
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError, InvalidInput) as error:
+            raise ValueError(f"it has format {kept['format']!r}, but this version reads format {FORMAT}")
+        return {key: _held(key, fields) for key, fields in kept["fences"].items()}
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
         raise StorageCorrupt(
-            f"{path} is damaged ({error}); restore it with a token that is not lower than before"
+            f"{path} is damaged ({describe_damage(error)}); restore it with a token that is not lower than before"
         ) from error
 
 
-def _held(fields: Mapping[str, Any]) -> StoredFence:
-    holder, refused = fields["holder"], fields["refused"]
-    if not isinstance(holder, str) or not isinstance(refused, int):
-        raise TypeError("the holder is not a text, or the count is not an integer")
-    return StoredFence(HighestToken(parse_token(fields["token"]), holder), refused)
+def _held(key: str, fields: Mapping[str, Any]) -> StoredFence:
+    try:
+        holder, refused = fields["holder"], fields["refused"]
+        if not isinstance(holder, str) or not isinstance(refused, int):
+            raise TypeError("`holder` must be a string, and `refused` an integer")
+        return StoredFence(HighestToken(parse_token(fields["token"]), holder), refused)
+    except (KeyError, TypeError, InvalidInput) as error:
+        raise ValueError(f"in the fence {key[:80]!r}: {describe_damage(error)}") from error
 
 
 def write_fences(path: Path, fences: Mapping[str, StoredFence]) -> None:
@@ -66,7 +70,7 @@ def write_fences(path: Path, fences: Mapping[str, StoredFence]) -> None:
     Raises Overloaded and EngineUnavailable: the file is unchanged. OutcomeUnknown: the file is replaced, perhaps not durably.
     """
     if len(fences) > NAMES_MAX:
-        raise Overloaded(f"{path}: more than {NAMES_MAX} elections are fenced here")
+        raise Overloaded(f"{path}: one file can hold the fences of at most {NAMES_MAX} elections")
     kept = {
         key: {"token": str(held.seen.token), "holder": held.seen.holder, "refused": held.refused}
         for key, held in fences.items()
@@ -74,6 +78,6 @@ def write_fences(path: Path, fences: Mapping[str, StoredFence]) -> None:
     try:
         write_atomically(path, json.dumps({"format": FORMAT, "fences": kept}, indent=1).encode() + b"\n")
     except RenameNotDurable as error:
-        raise OutcomeUnknown(f"{path} is written, perhaps not durably: {error}") from error
+        raise OutcomeUnknown(f"{path} was written, but the change may not be durable: {error}") from error
     except OSError as error:
         raise EngineUnavailable(f"{path} cannot be written: {error}") from error

@@ -111,7 +111,7 @@ class RequestCheck:
                 return _answer(
                     HTTPStatus.SERVICE_UNAVAILABLE,
                     "fence_unavailable",
-                    "the fence could not be asked; nothing was done",
+                    "the fence is unavailable; nothing was done",
                     {},
                     ("Retry-After", str(RETRY_AFTER_S)),
                 )
@@ -119,13 +119,15 @@ class RequestCheck:
 
 def not_allowed() -> ErrorResponse:
     """The answer to a client that may not write here: the fence was not asked."""
-    return _answer(HTTPStatus.FORBIDDEN, "not_allowed", "this client may not write here; nothing was done")
+    return _answer(
+        HTTPStatus.FORBIDDEN, "not_allowed", "this client is not allowed to write here; nothing was done"
+    )
 
 
 def _single(header: str, lines: Sequence[str]) -> str:
     """The value of a header that may come once. With two values it is unclear which one is meant."""
     if len(lines) > 1:
-        raise InvalidInput("header", f"{header} comes {len(lines)} times", "send it once")
+        raise InvalidInput("header", f"{header} appears {len(lines)} times", "send it once")
     return lines[0].strip(" \t") if lines else ""
 
 

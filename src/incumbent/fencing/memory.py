@@ -51,7 +51,9 @@ class Fence:
         check_holder(holder)
         if os.getpid() != self._pid:
             raise InvalidInput(
-                "fence", "is a copy in a forked child", "a fence in memory protects one process only"
+                "fence",
+                "was copied into a forked child",
+                "use a fence in a file or a database, because one in memory protects only one process",
             )
         with self._turn.taken(self._wait_s):
             if self._seen.refuses(token, holder):

@@ -72,7 +72,7 @@ class Fence(SqlFence[Any]):
             raise InvalidInput(
                 "connection",
                 "is neither a connection nor a function",
-                "give a connection, or a function that opens one",
+                "pass a connection, or a function that opens one",
             )
         self._connect: Final[Callable[[], Any] | None] = None if given else connection
         self._connection: Any = connection if given else None
@@ -179,7 +179,7 @@ class Fence(SqlFence[Any]):
     def _begin_here(self) -> Any:
         if self._status() in INSIDE:
             raise InvalidInput(
-                "connection", "is inside a transaction already", "end it first, or use check() inside it"
+                "connection", "is already in a transaction", "end it first, or use check() inside it"
             )
         try:
             cursor = self._connection.cursor()
@@ -217,8 +217,8 @@ class Fence(SqlFence[Any]):
         except self._error as error:
             if _state(error) == IN_FAILED_TRANSACTION:
                 raise InvalidInput(
-                    "block", "ignored an error of the database, so nothing was written",
-                    "let the error out of the block, or go back to a savepoint",
+                    "block", "ignored a database error, so nothing was written",
+                    "let the error propagate from the block, or roll back to a savepoint",
                 ) from error  # fmt: skip
             raise EngineUnavailable(
                 f"{self.name}: the connection was lost before the commit: {_said(error)}"
@@ -234,7 +234,9 @@ class Fence(SqlFence[Any]):
             if state and state.startswith(INTEGRITY):
                 raise  # a deferred constraint of the caller's tables failed: rolled back
             self._drop()
-            raise OutcomeUnknown(f"{self.name}: the commit was sent, and no answer came: {error}") from error
+            raise OutcomeUnknown(
+                f"{self.name}: the commit was sent, but no response arrived: {error}"
+            ) from error
 
     def _end(self, cursor: Any, how: str) -> None:
         if self._autocommit:
@@ -254,14 +256,19 @@ class Fence(SqlFence[Any]):
         """Raises InvalidInput in a forked child: two processes on one connection would read each other's answers."""
         if os.getpid() != self._pid:
             raise InvalidInput(
-                "connection", "was opened before a fork", "open another in the child, or end it with os._exit"
+                "connection",
+                "was opened before a fork",
+                "open a new one in the child, or end the child with os._exit",
             )
 
 
 def _said(error: Exception) -> str:
     if _state(error) not in PREPARED:
         return str(error)
-    return f"{error}; a pool by transaction loses prepared statements: connect with prepare_threshold=None, or use PgBouncer 1.22 or newer"
+    return (
+        f"{error}; transaction pooling loses prepared statements: connect with prepare_threshold=None, or "
+        "use PgBouncer 1.22 or newer"
+    )
 
 
 def _state(error: Exception) -> str | None:

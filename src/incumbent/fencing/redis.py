@@ -47,7 +47,7 @@ class Check:
     def __init__(self, name: str, *, tag: str | None = None, on_refused: OnRefused | None = None) -> None:
         if tag is not None and (not tag or "{" in tag or "}" in tag):
             raise InvalidInput(
-                "tag", f"{tag!r} is not a hash tag", "give the text between the braces of your keys"
+                "tag", f"{tag!r} is not a hash tag", "pass the text between the braces in your keys"
             )
         self.name = name
         self.refusals = Refusals(name, on_refused)
@@ -100,11 +100,11 @@ class Check:
             case _:
                 done, problem = int(reply[1]), _text(reply[2])
                 if done == 0 and not problem.startswith(_WRONG):
-                    raise EngineUnavailable(f"{self.name}: Redis refused the write: {problem}")
+                    raise EngineUnavailable(f"{self.name}: Redis rejected the write: {problem}")
                 if done == 0:
                     raise InvalidInput("command", f"failed: {problem}", "nothing was written")
                 raise OutcomeUnknown(
-                    f"{self.name}: a command failed, and those before it are done: {problem}"
+                    f"{self.name}: a command failed, but those before it were applied: {problem}"
                 )
 
     def _who(self, token: int, holder: str) -> tuple[str, str]:
@@ -145,7 +145,9 @@ class Fence:
                 f"{name}: {type(client).__name__} has no connection pool; execute Check.command with it"
             )
         if not self._pool.connection_kwargs.get("socket_timeout"):
-            raise InvalidInput("client", "waits for an answer without end", "make it with socket_timeout=5")
+            raise InvalidInput(
+                "client", "has no timeout, so it could wait forever", "create it with socket_timeout=5"
+            )
         # Before 5.3, redis-py wants the name of a command. Later versions warn about it.
         self._get_connection: Callable[[], Any] = self._pool.get_connection
         command = inspect.signature(self._get_connection).parameters.get("command_name")
@@ -232,14 +234,16 @@ class Fence:
                 raise InvalidInput(
                     "body", f"is not valid Lua: {error}", "correct it; nothing was written"
                 ) from error
-            raise EngineUnavailable(f"{self.name}: Redis refused the write: {error}") from error
+            raise EngineUnavailable(f"{self.name}: Redis rejected the write: {error}") from error
         except self._failed as error:
             connection.disconnect()
             if (
                 getattr(error, "status_code", None) is not None
             ):  # the server answered: it has too many clients, or is loading its data
-                raise EngineUnavailable(f"{self.name}: Redis refused the write: {error}") from error
-            raise OutcomeUnknown(f"{self.name}: sent, and no answer came: {error}") from error
+                raise EngineUnavailable(f"{self.name}: Redis rejected the write: {error}") from error
+            raise OutcomeUnknown(
+                f"{self.name}: the write was sent, but no response arrived: {error}"
+            ) from error
         except BaseException:
             connection.disconnect()  # a late answer must not be read as that of the next request
             raise

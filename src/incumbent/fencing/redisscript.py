@@ -93,10 +93,10 @@ class Batch:
         name = command.upper()
         if name not in COMMANDS or (name in ONE_KEY and arguments):
             fix = "use one of incumbent.fencing.redisscript.COMMANDS on one key, or fence.run with a script"
-            raise InvalidInput("command", f"{command!r} is not for a batch", fix)
+            raise InvalidInput("command", f"{command!r} is not allowed in a batch", fix)
         if self._calls >= CALLS_MAX or len(arguments) > ARGUMENTS_MAX:
-            fix = f"at most {CALLS_MAX} commands of {ARGUMENTS_MAX} words each"
-            raise InvalidInput("command", "is one too many, or too long", fix)
+            fix = f"use at most {CALLS_MAX} commands, each with at most {ARGUMENTS_MAX} arguments"
+            raise InvalidInput("command", "exceeds the limits of a batch", fix)
         check_keys(self._tag, (key,))
         self._calls += 1
         self.keys.append(key)
@@ -112,5 +112,5 @@ def check_keys(tag: str | None, keys: Sequence[Value]) -> None:
         found, closed, _ = text.partition("{")[2].partition("}")
         if not closed or found != tag:
             raise InvalidInput(
-                "key", f"{text[:40]!r} has not the tag of the fence", f"let {{{tag}}} stand in it"
+                "key", f"{text[:40]!r} does not have the fence's hash tag", f"the key must contain {{{tag}}}"
             )

@@ -47,7 +47,9 @@ def check_token(token: int) -> int:
     # Not a float: above 2**53 it loses the last digits, and two terms may differ only in these.
     if type(token) is not int or not 0 < token <= TOKEN_MAX:
         raise InvalidInput(
-            "token", f"{token!r} is no fencing token", "give term.token, an integer from 1 to 2**63 - 1"
+            "token",
+            f"{token!r} is not a valid fencing token",
+            "pass term.token, an integer from 1 to 2**63 - 1",
         )
     return token
 
@@ -60,7 +62,9 @@ def parse_token(text: str) -> int:
     if not _TOKEN_TEXT.fullmatch(text) or int(text) > TOKEN_MAX:
         shown = text[: 2 * TOKEN_DIGITS]
         raise InvalidInput(
-            "token", f"{shown!r} is no fencing token", "write an integer from 1 to 2**63 - 1 in plain digits"
+            "token",
+            f"{shown!r} is not a valid fencing token",
+            "use an integer from 1 to 2**63 - 1, in plain digits",
         )
     return int(text)
 
@@ -76,7 +80,7 @@ def key_of(name: str) -> str:
     """The key of a fence in its resource. Two names never have the same key (P5). Raises InvalidInput."""
     encoded = _encoded("name", name)
     if not encoded:
-        raise InvalidInput("name", "is empty", "give the election's name, with the slot for a semaphore")
+        raise InvalidInput("name", "is empty", "pass the election's name, including the slot for a semaphore")
     if len(encoded) <= KEY_BYTES_MAX and not name.startswith(_DIGEST):
         return name
     return _DIGEST + hashlib.sha256(encoded).hexdigest()
@@ -86,7 +90,7 @@ def _encoded(field: str, text: str) -> bytes:
     try:
         encoded = text.encode()
     except UnicodeEncodeError as error:
-        raise InvalidInput(field, "cannot be written as UTF-8", "leave out lone surrogates") from error
+        raise InvalidInput(field, "cannot be encoded as UTF-8", "remove the lone surrogates") from error
     if b"\0" in encoded:
-        raise InvalidInput(field, f"{text[:40]!r} holds a NUL", "use any character but NUL")
+        raise InvalidInput(field, f"{text[:40]!r} contains a NUL character", "remove it")
     return encoded

@@ -72,7 +72,7 @@ class Check:
             raise InvalidInput("paramstyle", f"{paramstyle!r} is unknown", f"use one of {', '.join(_PLACES)}")
         if not _IDENTIFIER.fullmatch(table):
             raise InvalidInput(
-                "table", f"{table[:40]!r} is no plain name", "use ASCII letters, digits and '_', with a schema if need be"
+                "table", f"{table[:40]!r} is not a valid table name", "use ASCII letters, digits and '_', optionally prefixed with a schema"
             )  # fmt: skip
         self.name = name
         self.refusals = Refusals(name, on_refused)
@@ -126,7 +126,7 @@ class Check:
         """Execute the check, and return its row without reading it, so that the caller can commit the count of a refusal."""
         cursor.execute(self.text, self.parameters(token, holder))
         rows = cursor.fetchall()  # all: a statement that is not read to its end keeps SQLite from committing
-        invariant(len(rows) == 1, "the check gives back one row", rows=len(rows))
+        invariant(len(rows) == 1, "the check returns one row", rows=len(rows))
         return rows[0]
 
 

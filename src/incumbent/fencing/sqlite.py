@@ -55,11 +55,13 @@ class Fence(SqlFence[sqlite3.Cursor]):
     ) -> None:
         super().__init__(Check(name, paramstyle="qmark", table=table, on_refused=on_refused))
         if sqlite3.sqlite_version_info < SQLITE_LEAST:
-            raise Unsupported(f"the fence needs SQLite 3.35 or newer, and this is {sqlite3.sqlite_version}")
+            raise Unsupported(
+                f"the fence needs SQLite 3.35 or newer, but {sqlite3.sqlite_version} is installed"
+            )
         if _begins_by_itself(connection):
             raise InvalidInput(
                 "connection",
-                "begins transactions by itself",
+                "starts transactions implicitly",
                 "open it with isolation_level=None, or autocommit=True",
             )
         self._connection = connection
@@ -98,9 +100,7 @@ class Fence(SqlFence[sqlite3.Cursor]):
         self._refuse_fork("use it")
         with self._turn.taken(self._wait_s):
             if self._connection.in_transaction:
-                raise InvalidInput(
-                    "connection", "is inside a transaction already", "commit or roll back first"
-                )
+                raise InvalidInput("connection", "is already in a transaction", "commit or roll back first")
             cursor = self._connection.cursor()
             try:
                 cursor.execute("begin immediate")
@@ -131,7 +131,7 @@ class Fence(SqlFence[sqlite3.Cursor]):
             self._roll_back()
             if busy:
                 who = "a reader" if reader is None else describe(reader)
-                raise EngineUnavailable(f"{self.name}: {who} held the database: {error}") from error
+                raise EngineUnavailable(f"{self.name}: {who} kept the database locked: {error}") from error
             raise OutcomeUnknown(f"{self.name}: the commit failed: {error}") from error
 
     def _roll_back(self) -> None:
@@ -142,7 +142,7 @@ class Fence(SqlFence[sqlite3.Cursor]):
         if error.sqlite_errorcode != sqlite3.SQLITE_BUSY:
             return str(error)
         if (writer := writer_of(self._path)) is not None:
-            return f"{error}: not free in {self._wait_s} s; {describe(writer)} holds the lock"
+            return f"{error}: timed out after {self._wait_s} s; {describe(writer)} holds the lock"
         return f"{error}: another writer did not end its transaction in {self._wait_s} s; is that process stopped?"
 
     def _refuse_fork(self, what: str) -> None:
@@ -151,7 +151,7 @@ class Fence(SqlFence[sqlite3.Cursor]):
             raise InvalidInput(
                 "connection",
                 f"a forked child cannot {what}",
-                "open another in the child, or end it with os._exit",
+                "open a new one in the child, or end the child with os._exit",
             )
 
 

@@ -17,7 +17,7 @@ WAIT_MAX_S: Final = 3600.0
 def check_wait(wait_s: float) -> float:
     """Raises InvalidInput for a wait that is negative, too long or not a number."""
     if not 0.0 <= wait_s <= WAIT_MAX_S:  # NaN compares false
-        raise InvalidInput("wait_s", f"is {wait_s!r}", f"give 0 to {WAIT_MAX_S} seconds")
+        raise InvalidInput("wait_s", f"is {wait_s!r}", f"use 0 to {WAIT_MAX_S} seconds")
     return wait_s
 
 
@@ -33,7 +33,8 @@ class Turn:
         """Raises EngineUnavailable when another write of this process does not end in time: nothing was written."""
         if not self._lock.acquire(timeout=wait_s):
             raise EngineUnavailable(
-                f"{self._name}: another write through this fence did not end in {wait_s} s; is one inside the other?"
+                f"{self._name}: another write through this fence did not finish in {wait_s} s; check for "
+                "nested writes"
             )
         try:
             yield

@@ -46,7 +46,9 @@ def address_of(field: str, text: str, *, needs_brackets: bool = False) -> Addres
     host, port = found or ("", None)
     if port is None:
         raise InvalidInput(
-            field, f"{text[:80]!r} is not an address", "write host:port, like 10.0.0.7:7001 or [fd00::7]:7001"
+            field,
+            f"{text[:80]!r} is not an address",
+            "use host:port, such as 10.0.0.7:7001 or [fd00::7]:7001",
         )
     return host, port
 

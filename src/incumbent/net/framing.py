@@ -64,7 +64,7 @@ class FrameReader:
             return None
         length = int.from_bytes(self._buffer[self._at : start], "big")
         if length > self.bytes_max:
-            raise ProtocolViolation(f"a frame says it has {length} bytes, the limit is {self.bytes_max}")
+            raise ProtocolViolation(f"a frame declares {length} bytes, but the limit is {self.bytes_max}")
         end = start + length
         if len(self._buffer) < end:
             return None

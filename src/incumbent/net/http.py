@@ -89,7 +89,7 @@ class HttpConnection:
         while line := await self._line():
             name, colon, value = line.partition(":")
             if not colon or len(headers) >= HEADERS_MAX:
-                raise BadResponse("an unreadable header, or too many of them")
+                raise BadResponse("an invalid header, or too many headers")
             headers[name.strip().lower()] = value.strip()
         return ResponseHead(int(code), headers)
 
@@ -114,7 +114,7 @@ class HttpConnection:
         elif "content-length" in head.headers:
             length = head.headers["content-length"]
             if not length.isdecimal() or int(length) > BODY_BYTES_MAX:
-                raise BadResponse("an unreadable length")
+                raise BadResponse("an invalid content length")
             yield await self._reader.readexactly(int(length))
         elif head.status not in (204, 304):
             self.reusable = False
@@ -193,7 +193,7 @@ class HttpClient:
         except LOST as error:
             self._pool.discard(connection)
             raise OutcomeUnknown(
-                f"{method} was sent to {self.authority}, and no answer came: {error!r}"
+                f"{method} was sent to {self.authority}, but no response arrived: {error!r}"
             ) from error
         except BaseException:  # a cancellation is often the caller's own timeout
             self._pool.discard(connection)
@@ -218,13 +218,13 @@ class HttpClient:
                     silence.reschedule(loop.time() + silence_s_max)
                     *whole, pending = (pending + part).split(b"\n")
                     if len(pending) > LINE_BYTES_MAX:
-                        raise EngineUnavailable("an event of the watch is too large")
+                        raise EngineUnavailable("a watch event is too large")
                     for line in whole:
                         yield line
                 if pending:
                     yield pending
         except LOST as error:
-            raise EngineUnavailable(f"the stream from {self.authority} broke off: {error!r}") from error
+            raise EngineUnavailable(f"the stream from {self.authority} was interrupted: {error!r}") from error
         finally:
             connection.close()
 
@@ -276,7 +276,7 @@ def keep_alive(writer: asyncio.StreamWriter) -> None:
 def _chunk_size(line: str) -> int:
     size = int(line.partition(";")[0].strip(), 16)
     if not 0 <= size <= BODY_BYTES_MAX:
-        raise BadResponse("an unreadable chunk")
+        raise BadResponse("an invalid chunk")
     return size
 
 

@@ -79,7 +79,7 @@ class StreamListener:
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
             return
         except OSError as error:  # too many open files, as a rule
-            logger.warning("no connection can be taken now: %s", error)
+            logger.warning("cannot accept connections at the moment: %s", error)
             self._pause(RETRY_S)
             return
         sock.setblocking(False)

@@ -78,7 +78,7 @@ class MessageStream(asyncio.Protocol, Generic[F]):
             return
         self._transport.write(b"".join(out))
         if self._transport.get_write_buffer_size() > BUFFER_BYTES_MAX:
-            logger.warning("a connection is closed: the other side does not read")
+            logger.warning("closed a connection because the peer is not reading from it")
             self._transport.abort()
 
     def close(self) -> None:
@@ -125,7 +125,7 @@ class MessageStream(asyncio.Protocol, Generic[F]):
             while not self.ending and (frame := next(frames, None)) is not None:
                 self._on_frame(self, frame)
         except ProtocolViolation as error:
-            logger.warning("a connection is closed: %s", error)
+            logger.warning("closed a connection: %s", error)
             self.close()
 
     def pause_writing(self) -> None:

@@ -67,7 +67,7 @@ class TlsFiles:
             return None
         for field, value in said.items():
             if not value:
-                raise InvalidInput(field, "is missing", f"give all of {', '.join(said)}, or none of them")
+                raise InvalidInput(field, "is missing", f"set all of {', '.join(said)}, or none of them")
         return cls(Path(certificate or ""), Path(key or ""), Path(ca or ""))
 
 
@@ -100,7 +100,7 @@ class Reloader(Generic[T]):
         except InvalidInput as error:
             logger.error("the old certificate stays in use, because the new one cannot be used: %s", error)
             return False
-        logger.info("certificates were read again: %s", self.files[0])
+        logger.info("reloaded the certificates: %s", self.files[0])
         return True
 
 
@@ -239,13 +239,17 @@ def explain(error: BaseException) -> str:
         return str(error) or type(error).__name__
     reason = (error.reason or "").upper()
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"the other side's certificate is refused: {error.verify_message} (tls_ca says whom this side trusts)"
+        return (
+            f"the peer's certificate was rejected: {error.verify_message} (check that tls_ca contains its CA)"
+        )
     if reason in _NOT_TLS:
-        return "the other side does not speak TLS (tls_certificate, tls_key and tls_ca are to be given on both sides, or on none)"
+        return "the peer does not speak TLS (set tls_certificate, tls_key and tls_ca on both sides, or on neither)"
     if "PEER_DID_NOT_RETURN" in reason or "CERTIFICATE_REQUIRED" in reason:
-        return "the side that connects must show a certificate (tls_certificate)"
+        return "the connecting side must present a certificate (tls_certificate)"
     if "ALERT" in reason:
-        return f"the other side refuses this one's certificate (tls_certificate): {reason.lower().replace('_', ' ')}"
+        return (
+            f"the peer rejected this side's certificate (tls_certificate): {reason.lower().replace('_', ' ')}"
+        )
     return f"TLS failed: {error}"
 
 
@@ -264,13 +268,13 @@ def _load(files: TlsFiles) -> tuple[ssl.SSLContext, ssl.SSLContext]:
             raise InvalidInput(
                 "tls_certificate",
                 f"{files.certificate} with {files.key} cannot be used: {error}",
-                "give a PEM certificate and its unencrypted PEM key (tls_key)",
+                "specify a PEM certificate and its unencrypted PEM key (tls_key)",
             ) from error
         try:
             context.load_verify_locations(files.ca)
         except (OSError, ssl.SSLError) as error:
             raise InvalidInput(
-                "tls_ca", f"{files.ca} cannot be used: {error}", "give PEM certificates"
+                "tls_ca", f"{files.ca} cannot be used: {error}", "specify a file of PEM certificates"
             ) from error
     server.num_tickets = 0  # a resumed session could outlast a replaced certificate
     return server, client

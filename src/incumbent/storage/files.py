@@ -61,5 +61,5 @@ def lock_file(fd: int, path: Path) -> None:
         raise InvalidInput(
             "data_dir",
             f"{path} is in use by another process",
-            "stop it, and what it forked, or use another directory",
+            "stop that process and its children, or use another directory",
         )

@@ -18,6 +18,7 @@ from incumbent.ids import FIRST_PROTOCOL, ClusterName, DiskId, NodeId, make_node
 from incumbent.storage.files import fsync_directory, lock_file
 from incumbent.system.atomic_file import write_atomically
 from incumbent.system.open_files import open_file
+from incumbent.text import describe_damage
 
 FORMAT: Final = 1
 PROTOCOL_FORMAT: Final = 2
@@ -51,7 +52,8 @@ class Identity:
         """
         if self.membership is not None and self.membership != membership:
             raise IdentityMismatch(
-                "data_dir: the cluster was formed with other voters; they do not change here"
+                "data_dir: the cluster was formed with different voters, and they cannot be changed by "
+                "reconfiguring a node"
             )
         formed = replace(self, membership=membership)
         return _store(formed)
@@ -77,7 +79,7 @@ def open_identity(
         lock_fd = _open_lock(path)
     except (OSError, ValueError) as error:
         raise InvalidInput(
-            "data_dir", f"{path} cannot be used: {error}", "give a writable directory"
+            "data_dir", f"{path} cannot be used: {error}", "specify a writable directory"
         ) from error
     try:
         lock_file(lock_fd, path)
@@ -107,7 +109,7 @@ def _make_durable(path: Path) -> None:
     try:
         fsync_directory(path)
     except OSError as error:
-        raise StorageFailed(f"making {path / FILE_NAME} durable failed: {error}") from error
+        raise StorageFailed(f"syncing {path / FILE_NAME} to disk failed: {error}") from error
 
 
 def _store(identity: Identity) -> Identity:
@@ -144,15 +146,15 @@ def _is_ours(path: Path) -> bool:
     if not path.exists():
         return False
     if not path.is_dir():
-        raise InvalidInput("data_dir", f"{path} is not a directory", "give a directory")
+        raise InvalidInput("data_dir", f"{path} is not a directory", "specify a directory")
     # Accept what a crash during the first start leaves behind, and what an empty mount point holds.
     names = {item.name for item in path.iterdir() if not item.name.startswith(ASIDE_PREFIX)}
     foreign = sorted(names - {LOCK_NAME, f"{FILE_NAME}.new", "lost+found"})
     if foreign:
         raise InvalidInput(
             "data_dir",
-            f"{path} is not empty and not a node's ({foreign[0]} is in it)",
-            "give an empty or a node's directory",
+            f"{path} is not empty and is not a node's data directory (it contains {foreign[0]})",
+            "specify an empty directory, or a node's data directory",
         )
     return False
 
@@ -163,7 +165,9 @@ def _read(path: Path, cluster: ClusterName, node: str, protocol: str) -> tuple[D
         content = json.loads(file.read_bytes())
         version, crc = content["format"], content.pop("crc", None)
         if version not in (FORMAT, PROTOCOL_FORMAT):
-            raise InvalidInput("data_dir", f"{file} has format {version}", "use the release that wrote it")
+            raise InvalidInput(
+                "data_dir", f"{file} has the unsupported format {version}", "use the release that wrote it"
+            )
         if crc != _crc(content):
             raise ValueError("its checksum is wrong")
         voters = content["voters"]
@@ -175,7 +179,7 @@ def _read(path: Path, cluster: ClusterName, node: str, protocol: str) -> tuple[D
         written_by = content["protocol"] if version == PROTOCOL_FORMAT else FIRST_PROTOCOL
     except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
         raise StorageCorrupt(
-            f"{file} cannot be read ({error}); this node must not vote without its identity"
+            f"{file} cannot be read ({describe_damage(error)}); this node must not vote without its identity"
         ) from error
     if content["cluster"] != cluster:
         raise IdentityMismatch(
@@ -189,7 +193,7 @@ def _read(path: Path, cluster: ClusterName, node: str, protocol: str) -> tuple[D
         )
     if written_by != protocol:
         raise IdentityMismatch(
-            f"data_dir: the log in {path} is one of protocol {written_by!r}, not {protocol!r}; "
-            f"start the node with protocol {written_by}, or use another directory"
+            f"data_dir: the log in {path} was written with protocol {written_by!r}, not {protocol!r}; start "
+            f"the node with protocol {written_by}, or use another directory"
         )
     return disk, membership

@@ -27,9 +27,9 @@ DIRECTORY: Final = "log"
 _NOT_LOADED: Final = "the log was not loaded"
 _CLOSED: Final = "the log is closed"
 _WHAT_TO_DO: Final = {
-    errno.ENOSPC: "the disk is full: make room, then start this process again",
-    errno.EDQUOT: "the disk quota is used up: raise it, then start this process again",
-    errno.EROFS: "the file system is read-only: look why (dmesg), mount it for writing, then start this process again",
+    errno.ENOSPC: "the disk is full: free some space, then restart this process",
+    errno.EDQUOT: "the disk quota is exhausted: raise it, then restart this process",
+    errno.EROFS: "the file system is read-only: find the cause (dmesg), remount it for writing, then restart this process",
 }
 
 FORGOTTEN_AT_ONCE_MAX: Final = 1
@@ -124,7 +124,9 @@ class RaftLog:
 
     def _fail(self, doing: str, error: OSError) -> StorageFailed:
         """After the first error the content of the disk is unknown. So nothing is tried again, and nothing is answered."""
-        advice = _WHAT_TO_DO.get(error.errno or 0, "stop this process, look at the disk, then restart it")
+        advice = _WHAT_TO_DO.get(
+            error.errno or 0, "stop this process, check the disk, then restart the process"
+        )
         self._refusal = f"{doing} failed at {self._directory}: {error}; {advice}"
         return StorageFailed(self._refusal)
 
@@ -148,7 +150,10 @@ class RaftLog:
             whole = (state[at : at + CHUNK_BYTES] for at in range(0, len(state), CHUNK_BYTES))
             state = self._snapshots.write(snapshot.index, whole)
         crc = crc_of(snapshot.state)
-        invariant((len(state), state.crc) == (len(snapshot.state), crc), "what was stored is what came")
+        invariant(
+            (len(state), state.crc) == (len(snapshot.state), crc),
+            "the stored snapshot is the one that was received",
+        )
         self.snapshot = Snapshot(snapshot.index, snapshot.term, snapshot.membership, state)
         return SnapshotMeta(snapshot.index, snapshot.term, snapshot.membership, len(state), crc)
 
@@ -196,7 +201,7 @@ class RaftLog:
             return Saved()
         self._read(run, effect)
         for path in before:
-            invariant(int(path.stem) < effect.oldest, "a gap was refused")
+            invariant(int(path.stem) < effect.oldest, "a gap in the log was rejected")
             path.unlink()  # left by a crash during the deletion
         self._hard_state, self._meta, self._oldest = effect.hard_state, effect.meta, effect.oldest
         if effect.meta is not None:
@@ -233,7 +238,9 @@ class RaftLog:
         self.torn_bytes = segment.cut_torn_tail(data)
         if self.torn_bytes:
             logger.warning(
-                "%s: cut %d bytes of a write that a crash interrupted", segment.path, self.torn_bytes
+                "%s: discarded %d bytes of a write that was interrupted by a crash",
+                segment.path,
+                self.torn_bytes,
             )
 
     def _finish_rolling(self) -> None:
@@ -244,7 +251,7 @@ class RaftLog:
             last = self._segments[-1]
             if number != len(self._segments) - 2 or last.at.batch > last.start.batch + 1:
                 raise StorageCorrupt(
-                    f"{segment.path}: the seal at offset {segment.at.offset} is bad; {ADVICE}"
+                    f"{segment.path}: the seal at offset {segment.at.offset} is corrupt; {ADVICE}"
                 )
             segment.seal()
             segment.close()
@@ -258,7 +265,7 @@ class RaftLog:
         except StorageCorrupt as error:
             raise StorageCorrupt(f"{error}; {ADVICE}") from error
         if (file.index, len(file), file.crc) != (meta.index, meta.size, meta.crc):
-            raise StorageCorrupt(f"{path} is not the snapshot that the log names; {ADVICE}")
+            raise StorageCorrupt(f"{path} is not the snapshot that the log refers to; {ADVICE}")
         try:
             file.check()
         except StorageCorrupt as error:

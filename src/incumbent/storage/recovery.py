@@ -59,6 +59,6 @@ def check_chain(one: Segment, following: Segment) -> None:
     end, start = one.at, following.start
     if (end.batch, end.chain) != (start.batch, start.chain):
         raise StorageCorrupt(
-            f"{one.path}: the record at offset {end.offset} is bad, and {following.path.name} was written after it had "
-            f"been acknowledged; {ADVICE}"
+            f"{one.path}: the record at offset {end.offset} is corrupt, and {following.path.name} was "
+            f"written after it had been acknowledged; {ADVICE}"
         )

@@ -33,7 +33,10 @@ SEGMENT_BYTES: Final = 64 * 1024 * 1024
 """A larger segment is ended. The batch that would exceed this size goes into the next segment."""
 SUFFIX: Final = ".segment"
 HEADER_BYTES: Final = 128
-ADVICE: Final = "this node must not vote with it. Move the data directory away, keep it, and let the node come back as a new voter"
+ADVICE: Final = (
+    "this node must not vote with this data. Move the data directory aside, keep it, and add the node "
+    "again as a new voter"
+)
 _MAGIC: Final = b"INCLOG\x00\x02"
 _FORMAT: Final = 2
 # magic, format, number, disk, salt, batch, term, index, chain, crc
@@ -190,7 +193,7 @@ class Segment:
             found.records += batch
             self.at = at
         if not found.records:
-            raise StorageCorrupt(f"{self.path}: the record at offset {HEADER_BYTES} is bad; {ADVICE}")
+            raise StorageCorrupt(f"{self.path}: the record at offset {HEADER_BYTES} is corrupt; {ADVICE}")
         self.top = max(self.top, *(stored.highest.index for stored in found.records))
         return found
 
@@ -214,7 +217,7 @@ class Segment:
             return records.decode(payload)
         except msgspec.MsgspecError as error:
             raise StorageCorrupt(
-                f"{self.path}: the record at offset {offset} is whole and says nothing ({error}); {ADVICE}"
+                f"{self.path}: the record at offset {offset} is complete but cannot be decoded ({error}); {ADVICE}"
             ) from error
 
     def cut_torn_tail(self, data: bytes) -> int:
@@ -234,8 +237,8 @@ class Segment:
             later = records.find(data, offset, self._salt)
             if later is not None and later.batch > self.at.batch + 1:
                 raise StorageCorrupt(
-                    f"{self.path}: the record at offset {start} is bad, and the one at offset {offset} was written "
-                    f"after it had been acknowledged; {ADVICE}"
+                    f"{self.path}: the record at offset {start} is corrupt, and the one at offset {offset} "
+                    f"was written after it had been acknowledged; {ADVICE}"
                 )
             offset = data.find(records.MAGIC, offset + 1, end)
         files.write_all(self._fd, bytes(end - start), start)
@@ -246,21 +249,21 @@ class Segment:
 def _check_header(path: Path, number: int, disk: DiskId, data: bytes) -> tuple[bytes, SegmentCursor]:
     header = data[: _HEADER.size]
     if len(data) < HEADER_BYTES or header[:6] != _MAGIC[:6]:
-        raise SegmentUnreadable("data_dir", f"{path} is not a Raft log", "use a directory of this node")
+        raise SegmentUnreadable("data_dir", f"{path} is not a Raft log", "use this node's own data directory")
     magic, version, says, owner, salt, batch, term, index, chain, crc = _HEADER.unpack(header)
     if magic != _MAGIC or version != _FORMAT:
         # Another format changes both fields alike, and may keep its checksum elsewhere.
         is_intact = int.from_bytes(magic[6:]) == version > 0 or zlib.crc32(header[:-4]) == crc
         if not is_intact:
             raise SegmentUnreadable("data_dir", f"{path} has a damaged header", ADVICE)
-        raise InvalidInput("data_dir", f"{path} has another format", "use the release that wrote it")
+        raise InvalidInput("data_dir", f"{path} has an unsupported format", "use the release that wrote it")
     if zlib.crc32(header[:-4]) != crc or says != number:
         raise StorageCorrupt(f"{path}: the file's header is damaged; {ADVICE}")
     if owner != disk.encode():
         raise IdentityMismatch(
-            f"data_dir: {path} belongs to disk {owner.decode(errors='replace')}, and this node's is {disk}; "
-            "do not copy logs between nodes"
+            f"data_dir: {path} belongs to disk {owner.decode(errors='replace')}, but this node's disk is "
+            f"{disk}; do not copy logs between nodes"
         )
     if len(data) < HEADER_BYTES + _ZEROS_MIN or any(data[-_ZEROS_MIN:]):
-        raise StorageCorrupt(f"{path}: the file was cut short at offset {len(data)}; {ADVICE}")
+        raise StorageCorrupt(f"{path}: the file is truncated at offset {len(data)}; {ADVICE}")
     return salt, SegmentCursor(HEADER_BYTES, chain, batch, LastEntry(term, index))

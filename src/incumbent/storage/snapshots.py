@@ -50,7 +50,9 @@ class SnapshotFile:
             raise StorageCorrupt(f"{path}: the snapshot's header is damaged")
         _, version, index, self._size, self.crc, table_crc, _ = _HEADER.unpack(header)
         if version != _FORMAT:
-            raise StorageCorrupt(f"{path} has format {version}: use the release that wrote it")
+            raise StorageCorrupt(
+                f"{path} has the unsupported format {version}; use the release that wrote it"
+            )
         self.index = Index(index)
         table = read_at(self._fd, 4 * -(-self._size // CHUNK_BYTES), _HEADER_BYTES + self._size)
         if zlib.crc32(table) != table_crc:
@@ -82,7 +84,7 @@ class SnapshotFile:
         for chunk in self.chunks():
             crc = zlib.crc32(chunk, crc)
         if crc != self.crc:
-            raise StorageCorrupt(f"{self.path}: the snapshot is not what was written")
+            raise StorageCorrupt(f"{self.path}: the snapshot differs from what was written")
 
     def _chunk(self, number: int) -> bytes:
         offset = number * CHUNK_BYTES
@@ -170,7 +172,7 @@ class SnapshotStore:
         incoming = self._incoming
         invariant(
             incoming is not None and (incoming.index, incoming.size) == (piece.index, piece.offset),
-            "pieces come in order",
+            "a snapshot's chunks arrive in order",
             at=piece[:3],
         )
         assert incoming is not None
@@ -178,7 +180,9 @@ class SnapshotStore:
 
     def finish_received(self, index: Index) -> SnapshotFile:
         incoming, self._incoming = self._incoming, None
-        invariant(incoming is not None and incoming.index == index, "all of a snapshot came", at=index)
+        invariant(
+            incoming is not None and incoming.index == index, "the whole snapshot was received", at=index
+        )
         assert incoming is not None
         return incoming.finish()
 

@@ -80,7 +80,7 @@ def _why_not_linux() -> str:
 
 
 def _why_no_helper() -> str:
-    return "" if interpreter() else "no Python interpreter is known to start a helper process with"
+    return "" if interpreter() else "no Python interpreter was found to start a helper process"
 
 
 def _unless_temporary(calls: str, error: OSError) -> str:

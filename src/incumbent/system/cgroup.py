@@ -40,11 +40,11 @@ class Cgroup:
     def create(self) -> None:
         """Raises OSError if this process may not create it, or may not move processes into it."""
         if not os.access(self.path.parent / "cgroup.procs", os.W_OK):
-            raise PermissionError(f"{self.path.parent} belongs to others")
+            raise PermissionError(f"this user cannot move processes in the cgroup {self.path.parent}")
         self.path.mkdir()
         if not (self.path / "cgroup.kill").exists():
             self.remove()
-            raise FileNotFoundError("this kernel has no cgroup.kill; it came with Linux 5.14")
+            raise FileNotFoundError("this kernel has no cgroup.kill, which needs Linux 5.14")
 
     def join(self) -> None:
         """Move the calling process into it. Raises OSError."""

@@ -61,7 +61,9 @@ class BoottimeClock:
         """Describes the clock in one sentence, for an operator."""
         if self.counts_suspend:
             return f"clock: {_CLOCK_NAME}, counts suspend"
-        return "clock: CLOCK_MONOTONIC; it may stand still in suspend, so after one only the fencing token protects"
+        return (
+            "clock: CLOCK_MONOTONIC; it may stop during suspend, so only fencing tokens protect you after one"
+        )
 
 
 def _clock_reader() -> Callable[[], int]:
@@ -89,9 +91,7 @@ def boot_id() -> str:
     try:
         return BOOT_ID.read_text().strip()
     except OSError as error:
-        raise Unsupported(
-            "this platform does not tell one boot from another (no boot_id in /proc)"
-        ) from error
+        raise Unsupported("this platform cannot detect a reboot (no boot_id in /proc)") from error
 
 
 class TimerFd:
@@ -248,7 +248,7 @@ class Deadlines:
         except OSError as error:
             # Code of this process closed all descriptors, as daemons do. Leadership must end in time all the same.
             self._without_descriptors = True
-            logger.error("deadlines are noticed up to %s s late from now on: %s", COARSE_SLEEP_S, error)
+            logger.error("deadlines will be noticed up to %s s late from now on: %s", COARSE_SLEEP_S, error)
 
     def _poll(self, timer: TimerFd, until_ns: int | None) -> None:
         select = linux.select

@@ -61,8 +61,9 @@ def refuse_network_file_system(field: str, directory: Path, mountinfo: Path = MO
     if may_be_shared(kind):
         raise InvalidInput(
             field,
-            f"{directory} is on a file system that other hosts may write to as well ({kind}), where locks do not hold",
-            "name a directory on a local disk",
+            f"{directory} is on a file system that other hosts may also write to ({kind}), where file locks "
+            "are unreliable",
+            "use a directory on a local disk",
         )
 
 

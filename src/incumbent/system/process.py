@@ -62,7 +62,8 @@ def open_pidfd(pid: int, start_ticks: int) -> int | None:
     """
     if not has_pidfd():
         raise Unsupported(
-            "this platform has no pidfd, so a process's death cannot be proven; the TTL alone protects"
+            "this platform has no pidfd, so a process's death cannot be proven, and failover has to wait "
+            "for the TTL"
         )
     try:
         pidfd = pidfd_open(pid)

@@ -62,7 +62,9 @@ class ProcessLock:
             native.close(fd)  # from now on only the mapping refers to the file
         if not _is_held(path):
             lock.release()
-            raise Unsupported("this system ends a lock with its descriptor, though the file is still mapped")
+            raise Unsupported(
+                "this system releases a lock when its descriptor is closed, even if the file is still mapped"
+            )
         return lock
 
     def release(self) -> None:

@@ -28,11 +28,13 @@ def read_text(field: str, path: str | os.PathLike[str], *, bytes_max: int) -> st
             data = file.read(bytes_max + 1)
     except OSError as error:
         raise InvalidInput(
-            field, f"{path} cannot be read: {error.strerror}", "name a file that this user may read"
+            field, f"{path} cannot be read: {error.strerror}", "specify a file that this user can read"
         ) from error
     if len(data) > bytes_max:
         raise InvalidInput(
-            field, f"{path} is larger than {bytes_max >> 10} KiB", "name the right file, or a smaller one"
+            field,
+            f"{path} is larger than {bytes_max >> 10} KiB",
+            "check that this is the right file, or make it smaller",
         )
     return decoded(field, data, str(path))
 
@@ -50,7 +52,7 @@ def decoded(field: str, data: bytes, source: str) -> str:
     if "\0" in text:
         raise InvalidInput(
             field,
-            f"{source} holds NUL characters, as UTF-16 without a byte-order mark does",
+            f"{source} contains NUL characters, so it may be UTF-16 without a byte-order mark",
             "save it as UTF-8",
         )
     return text.replace("\r\n", "\n").replace("\r", "\n")

@@ -180,7 +180,7 @@ class _MemoryLink:
     async def _arrive(self) -> None:
         await asyncio.sleep(0)
         if self.cut:
-            raise EngineUnavailable("this client is cut off by its test")
+            raise EngineUnavailable("the test has cut off this client")
         self._service.expire_due()
 
 
@@ -191,6 +191,8 @@ async def connect(url: str) -> ClusterEngine:
     """Raises InvalidInput if no engine in memory has that URL."""
     if url not in _running:
         raise InvalidInput(
-            "url", "names no engine in memory of this process", "use the fixture's URL during its test"
+            "url",
+            "does not refer to an in-memory engine in this process",
+            "use the fixture's URL only during its test",
         )
     return _running[url].client()

@@ -100,14 +100,18 @@ def parse_remote(parsed: EngineUrl) -> RemoteSettings:
     """Raises InvalidInput."""
     parsed.allow_options(REMOTE_OPTIONS)
     if parsed.user is not None or parsed.password is not None:
-        raise InvalidInput("url", "names a user, and a cluster has none", f"write {REMOTE_EXAMPLE}")
+        raise InvalidInput(
+            "url", "contains a user name, but the built-in cluster has no users", f"use {REMOTE_EXAMPLE}"
+        )
     if parsed.path.strip("/"):
         raise InvalidInput(
-            "url", "names hosts and a directory", f"write {REMOTE_EXAMPLE}, or embed a voter: {EXAMPLE}"
+            "url",
+            "contains both hosts and a directory",
+            f"use {REMOTE_EXAMPLE}, or embed a voter with {EXAMPLE}",
         )
     seeds = [(host.name, host.port) for host in parsed.hosts if host.port is not None]
     if len(seeds) != len(parsed.hosts):
-        raise InvalidInput("url", "names a host without a port", f"write {REMOTE_EXAMPLE}")
+        raise InvalidInput("url", "contains a host without a port", f"use {REMOTE_EXAMPLE}")
     options = parsed.options
     return RemoteSettings(
         seeds, options.get("cluster", ""), _tls(parsed), options.get("secret_file"), _flag(parsed, "insecure")
@@ -119,12 +123,14 @@ def parse(url: str | EngineUrl) -> VoterConfig:
     parsed = read_url(url)
     parsed.allow_options(OPTIONS)
     if parsed.user is not None or parsed.password is not None:
-        raise InvalidInput("url", "names a user, and a cluster has none", f"write {EXAMPLE}")
+        raise InvalidInput(
+            "url", "contains a user name, but the built-in cluster has no users", f"use {EXAMPLE}"
+        )
     if not parsed.path.startswith("/") or not parsed.path.strip("/") or "\0" in parsed.path:
-        raise InvalidInput("url", "names no data directory", f"write {EXAMPLE}")
+        raise InvalidInput("url", "has no data directory", f"use {EXAMPLE}")
     for option in ("cluster", "node", "peers"):
         if not parsed.options.get(option):
-            raise InvalidInput(option, "is missing", f"write {EXAMPLE}")
+            raise InvalidInput(option, "is missing", f"use {EXAMPLE}")
     from pathlib import Path
 
     from incumbent.ids import DEFAULT_PROTOCOL
@@ -167,9 +173,11 @@ def _peers(text: str) -> dict[str, Address]:
     for peer in text.split(","):
         name, at, address = peer.strip().partition("@")
         if not (name and at):
-            raise InvalidInput("peers", f"{peer[:80]!r} is not a voter", "write each as name@host:port")
+            raise InvalidInput(
+                "peers", f"{peer[:80]!r} is not a valid voter address", "specify each voter as name@host:port"
+            )
         if name in voters:
-            raise InvalidInput("peers", f"{name[:80]!r} comes twice", "name each voter once")
+            raise InvalidInput("peers", f"{name[:80]!r} is listed twice", "list each voter once")
         voters[name] = address_of("peers", address, needs_brackets=True)
     return voters
 
@@ -179,7 +187,9 @@ def _milliseconds(url: EngineUrl, option: str) -> int | None:
     if text is None:
         return None
     if not (text.isascii() and text.isdigit() and 0 < int(text[:10]) <= 60_000 and len(text) <= 10):
-        raise InvalidInput(option, f"{text[:20]!r} is not a duration", "give whole milliseconds, 1 to 60000")
+        raise InvalidInput(
+            option, f"{text[:20]!r} is not a duration", "use a whole number of milliseconds from 1 to 60000"
+        )
     return int(text) * NS_PER_MS
 
 
@@ -194,5 +204,5 @@ def _limit(url: EngineUrl, option: str) -> int:
 def _flag(url: EngineUrl, option: str) -> bool:
     text = url.options.get(option, "0")
     if text not in ("0", "1"):
-        raise InvalidInput(option, f"{text[:20]!r} is neither yes nor no", "write 1, or leave it out")
+        raise InvalidInput(option, f"{text[:20]!r} is not a valid boolean", "set it to 1, or omit it")
     return text == "1"

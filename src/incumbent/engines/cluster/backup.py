@@ -39,6 +39,7 @@ from incumbent.kv.machine import Machine
 from incumbent.storage.identity import Identity, open_identity
 from incumbent.storage.log import RaftLog
 from incumbent.system.atomic_file import write_atomically
+from incumbent.text import describe_damage
 
 MAGIC: Final = b"INCBAK\x00\x01"
 FORMAT: Final = 1
@@ -57,9 +58,9 @@ class Backup:
 def write_backup(path: Path, cluster: str, taken: Mapping[str, Any], state: bytes) -> None:
     """Write the whole file durably, or nothing. Raises InvalidInput if it exists; StorageFailed."""
     if path.exists():
-        raise InvalidInput("file", f"{path} exists", "name a new file")
+        raise InvalidInput("file", f"{path} already exists", "choose another file name")
     if len(state) != taken["bytes"] or zlib.crc32(state) != taken["crc"]:
-        raise StorageCorrupt("the state was damaged on its way; fetch it again")
+        raise StorageCorrupt("the backup was corrupted in transit; fetch it again")
     head = {"format": FORMAT, "cluster": cluster, "written": time.time()}
     head |= {name: taken[name] for name in ("index", "term", "bytes", "crc")}
     encoded = json.dumps(head).encode()
@@ -75,20 +76,26 @@ def read_backup(path: Path) -> Backup:
     try:
         data = path.read_bytes()
     except OSError as error:
-        raise InvalidInput("file", f"{path} cannot be read: {error}", "name a backup") from error
+        raise InvalidInput(
+            "file", f"{path} cannot be read: {error}", "specify a readable backup file"
+        ) from error
     if data[: len(MAGIC)] != MAGIC:
-        raise InvalidInput("file", f"{path} is not a backup", "name a file that `cluster snapshot` wrote")
+        raise InvalidInput(
+            "file", f"{path} is not a backup", "specify a file created by `incumbent cluster snapshot`"
+        )
     try:
         (length,) = _LENGTH.unpack_from(data, len(MAGIC))
         start = len(MAGIC) + _LENGTH.size
         head, state = json.loads(data[start : start + length]), data[start + length :]
         if head["format"] != FORMAT:
-            raise InvalidInput("file", f"{path} has format {head['format']}", "use the release that wrote it")
+            raise InvalidInput(
+                "file", f"{path} has the unsupported format {head['format']}", "use the release that wrote it"
+            )
         if len(state) != head["bytes"] or zlib.crc32(state) != head["crc"]:
-            raise ValueError("its state is not what was written")
+            raise ValueError("its length or checksum is wrong")
         return Backup(path, head["cluster"], Index(head["index"]), Term(head["term"]), state)
     except (ValueError, KeyError, TypeError, struct.error) as error:
-        raise StorageCorrupt(f"{path} is damaged ({error}); use another backup") from error
+        raise StorageCorrupt(f"{path} is damaged ({describe_damage(error)}); use another backup") from error
 
 
 def restore(
@@ -101,19 +108,17 @@ def restore(
     """
     hard_state = protocol_named(protocol).hard_state_at(backup.term)
     if data_dir.exists() and any(data_dir.iterdir()):
-        raise InvalidInput(
-            "data_dir", f"{data_dir} is not empty", "give an empty directory, or one that is not there"
-        )
+        raise InvalidInput("data_dir", f"{data_dir} is not empty", "specify an empty or new directory")
     machine = Machine()
     try:
         machine.restore(backup.index, backup.state)
     except msgspec.DecodeError as error:
         raise StorageCorrupt(
-            f"{backup.path} holds no machine's state ({error}); use another backup"
+            f"{backup.path} does not contain a valid cluster state ({error}); use another backup"
         ) from error
     incarnation = _incarnation_of(machine) + _count_restore(backup.path)
     if incarnation > TOKEN_INCARNATION_MAX:
-        raise IncumbentError(f"{incarnation} incarnations are more than a token can tell apart")
+        raise IncumbentError(f"incarnation {incarnation} is too high to fit in a fencing token")
     _begin_anew(machine, backup, incarnation)
     with closing(open_identity(data_dir, cluster, node, protocol)) as identity:
         me = make_node_id(node, identity.disk)
@@ -153,6 +158,8 @@ def _count_restore(path: Path) -> int:
         write_atomically(counter, str(count).encode())
     except (OSError, ValueError) as error:
         raise InvalidInput(
-            "file", f"{counter} cannot be written: {error}", "copy the backup to a writable directory"
+            "file",
+            f"{counter} cannot be updated: {error}",
+            "copy the backup to a writable directory, and check that this file contains only a number",
         ) from error
     return count

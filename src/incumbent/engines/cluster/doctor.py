@@ -36,7 +36,7 @@ async def examine(url: str) -> Examination:
         tls=None if files is None else Tls(files),
         secrets=settings.read_secrets(),
     )
-    fix = "give the nodes certificates, and tls_certificate, tls_key and tls_ca"
+    fix = "create certificates for the nodes, and set tls_certificate, tls_key and tls_ca"
     unencrypted = plain_text("cluster", (host for host, _ in seeds), fix) if files is None else ()
     everyone = await _settled(operator)
     up = {name: report for name, report in everyone.items() if isinstance(report, dict) and "role" in report}
@@ -45,7 +45,7 @@ async def examine(url: str) -> Examination:
         server=f"incumbent {' and '.join(versions) or '(none formed)'}, {len(up)} of {len(everyone)} nodes up",
         ttl_min_s=TTL_MIN_S,
         ttl_max_s=TTL_MAX_S,
-        clock="CLOCK_BOOTTIME of the Raft leader; expiry is an entry of the log, so a step of a wall clock changes nothing",
+        clock="CLOCK_BOOTTIME on the Raft leader; expiry is recorded in the log, so wall clock changes have no effect",
         findings=(*findings(everyone), *unencrypted),
     )
 
@@ -76,7 +76,7 @@ def findings(everyone: dict[str, dict[str, Any] | str]) -> list[Finding]:
         found.append(Finding(Severity.FAULT, "no-raft-leader", words))
     voters = sum(report["role"] == "voter" for report in up.values()) + len(everyone) - len(up)
     if voters < VOTERS_SAFE:
-        words = f"{voters} voters survive no failure; run three or five"
+        words = f"a cluster of {voters} cannot tolerate the failure of a voter; run three or five voters"
         found.append(Finding(Severity.WARNING, "too-few-voters", words))
     versions = sorted({str(report["version"]) for report in up.values()})
     if len(versions) > 1:

@@ -130,12 +130,16 @@ class ClusterEngine:
         ref = reference.to_bytes()
         result, _ = await self._apply(LeaseGrant(reference.lease, reference.lease_ttl_ns))
         if result.code is KvResultCode.LEASE_EXISTS:
-            raise InvalidInput("request_id", "opened a session with another ttl", "use a fresh one")
+            raise InvalidInput(
+                "request_id", "was already used for a session with a different ttl", "use a new request id"
+            )
         try:
             # An earlier attempt may have made the lease, and part of its time may be over.
             await self._renew(reference.lease)
         except (EngineUnavailable, Overloaded) as error:
-            raise OutcomeUnknown("the session was opened, and then the cluster was lost") from error
+            raise OutcomeUnknown(
+                "the session was opened, but then the connection to the cluster was lost"
+            ) from error
         self._unanswered.opened(reference.lease)
         return Session(ref, ttl)
 
@@ -191,7 +195,7 @@ class ClusterEngine:
             member = members.joined(lease, group, result)
             if member is not None:
                 return member, result
-        raise EngineUnavailable("the session keeps leaving that group")
+        raise EngineUnavailable("the session left the group during each attempt to join")
 
     async def update(self, member: Member, value: bytes) -> None:
         lease = _lease_of(member)
@@ -231,7 +235,7 @@ class ClusterEngine:
                 return self._link.watch(*group_range(group), Revision(after))
             case _:
                 raise InvalidInput(
-                    "after", "is not a position to watch from", "pass the one of a Waiting or a Roster"
+                    "after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster"
                 )
 
     # --- cells ----------------------------------------------------------------------------------------------------
@@ -265,7 +269,7 @@ class ClusterEngine:
         result, asked_before = await self._apply(listing.prune(group, versions, found.revision))
         if result.succeeded or not asked_before:
             return result.succeeded
-        unknown = OutcomeUnknown("the answer was lost, and the group may have been pruned and used again")
+        unknown = OutcomeUnknown("the response was lost, and the group may have been pruned and used again")
         try:
             is_pruned = (await self._read(listing.unused(group, dict.fromkeys(versions, 0)))).succeeded
         except (EngineUnavailable, Overloaded) as error:
@@ -331,7 +335,9 @@ class ClusterEngine:
         reference = ClusterReference.from_bytes(ref)
         if reference.cluster != self._cluster:
             raise InvalidInput(
-                "ref", f"belongs to cluster {reference.cluster!r}", f"this engine is on {self._cluster!r}"
+                "ref",
+                f"belongs to cluster {reference.cluster!r}",
+                f"use it with that cluster, not with {self._cluster!r}",
             )
         return reference
 

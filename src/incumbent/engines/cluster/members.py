@@ -127,7 +127,7 @@ def stood(member: Member, result: Result) -> Claimed | Waiting | None:
 
 def _behind(member: Member, queue: Sequence[KeyValue], result: Result) -> Waiting:
     ahead = [kv for kv in queue if kv.create_revision < member.revision]
-    invariant(ahead, "a live member that is not first has one in front", member=member)
+    invariant(ahead, "a live member that is not first has a predecessor", member=member)
     mine = member_key(member.group, member.id)
     return Waiting(_id(member.group, ahead[-1]), WaitCursor(result.revision, (ahead[-1].key, mine)), None)
 

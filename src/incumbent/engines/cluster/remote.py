@@ -60,9 +60,9 @@ async def open_remote(
                         hello.cluster,
                         files,
                     )
-                trouble = EngineUnavailable(f"{seed[0]}:{seed[1]} is of no formed cluster yet")
+                trouble = EngineUnavailable(f"{seed[0]}:{seed[1]} has not joined a cluster yet")
             if asyncio.get_running_loop().time() > deadline:
-                raise EngineUnavailable(f"no voter of a formed cluster was found: {trouble}")
+                raise EngineUnavailable(f"could not find a voter of a running cluster: {trouble}")
             if trouble is not None:
                 report_retry(trouble)
             await asyncio.sleep(PAUSE_S)

@@ -45,9 +45,9 @@ async def check_a_cell_is_written_under_its_version(lab: Lab) -> None:
 
     async def refuse(expected: int, why: str) -> None:
         before = await alice.read_cell(group, "cell")
-        async with expect_raises(VersionConflict, f"a write that expects {why} is refused"):
+        async with expect_raises(VersionConflict, f"a write that expects {why} is rejected"):
             await write(b"bad", expected)
-        expect(await alice.read_cell(group, "cell") == before, "a refused write changes nothing")
+        expect(await alice.read_cell(group, "cell") == before, "a rejected write changes nothing")
 
     await refuse(1, "a version of a cell that never existed")
     one = await write(b"one", 0)
@@ -65,7 +65,7 @@ async def check_cells_are_written_all_or_nothing(lab: Lab) -> None:
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("atomic")
     (b,) = await alice.write_cells(group, [CellWrite("b", b"0", 0)], None)
-    async with expect_raises(VersionConflict, "one conflict refuses all"):
+    async with expect_raises(VersionConflict, "one conflict rejects all the writes"):
         await alice.write_cells(
             group,
             [CellWrite("a", b"1", None), CellWrite("b", b"1", b.version + 7), CellWrite("c", b"1", None)],
@@ -150,7 +150,7 @@ async def check_a_guard_is_atomic_with_the_write(lab: Lab) -> None:
         await bob.remove(group, one.id, one.revision)
         heir = await lab.until_first(bob, two)
         (cell,) = await bob.write_cells(group, [CellWrite("cell", b"%d" % heir.token, None)], heir)
-        async with expect_raises(NotFirst, "a guarded write is refused once the lead is lost"):
+        async with expect_raises(NotFirst, "a guarded write is rejected once leadership is lost"):
             await writing
         expect(await bob.read_cell(group, "cell") == cell, "a former leader's write never lands late")
         await bob.leave(two)
@@ -158,7 +158,7 @@ async def check_a_guard_is_atomic_with_the_write(lab: Lab) -> None:
 
 async def _expect_refused(engine: Engine, group: str, claimed: Claimed, cell: Cell, why: str) -> None:
     """The write raises NotFirst, although the expected version is right, and changes nothing."""
-    async with expect_raises(NotFirst, f"a guarded write is refused when the member is {why}"):
+    async with expect_raises(NotFirst, f"a guarded write is rejected when the member is {why}"):
         await engine.write_cells(group, [CellWrite("cell", b"bad", cell.version)], claimed)
     expect(await engine.read_cell(group, "cell") == cell, f"nothing is written when the member is {why}")
 
@@ -176,26 +176,26 @@ async def check_cell_sizes(lab: Lab) -> None:
     alice, bob = await lab.client(), await lab.client()
     group = lab.name("size")
     largest = alice.guarantees.cell_bytes_max
-    expect(largest >= CELL_BYTES_MIN, "every engine takes cells of 256 KiB")
+    expect(largest >= CELL_BYTES_MIN, "every engine accepts cells of 256 KiB")
     for size in (0, CELL_BYTES_MIN, largest):
         value = (bytes(range(256)) * (size // 256 + 1))[:size]
         await alice.write_cells(group, [CellWrite("cell", value, None)], None)
         expect(
             (await bob.read_cell(group, "cell")).value == value, f"a cell of {size} bytes comes back whole"
         )
-    async with expect_raises(InvalidInput, "a cell above cell_bytes_max is refused"):
+    async with expect_raises(InvalidInput, "a cell larger than cell_bytes_max is rejected"):
         await alice.write_cells(group, [CellWrite("cell", bytes(largest + 1), None)], None)
     expect(
-        len((await bob.read_cell(group, "cell")).value or b"") == largest, "a refused write changes nothing"
+        len((await bob.read_cell(group, "cell")).value or b"") == largest, "a rejected write changes nothing"
     )
 
 
 async def check_a_cell_named_twice_is_refused(lab: Lab) -> None:
     alice = await lab.client()
     group = lab.name("twice")
-    async with expect_raises(InvalidInput, "the same name twice in one step is refused"):
+    async with expect_raises(InvalidInput, "a write with the same cell name twice is rejected"):
         await alice.write_cells(group, [CellWrite("x", b"1", None), CellWrite("x", b"2", None)], None)
-    expect(await alice.read_cell(group, "x") == Cell(None, 0), "a refused write changes nothing")
+    expect(await alice.read_cell(group, "x") == Cell(None, 0), "a rejected write changes nothing")
 
 
 CHECKS = (

@@ -50,16 +50,17 @@ async def check_a_claim_brings_a_cell(lab: Lab) -> None:
     member = await lab.join(alice, group)
     answer = await alice.claim(member, "c")
     expect(
-        isinstance(answer, Claimed) and answer.cell == Cell(None, 0), "a cell that never was has version 0"
+        isinstance(answer, Claimed) and answer.cell == Cell(None, 0),
+        "a cell that never existed has version 0",
     )
     for n in range(ROUNDS):
         (written,) = await bob.write_cells(group, [CellWrite("c", b"%d" % n, None)], None)
         answer = await alice.claim(member, "c")
         expect(
             isinstance(answer, Claimed) and answer.cell == written,
-            "a claim brings the cell as of that moment or later",
+            "a claim returns the cell as of that moment or later",
         )
-    expect((await first(alice, member)).cell is None, "a claim brings a cell only on request")
+    expect((await first(alice, member)).cell is None, "a claim returns a cell only on request")
     other = await lab.join(bob, group)
     await waiting(bob, other)
     async with expect_raises(InvalidInput, "a cell's name is checked"):
@@ -73,23 +74,25 @@ async def check_a_stand_is_join_and_claim(lab: Lab) -> None:
     mine, answer = await alice.stand(session, group, request_id(), b"1", "c")
     expect(
         isinstance(answer, Claimed) and answer.member == mine,
-        "a member that joins an empty group is first at once",
+        "a member that joins an empty group is first immediately",
     )
-    expect(isinstance(answer, Claimed) and answer.cell == written, "stand brings the requested cell")
-    expect(await first(alice, mine) == answer, "stand and claim give the same token")
+    expect(isinstance(answer, Claimed) and answer.cell == written, "stand() returns the requested cell")
+    expect(await first(alice, mine) == answer, "stand() and claim() return the same token")
     theirs, behind = await bob.stand(await lab.session(bob), group, request_id(), b"2")
     expect(
         isinstance(behind, Waiting) and behind.behind == mine.id,
         "a member that joins behind another waits for it",
     )
     again, answer = await alice.stand(session, group, request_id(), b"3")
-    expect(again == mine and isinstance(answer, Claimed), "a session that stands again gets its place back")
+    expect(
+        again == mine and isinstance(answer, Claimed), "a session that calls stand() again keeps its place"
+    )
     entries = [(entry.id, entry.value) for entry in (await bob.roster(group)).members]
-    expect(entries == [(mine.id, b"1"), (theirs.id, b"2")], "stand creates an ordinary member")
+    expect(entries == [(mine.id, b"1"), (theirs.id, b"2")], "stand() creates an ordinary member")
     await alice.leave(mine)
-    expect((await lab.until_first(bob, theirs)).token > 0, "the waiting member is first in the end")
+    expect((await lab.until_first(bob, theirs)).token > 0, "the waiting member eventually becomes first")
     await alice.end_session(session.ref)
-    async with expect_raises(SessionGone, "stand raises SessionGone after the session's end"):
+    async with expect_raises(SessionGone, "stand() raises SessionGone after the session has ended"):
         await alice.stand(session, group, request_id(), b"")
 
 
@@ -107,7 +110,7 @@ async def check_those_who_stand_at_once(lab: Lab) -> None:
             is_first = member.id == roster.members[0].id
             expect(
                 is_first or isinstance(answer, Waiting),
-                "of several members that join at once only the first leads",
+                "when several members join concurrently, only the first leads",
             )
 
 
@@ -133,7 +136,7 @@ class _Arena:
     tokens: list[int] = field(default_factory=list)
 
     def enter(self, claimed: Claimed) -> None:
-        expect(not self.inside, f"never two first: {claimed.token} claimed while {self.inside} led")
+        expect(not self.inside, f"only one member is first: {claimed.token} claimed while {self.inside} led")
         highest = max(self.tokens, default=0)
         expect(claimed.token > highest, f"tokens rise: {claimed.token} came after {highest}")
         self.tokens.append(claimed.token)

@@ -308,8 +308,10 @@ class Pump:
         except WatchLost:
             return
         except TimeoutError as error:
-            raise NotConforming("a watch that cannot go on raises WatchLost; it hangs") from error
-        raise NotConforming("a watch that cannot go on raises WatchLost; it just ended")
+            raise NotConforming("a watch that cannot continue must raise WatchLost, but it hangs") from error
+        raise NotConforming(
+            "a watch that cannot continue must raise WatchLost, but it ended without an error"
+        )
 
     async def close(self) -> None:
         self._task.cancel()
@@ -346,7 +348,7 @@ async def ended_between(lab: Lab, engine: Engine, member: Member, limit_s: float
         if not there:
             return alive_s, lab.now_s()
         delay_s = max(delay_s, asked_s - alive_s - step_s)
-        sentence = f"a silent session ends at most {lab.late_s} s after ttl + release_delay"
+        sentence = f"a session that is not renewed ends at most {lab.late_s} s after ttl + release_delay"
         expect_not_overdue(lab, asked_s > give_up_s, delay_s, sentence)
         alive_s = asked_s
         await lab.pass_time(step_s)
@@ -364,7 +366,7 @@ async def first(engine: Engine, member: Member) -> Claimed:
     """Claim for a member that must be first."""
     answer = await engine.claim(member)
     if not isinstance(answer, Claimed):
-        raise NotConforming("a live member with nobody in front claims at once")
+        raise NotConforming("a live member with nobody ahead of it claims immediately")
     return answer
 
 

@@ -107,7 +107,7 @@ async def check_a_group_in_use_is_not_pruned(lab: Lab) -> None:
     for cells in (old, now | {"one": 0}, now | {"absent": 1}):
         expect(not await bob.prune_group(group, cells), "a group is not pruned if a version differs")
     for name, version in now.items():
-        expect(await alice.read_cell(group, name) == Cell(b"x", version), "a refused prune removes nothing")
+        expect(await alice.read_cell(group, name) == Cell(b"x", version), "a rejected prune removes nothing")
 
 
 async def check_pruning_removes_only_the_given_cells(lab: Lab) -> None:

@@ -121,9 +121,11 @@ async def check_remove(lab: Lab) -> None:
     wrong = await operator.remove(group, member.id, member.revision + 1)
     expect(wrong is False and is_in(member, await alice.roster(group)), "remove compares the revision")
     gone = await operator.remove(group, member.id, member.revision)
-    expect(gone is True and not is_in(member, await alice.roster(group)), "remove removes at once")
-    expect(await operator.remove(group, member.id, member.revision) is False, "a second remove gives False")
-    expect(await operator.remove(group, "nobody", 1) is False, "an unknown id gives False")
+    expect(gone is True and not is_in(member, await alice.roster(group)), "remove() takes effect immediately")
+    expect(
+        await operator.remove(group, member.id, member.revision) is False, "a second remove() returns False"
+    )
+    expect(await operator.remove(group, "nobody", 1) is False, "remove() returns False for an unknown id")
     await expect_member_gone(alice, member, "remove")
     await alice.renew(session)  # the session itself lives on
 
@@ -147,10 +149,10 @@ async def check_member_values(lab: Lab) -> None:
     for value in (big, b"", big):
         await alice.update(member, value)
         (entry,) = (await alice.roster(group)).members
-        expect(entry.value == value, "a value comes back byte by byte")
-    async with expect_raises(InvalidInput, f"a value above {MEMBER_VALUE_BYTES_MAX} bytes is refused"):
+        expect(entry.value == value, "a value is returned unchanged")
+    async with expect_raises(InvalidInput, f"a value larger than {MEMBER_VALUE_BYTES_MAX} bytes is rejected"):
         await alice.update(member, big + b"x")
-    async with expect_raises(InvalidInput, f"a value above {MEMBER_VALUE_BYTES_MAX} bytes is refused"):
+    async with expect_raises(InvalidInput, f"a value larger than {MEMBER_VALUE_BYTES_MAX} bytes is rejected"):
         await alice.join(session, lab.name("value"), request_id(), big + b"x")
 
 
@@ -181,7 +183,7 @@ async def check_bad_names_are_refused(lab: Lab) -> None:
     alice = await lab.client()
     session = await lab.session(alice)
     for bad in REFUSED:
-        sentence = f"the name {bad[:8]!r} is refused"
+        sentence = f"the name {bad[:8]!r} is rejected"
         async with expect_raises(InvalidInput, sentence):
             await alice.join(session, bad, request_id(), b"")
         async with expect_raises(InvalidInput, sentence):

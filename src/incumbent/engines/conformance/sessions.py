@@ -34,8 +34,8 @@ async def check_guarantees_are_declared(lab: Lab) -> None:
     declared = (await lab.client()).guarantees
     expect(declared.server_clock in CLOCKS, f"server_clock is one of {CLOCKS}")
     expect(declared.renew_writes in WRITES, f"renew_writes is one of {WRITES}")
-    expect(declared.token_source, "token_source says where tokens come from")
-    expect(declared.cell_bytes_max >= 256 * 1024, "every engine takes cells of 256 KiB")
+    expect(declared.token_source, "token_source describes where tokens come from")
+    expect(declared.cell_bytes_max >= 256 * 1024, "every engine accepts cells of 256 KiB")
 
 
 async def check_open_session_is_idempotent(lab: Lab) -> None:
@@ -48,7 +48,7 @@ async def check_open_session_is_idempotent(lab: Lab) -> None:
     expect(
         await alice.end_session(again.ref), "one request id opens one session, but the retry found another"
     )
-    async with expect_raises(SessionGone, "one request id opens one session, so both are over"):
+    async with expect_raises(SessionGone, "one request id opens one session, so ending it ends both"):
         await alice.renew(one)
     await alice.renew(other)
 
@@ -79,9 +79,9 @@ async def check_ttl_is_granted_exactly(lab: Lab) -> None:
         try:
             session = await lab.session(alice, ttl)
         except InvalidInput:
-            expect(ttl != lab.ttl_s, "the harness names a ttl that the engine honours")
+            expect(ttl != lab.ttl_s, "the harness specifies a ttl that the engine supports")
             continue
-        expect(session.ttl == ttl, f"the session reports the ttl that was asked for, {ttl}, or is refused")
+        expect(session.ttl == ttl, f"the session reports the requested ttl, {ttl}, or is rejected")
         expect(0 <= session.lag < ttl, "lag is shorter than the ttl")
 
 
@@ -89,14 +89,14 @@ async def check_a_ttl_out_of_range_is_refused(lab: Lab) -> None:
     """P16."""
     alice = await lab.client()
     for ttl in (0.0, -1.0, float("nan"), float("inf"), float("-inf"), TTL_MIN_S / 2, TTL_MAX_S * 1.001):
-        async with expect_raises(InvalidInput, f"a ttl of {ttl} is refused"):
+        async with expect_raises(InvalidInput, f"a ttl of {ttl} is rejected"):
             await alice.open_session(ttl, request_id())
 
 
 async def check_a_bad_release_delay_is_refused(lab: Lab) -> None:
     alice = await lab.client()
     for delay in (-0.001, float("nan"), float("inf")):
-        async with expect_raises(InvalidInput, f"a release delay of {delay} is refused"):
+        async with expect_raises(InvalidInput, f"a release delay of {delay} is rejected"):
             await alice.open_session(lab.ttl_s, request_id(), release_delay=delay)
 
 
@@ -133,7 +133,7 @@ async def _check_end_of_silence(lab: Lab, *, release_delay: float, early: bool) 
     if early:
         least_s = lasts_s - session.lag - _slack(lasts_s)
         sentence = f"a session never ends sooner than {lasts_s} s (ttl + release_delay) after a renewal"
-        expect(gone_s - renewed_s >= least_s, f"{sentence}; it was over after {gone_s - renewed_s:.3f} s")
+        expect(gone_s - renewed_s >= least_s, f"{sentence}; it ended after {gone_s - renewed_s:.3f} s")
 
 
 async def check_the_holders_ttl_decides(lab: Lab) -> None:
@@ -144,7 +144,9 @@ async def check_the_holders_ttl_decides(lab: Lab) -> None:
     session, hasty, renewed_s = await join_briefly(lab, bob, group)
     for _ in range(5):
         renewed_s = await _renew_after(lab, 0.5, bob, session, renewed_s)
-        sentence = "a silent holder is replaced after its own ttl, not after the challenger's shorter one"
+        sentence = (
+            "an unresponsive holder is replaced after its own ttl, not after the challenger's shorter one"
+        )
         with before_expiry(lab, renewed_s, session.lag):
             answer = await bob.claim(hasty)
         expect(isinstance(answer, Waiting), sentence)
@@ -165,7 +167,7 @@ async def check_a_newcomer_ends_nobody_early(lab: Lab) -> None:
     _, gone_s = await ended_between(lab, bob, member, lab.ttl_s + lab.late_s)
     least_s = session.ttl - session.lag - _slack(session.ttl)
     sentence = f"a newcomer ends a session no sooner than {session.ttl} s after its last renewal"
-    expect(gone_s - renewed_s >= least_s, f"{sentence}; it was over after {gone_s - renewed_s:.3f} s")
+    expect(gone_s - renewed_s >= least_s, f"{sentence}; it ended after {gone_s - renewed_s:.3f} s")
 
 
 async def _renew_after(lab: Lab, ttls: float, engine: Engine, session: Session, renewed_s: float) -> float:
@@ -189,20 +191,25 @@ async def check_a_session_that_is_over_stays_over(lab: Lab) -> None:
                 await alice.renew(session)
         async with expect_raises(SessionGone, f"join raises SessionGone after {why}"):
             await alice.join(session, lab.name("over"), request_id(), b"")
-        expect(not await alice.end_session(session.ref), f"end_session answers False after {why}")
+        expect(not await alice.end_session(session.ref), f"end_session returns False after {why}")
 
 
 async def check_end_session_from_another_process(lab: Lab) -> None:
     alice, bob = await lab.client(), await lab.client()
     session, group = await lab.session(alice), lab.name("ended")
     member = await alice.join(session, group, request_id(), b"")
-    expect(await bob.end_session(session.ref) is True, "end_session ends another process's session at once")
+    expect(
+        await bob.end_session(session.ref) is True, "end_session ends another process's session immediately"
+    )
     expect(not (await bob.roster(group)).members, "an ended session's members are gone when it returns")
     await expect_member_gone(alice, member, "end_session")
     async with expect_raises(SessionGone, "renew raises SessionGone after end_session"):
         await alice.renew(session)
     for engine in (bob, alice):
-        expect(await engine.end_session(session.ref) is False, "end_session is idempotent: then it is False")
+        expect(
+            await engine.end_session(session.ref) is False,
+            "end_session is idempotent: a second call returns False",
+        )
 
 
 async def check_a_garbage_ref_is_refused(lab: Lab) -> None:
@@ -210,7 +217,7 @@ async def check_a_garbage_ref_is_refused(lab: Lab) -> None:
     alice = await lab.client()
     session = await lab.session(alice)
     for garbage in (b"", b"\0", b"garbage", b"\xff" * 64, b"x" * (REF_BYTES_MAX + 1)):
-        async with expect_raises(InvalidInput, f"the reference {garbage[:10]!r} is refused"):
+        async with expect_raises(InvalidInput, f"the reference {garbage[:10]!r} is rejected"):
             await alice.end_session(garbage)
     await alice.renew(session)
 

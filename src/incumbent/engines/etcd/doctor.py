@@ -27,8 +27,8 @@ from incumbent.net.address import Address, show_address
 
 TTL_STEP_S: Final = 1.0
 CLOCK: Final = (
-    "monotonic: the leader of the members counts leases on a clock that no step of the wall clock moves; "
-    "where its host is suspended, sessions last longer, never shorter"
+    "monotonic, on etcd's leader: wall clock changes have no effect, and suspending its host can only make "
+    "sessions last longer"
 )
 STATUS: Final = "/v3/maintenance/status"
 GATEWAY_SINCE: Final = (3, 4)
@@ -157,7 +157,7 @@ def _of_endpoints(settings: EtcdSettings, versions: dict[Address, str]) -> Itera
         yield Finding(
             Severity.WARNING,
             "etcd-silent-endpoint",
-            f"{' and '.join(silent)} did not say its version: start it, or leave it out of the URL",
+            f"{' and '.join(silent)} did not report a version; start it, or remove it from the URL",
         )
 
 
@@ -165,11 +165,15 @@ def _of_members(voters: int) -> Iterator[Finding]:
     """0: not known."""
     if voters == 1:
         yield Finding(
-            Severity.INFO, "etcd-one-member", "nothing survives the loss of its one member; three survive one"
+            Severity.INFO,
+            "etcd-one-member",
+            "etcd has only one member, so its failure stops all elections; run three members",
         )
     elif voters and voters % 2 == 0:
         yield Finding(
-            Severity.INFO, "etcd-even-members", f"{voters} members survive no more losses than {voters - 1}"
+            Severity.INFO,
+            "etcd-even-members",
+            f"{voters} members tolerate no more failures than {voters - 1}; use an odd number",
         )
 
 
@@ -179,13 +183,15 @@ def _of_alarms(alarms: set[str], refused: str) -> Iterator[Finding]:
         yield Finding(Severity.FAULT, "etcd-no-space", NO_SPACE_FIX)
     if "CORRUPT" in alarms or "corrupt cluster" in refused:
         yield Finding(
-            Severity.FAULT, "etcd-corrupt", "its members hold different data; replace the one that is alone"
+            Severity.FAULT,
+            "etcd-corrupt",
+            "etcd's members have inconsistent data; replace the member that differs from the others",
         )
 
 
 def _of_leader(status: Json | None, trouble: str) -> Iterator[Finding]:
     if trouble or (status is not None and not int(status.get("leader", 0))):
-        words = "its members have no leader now; repair their network or start the others"
+        words = "etcd has no leader; start the missing members, or repair the network between them"
         yield Finding(Severity.FAULT, "etcd-no-leader", f"{words} ({trouble})" if trouble else words)
 
 
@@ -194,11 +200,14 @@ def _of_access(settings: EtcdSettings, *, logins: bool | None) -> Iterator[Findi
         yield Finding(
             Severity.WARNING,
             "etcd-open",
-            "it asks for no login, so everyone who can connect may end terms; enable etcd's auth",
+            "authentication is disabled, so anyone who can connect can end terms; enable authentication in etcd",
         )
         if settings.user:
             yield Finding(
-                Severity.WARNING, "etcd-login-useless", "the URL has a login, and this etcd asks for none"
+                Severity.WARNING,
+                "etcd-login-useless",
+                "the URL contains credentials, but authentication is disabled in etcd; enable it, or "
+                "remove them",
             )
     if settings.tls is None:
-        yield from plain_text("etcd", (host for host, _ in settings.endpoints), "give tls_ca, or tls=1")
+        yield from plain_text("etcd", (host for host, _ in settings.endpoints), "set tls_ca or tls=1")

@@ -132,12 +132,14 @@ class EtcdEngine:
             if await self._grant(lease, total_s, mark):
                 break
         else:
-            raise EngineUnavailable(f"{LEASE_IDS_MAX} lease ids were taken by others")
+            raise EngineUnavailable(f"all {LEASE_IDS_MAX} lease ids that were tried are already in use")
         try:
             # The lease may be that of an earlier attempt, with less than its full time left.
             await self._extend(lease, total_s)
         except (EngineUnavailable, Overloaded) as error:
-            raise OutcomeUnknown("the session was opened, and then the etcd was lost") from error
+            raise OutcomeUnknown(
+                "the session was opened, but then the connection to etcd was lost"
+            ) from error
         return Session(ref, ttl)
 
     async def _grant(self, lease: LeaseId, total_s: int, mark: bytes) -> bool:
@@ -162,8 +164,8 @@ class EtcdEngine:
             await self._revoke(lease)
             raise InvalidInput(
                 "ttl",
-                f"and release_delay make {total_s} s, and this etcd gives {granted} s",
-                f"give {granted} s or more",
+                f"plus release_delay is {total_s} s, but etcd granted a lease of {granted} s",
+                f"use at least {granted} s",
             )
         return True
 
@@ -180,14 +182,16 @@ class EtcdEngine:
         )
         result, _ = await self._submit(command, free=_look(command))
         if result.code is KvResultCode.LEASE_NOT_FOUND:
-            raise EngineUnavailable("the session ended while it was opened")
+            raise EngineUnavailable("the session ended while it was being opened")
         if result.succeeded:
             return True
         (found,) = result.results[0].kvs
         if found.value == value:
             return True
         if found.value.split()[:1] == value.split()[:1]:
-            raise InvalidInput("request_id", "opened a session with another ttl", "use a fresh one")
+            raise InvalidInput(
+                "request_id", "was already used for a session with a different ttl", "use a new request id"
+            )
         return False
 
     async def renew(self, session: Session) -> None:
@@ -201,7 +205,7 @@ class EtcdEngine:
         self._see_incarnation(mark, incarnation)
         if raised_since(incarnation, opened) or self._history.is_over(opened):
             raise IncarnationChanged(
-                "the session was opened before the incarnation was raised, or a backup restored"
+                "the session was opened before the incarnation was raised or a backup was restored"
             )
 
     async def _extend(self, lease: LeaseId, ttl_s: float) -> tuple[int, OperationResult]:
@@ -339,7 +343,9 @@ class EtcdEngine:
                 ranges = [Range(*self._layout.members(group)), Range(*self._layout.cells(group))]
                 return self._watches.watch(ranges, Revision(after))
             case _:
-                raise InvalidInput("after", "is not a cursor", "pass the one of a Waiting or a Roster")
+                raise InvalidInput(
+                    "after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster"
+                )
 
     # --- cells ----------------------------------------------------------------------------------------------------
 
@@ -354,7 +360,9 @@ class EtcdEngine:
         IncarnationChanged while this client may not lead."""
         size = sum(len(write.value or b"") for write in writes)
         if size > STEP_BYTES_MAX:
-            raise InvalidInput("writes", f"hold {size} bytes", f"at most {STEP_BYTES_MAX} bytes in one step")
+            raise InvalidInput(
+                "writes", f"total {size} bytes", f"write at most {STEP_BYTES_MAX} bytes in one call"
+            )
         if claimed is not None and lease_of(claimed.member.id) is None:
             raise NotFirst(f"{claimed.member.id[:40]!r} is not a member of this engine")
         self._check_open()
@@ -437,9 +445,13 @@ class EtcdEngine:
         """Raises IncarnationChanged when the session belongs to the etcd that this one has replaced."""
         reference = EtcdReference.from_bytes(ref)
         if reference.cluster in self._history.former:
-            raise IncarnationChanged("the session was opened at an etcd that was replaced")
+            raise IncarnationChanged("etcd was replaced after the session was opened")
         if reference.cluster != self._history.cluster:
-            raise InvalidInput("ref", "belongs to another etcd", "use it where the session was opened")
+            raise InvalidInput(
+                "ref",
+                "belongs to another etcd cluster",
+                "use it with the cluster on which the session was opened",
+            )
         return reference
 
     def _check_open(self) -> None:
@@ -453,8 +465,8 @@ def _whole(ttl: float, release_delay: float) -> int:
     if total_s < 1 or abs(ttl + release_delay - total_s) > WHOLE_S:
         raise InvalidInput(
             "ttl",
-            f"and release_delay make {ttl + release_delay!r} s",
-            "an etcd's leases have whole seconds: let both add up to whole seconds",
+            f"plus release_delay is {ttl + release_delay!r} s",
+            "make the sum a whole number of seconds, which etcd's leases require",
         )
     return total_s
 

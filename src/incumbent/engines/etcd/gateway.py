@@ -223,7 +223,9 @@ class Gateway:
             header = header_of(told)
         except ProtocolViolation as error:
             self.leave(endpoint)
-            raise OutcomeUnknown(f"{show_address(endpoint)} does not answer like an etcd: {error}") from error
+            raise OutcomeUnknown(
+                f"{show_address(endpoint)} did not send a valid etcd response: {error}"
+            ) from error
         self.history.see(mark, header, linearizable=linearizable)
         return told
 
@@ -263,7 +265,7 @@ class Gateway:
                 await self._places[endpoint].acquire()
         except TimeoutError as error:
             raise EngineUnavailable(
-                f"{CONNECTIONS_MAX} requests are under way to {show_address(endpoint)}"
+                f"{CONNECTIONS_MAX} requests to {show_address(endpoint)} are already in progress"
             ) from error
 
     def _translated(self, refusal: EtcdRefusal, endpoint: Address) -> Exception:
@@ -274,40 +276,44 @@ class Gateway:
             case RefusalReason.TOKEN_BAD if self.settings.user:
                 return EngineUnavailable(words)
             case RefusalReason.TOKEN_BAD:
-                return NotAllowed(f"{words}; this etcd asks for a login: write etcd://user:password@host")
+                return NotAllowed(f"{words}; etcd requires authentication: use etcd://user:password@host")
             case RefusalReason.DENIED:
                 below = f"below {self._root!r}" if self._root else "on the keys of its elections"
-                return NotAllowed(f"{words}; grant a role of {self.settings.user!r} readwrite {below}")
+                return NotAllowed(
+                    f"{words}; grant one of the roles of {self.settings.user!r} readwrite permission {below}"
+                )
             case RefusalReason.NAMED_CERTIFICATE:
                 return NotAllowed(
-                    f"{words}; with logins enabled, etcd's gateway takes only client certificates without a common name"
+                    f"{words}; with authentication enabled, etcd's gateway only accepts client certificates "
+                    "without a common name"
                 )
             case RefusalReason.HOST_UNKNOWN:
-                return NotAllowed(f"{words} Start it with --host-whitelist={endpoint[0]}, or give it TLS")
+                return NotAllowed(f"{words} Start it with --host-whitelist={endpoint[0]}, or enable TLS")
             case RefusalReason.TOO_LARGE:
                 return InvalidInput(
                     "writes",
-                    "are more than this etcd takes at once",
+                    "exceed etcd's request size limit",
                     "write less, or raise --max-request-bytes",
                 )
             case RefusalReason.TOO_MANY_OPERATIONS:
                 return InvalidInput(
                     "writes",
-                    "are more steps than this etcd takes at once",
+                    "exceed etcd's limit of operations in a transaction",
                     "write less, or raise --max-txn-ops",
                 )
             case RefusalReason.INVALID:
                 return Unsupported(words)
             case RefusalReason.UNSERVED:
                 return Unsupported(
-                    f"{words}; name a port where an etcd, 3.4 or newer, serves its JSON gateway "
-                    "(with --listen-client-http-urls only those, with --enable-grpc-gateway=false none)"
+                    f"{words}; specify a port on which etcd 3.4 or newer serves its JSON gateway (check "
+                    "--listen-client-http-urls and --enable-grpc-gateway)"
                 )
             case RefusalReason.BUSY:
                 return Overloaded(words)
             case RefusalReason.CORRUPT:
                 return EngineUnavailable(
-                    f"{words}; its members hold different data: replace the one that is alone"
+                    f"{words}; etcd's members have inconsistent data: replace the member that differs from "
+                    "the others"
                 )
             case RefusalReason.NOT_DONE:
                 self.leave(endpoint)

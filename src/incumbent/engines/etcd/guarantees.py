@@ -27,6 +27,6 @@ GUARANTEES: Final = Guarantees(
     detects_process_death=False,  # that takes the guardian
     server_clock="monotonic",
     renew_writes="one",
-    token_source="the key's create revision, under the incarnation",  # noqa: S106
+    token_source="the incarnation, then the key's create revision",  # noqa: S106
     cell_bytes_max=CELL_BYTES_MAX,
 )

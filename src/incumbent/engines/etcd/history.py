@@ -65,14 +65,14 @@ class EtcdHistory:
         Low numbers prove a restore only in a linearizable answer. Others may come from a member that lags behind, or is starting.
         """
         if self.cluster and header.cluster != self.cluster:
-            self._replaced(header, f"it is cluster {header.cluster:x}, and was {self.cluster:x}")
+            self._replaced(header, f"its cluster id changed from {self.cluster:x} to {header.cluster:x}")
         if linearizable and header.term < mark.terms.get(header.member, 0):
             self._replaced(
                 header,
-                f"member {header.member:x} is in term {header.term}, and was in {mark.terms[header.member]}",
+                f"the Raft term of member {header.member:x} fell from {mark.terms[header.member]} to {header.term}",
             )
         if linearizable and 0 < header.revision < mark.revision:
-            self._replaced(header, f"its revision is {header.revision}, and was {mark.revision}")
+            self._replaced(header, f"its revision fell from {mark.revision} to {header.revision}")
         if self.revision and header.revision - self.revision >= BUMP_MIN:
             self.since = header.revision
             self.terms = {}  # a restore also sets the Raft term back
@@ -98,9 +98,9 @@ class EtcdHistory:
 
     def _changed(self, why: str) -> IncarnationChanged:
         remedy = (
-            f"once its incarnation is raised to {self.needs} (incumbent engine bump URL) terms can begin again"
+            f"to resume elections, raise its incarnation to {self.needs} with `incumbent engine bump URL`"
             if self.needs
-            else "its revisions were raised, so terms can begin again"
+            else "its revision was raised, so elections can resume"
         )
         return IncarnationChanged(f"this etcd was restored or replaced{why}; {remedy}")
 

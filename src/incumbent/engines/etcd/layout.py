@@ -47,7 +47,9 @@ class EtcdLayout:
     def members(self, group: str) -> KeyRange:
         if self.plain and group.startswith(OWN):
             raise InvalidInput(
-                "group", f"begins with {OWN!r}", "the engine's own keys are there; use another name"
+                "group",
+                f"begins with {OWN!r}",
+                "that prefix is reserved for the engine's own keys, so use another name",
             )
         return KeyRange.below(f"{self.root}{group if self.plain else escaped(group)}/".encode())
 

@@ -74,7 +74,7 @@ class Login:
                 return await self._log_in_once()
             except (EngineUnavailable, OutcomeUnknown) as error:  # an unused token is harmless
                 trouble = error
-        raise EngineUnavailable(f"no login: {trouble}") from trouble
+        raise EngineUnavailable(f"could not log in: {trouble}") from trouble
 
     async def _log_in_once(self) -> str:
         with suppress(EtcdRefusal):  # a refusal shows as well that the member answers
@@ -86,11 +86,14 @@ class Login:
             match reason_of(refusal):
                 case RefusalReason.NO_LOGINS:
                     logger.warning(
-                        "%s asks for no login, so the login in the URL has no effect", self._settings
+                        "%s has authentication disabled, so the credentials in the URL have no effect",
+                        self._settings,
                     )
                     return ""
                 case RefusalReason.DENIED:
-                    raise NotAllowed(f"{self._settings} refuses the login: {refusal.words}") from refusal
+                    raise NotAllowed(
+                        f"{self._settings} rejected the credentials: {refusal.words}"
+                    ) from refusal
                 case (
                     RefusalReason.NAMED_CERTIFICATE
                     | RefusalReason.HOST_UNKNOWN
@@ -102,5 +105,5 @@ class Login:
                     raise EngineUnavailable(refusal.words) from refusal
         token = told.get("token")
         if not isinstance(token, str):
-            raise EngineUnavailable("a login was answered without a token")
+            raise EngineUnavailable("etcd's response to the login contained no token")
         return token

@@ -190,7 +190,7 @@ class Groups:
         if self.was_first(member, found, incarnation):
             return _first(member, incarnation, cell)
         ahead = [kv for kv in queue if kv.create_revision < member.revision]
-        invariant(ahead, "a live member that is not first has one in front", member=member)
+        invariant(ahead, "a live member that is not first has a predecessor", member=member)
         return Waiting(
             self._id(member.group, ahead[-1]),
             WaitCursor(result.revision, (ahead[-1].key, mine)),
@@ -241,7 +241,8 @@ def incarnation_of(found: OperationResult) -> int:
     key, value = found.kvs[0].key, found.kvs[0].value
     if not value.isdigit() or len(value) > _INCARNATION_DIGITS or int(value) > TOKEN_INCARNATION_MAX:
         raise ProtocolViolation(
-            f"{key!r} does not hold an incarnation: {value[:20]!r}; delete it, then raise the incarnation"
+            f"{key!r} does not contain a valid incarnation: {value[:20]!r}; delete the key, then raise the "
+            "incarnation"
         )
     return int(value)
 

@@ -25,7 +25,7 @@ async def bump(url: str) -> int:
         (found,) = (await store.read(Txn(then=(Range(key),)), timeout=timeout_s)).results
         old, modified = incarnation_of(found), found.kvs[0].mod_revision if found.kvs else 0
         if old >= TOKEN_INCARNATION_MAX:
-            raise IncumbentError(f"{old} incarnations are all that a token can tell apart")
+            raise IncumbentError(f"the incarnation is {old}, the highest that fits in a fencing token")
         raising = Txn(
             conditions=(Condition(key, Compare.MOD, Is.EQUAL, modified),),
             then=(PutKey(key, b"%d" % (old + 1)),),
@@ -33,7 +33,7 @@ async def bump(url: str) -> int:
         result = await store.submit(raising, timeout=timeout_s)
         if not result.succeeded:
             raise OutcomeUnknown(
-                "another operator raised the incarnation at the same time: check whether that is enough"
+                "another operator raised the incarnation at the same time; check whether it is high enough now"
             )
         return old + 1
     finally:

@@ -118,7 +118,7 @@ def refusal_of(told: Json) -> EtcdRefusal:
 
 def _foreign(status: int, content: bytes) -> EtcdRefusal:
     text = _TAG.sub(" ", content.decode(errors="replace"))
-    line = next((line for line in map(str.strip, text.splitlines()) if line), "an empty answer")[:WORDS_MAX]
+    line = next((line for line in map(str.strip, text.splitlines()) if line), "an empty response")[:WORDS_MAX]
     match status:
         case 413:
             return EtcdRefusal(3, f"request is too large: {line}")

@@ -50,15 +50,15 @@ def parse(url: str | EngineUrl) -> tuple[EtcdSettings, EtcdLayout, float]:
     parsed = read_url(url)
     parsed.allow_options(OPTIONS)
     if not parsed.hosts:
-        raise InvalidInput("url", "names no host", f"write {EXAMPLE}")
+        raise InvalidInput("url", "has no host", f"use {EXAMPLE}")
     if len(parsed.hosts) > ENDPOINTS_MAX:
-        raise InvalidInput("url", f"names {len(parsed.hosts)} hosts", f"name at most {ENDPOINTS_MAX}")
+        raise InvalidInput("url", f"contains {len(parsed.hosts)} hosts", f"list at most {ENDPOINTS_MAX}")
     password = Password.from_url(parsed, parsed.password)
     if (parsed.user is None) != (password.text is None and password.file is None):
         raise InvalidInput(
             "url",
-            "gives a user or a password without the other",
-            "write etcd://user:password@host or etcd://user@host?password_file=FILE, or neither",
+            "contains only one of user name and password",
+            "use etcd://user:password@host or etcd://user@host?password_file=FILE, or omit both",
         )
     settings = EtcdSettings(
         endpoints=tuple((host.name, host.port or PORT_DEFAULT) for host in parsed.hosts),
@@ -80,7 +80,7 @@ def _tls(url: EngineUrl) -> tuple[str, str, str] | None:
 
 def _root(path: str) -> str:
     if "\0" in path:
-        raise InvalidInput("url", "has a prefix with a NUL", f"write {EXAMPLE}")
+        raise InvalidInput("url", "has a NUL character in its prefix", f"use {EXAMPLE}")
     path = path.rstrip("/")
     return path + "/" if path else ""
 
@@ -89,6 +89,6 @@ def _plain(url: EngineUrl) -> bool:
     names = url.options.get("names", "escaped")
     if names not in ("escaped", "plain"):
         raise InvalidInput(
-            "names", f"{names[:20]!r} is not a way to write names", "write names=plain, or leave it out"
+            "names", f"{names[:20]!r} is not a valid value", "use names=plain, or omit the option"
         )
     return names == "plain"

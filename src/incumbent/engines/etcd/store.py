@@ -30,7 +30,9 @@ from incumbent.kv.api import DeleteRange, KvResultCode, Result, Txn
 
 TXN: Final = "/v3/kv/txn"
 KEEP_ALIVE: Final = "/v3/lease/keepalive"
-NO_SPACE_FIX: Final = "its quota is used up: compact, defragment, then `etcdctl alarm disarm`"
+NO_SPACE_FIX: Final = (
+    "etcd's storage quota is exhausted; compact and defragment it, then run `etcdctl alarm disarm`"
+)
 
 
 class Renewal(NamedTuple):
@@ -121,7 +123,7 @@ class EtcdStore:
         )
         if header_of(told).term < term:  # a deposed leader responds from its own, old state
             self._gateway.leave(self._gateway.endpoint)
-            raise EngineUnavailable("a member that lags behind listed the session's keys")
+            raise EngineUnavailable("the session's keys were listed by an etcd member that is out of date")
         return attached_of(told)
 
     async def move(self, keys: Sequence[bytes], source: LeaseId, target: LeaseId, *, timeout: float) -> bool:

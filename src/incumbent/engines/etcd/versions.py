@@ -29,20 +29,20 @@ class KnownFault(NamedTuple):
 
 KNOWN: Final = (
     KnownFault(
-        Severity.FAULT, "etcd-too-old", (0,), ((3, 4, 0),), "its gateway differs"
+        Severity.FAULT, "etcd-too-old", (0,), ((3, 4, 0),), "the JSON gateway is incompatible"
     ),
     KnownFault(
         Severity.FAULT, "etcd-inconsistent", (3, 5, 0), ((3, 5, 3),),
-        "members may come to hold different data after a crash (etcd issue 13766)",
+        "members can have inconsistent data after a crash (etcd issue 13766)",
     ),
     KnownFault(
         Severity.FAULT, "etcd-forgetful", (0,), ((3, 4, 21), (3, 5, 5)),
-        "a single member may lose what it acknowledged when it crashes (etcd issue 14370)", alone=True,
+        "a single member can lose acknowledged writes when it crashes (etcd issue 14370)", alone=True,
     ),
     KnownFault(
         Severity.WARNING, "etcd-stale-reads", (0,), ((3, 4, 42), (3, 5, 28), (3, 6, 9)),
-        "a member that was paused may answer from before the pause (etcd issue 20418): this engine has each renewal written to "
-        "the log for that, candidates of other libraries may lead on for a moment",
+        "a member that was paused can return stale data (etcd issue 20418): incumbent prevents this by "
+"writing each renewal to the log, but candidates of other libraries can briefly continue to lead",
     ),
     KnownFault(
         Severity.WARNING, "etcd-early-revoke", (0,), ((3, 4, 31), (3, 5, 13)),
@@ -51,8 +51,8 @@ KNOWN: Final = (
     ),
     KnownFault(
         Severity.WARNING, "etcd-deposed-renewal", (0,), ((3, 4, 31), (3, 5, 13)),
-        "a leader that stalls says yes to renewals while another one is elected (etcd issue 15247): "
-        "this engine does not count them, candidates of other libraries do",
+        "a stalled leader accepts renewals while another one is elected (etcd issue 15247): incumbent "
+"ignores those renewals, but other libraries rely on them",
     ),
     KnownFault(
         Severity.WARNING, "etcd-defragmenting", (0,), ((3, 4, 38), (3, 5, 23), (3, 6, 5)),
@@ -60,12 +60,13 @@ KNOWN: Final = (
     ),
     KnownFault(
         Severity.INFO, "etcd-lost-wakeups", (0,), ((3, 4, 36), (3, 5, 18)),
-        "a wake-up may be lost when the history is compacted (etcd issue 19179): a waiting candidate may lead up to 30 s late",
+        "a notification can be lost when the history is compacted (etcd issue 19179), so a waiting "
+"candidate can be elected up to 30 s late",
     ),
     KnownFault(
         Severity.INFO, "etcd-learners", (3, 5, 0), ((3, 5, 26),),
-        "an upgrade to 3.6 may bring back members that were removed, or turn voters into learners "
-        "(etcd issues 20793, 20967): go to 3.5.26 or newer first",
+        "an upgrade to 3.6 can bring back removed members, or turn voters into learners (etcd issues "
+"20793, 20967): upgrade to 3.5.26 or newer first",
     ),
 )  # fmt: skip
 
@@ -74,7 +75,7 @@ def version_of(text: str) -> Version:
     """The three numbers of a version, without what a distributor added. Raises ProtocolViolation when there are none."""
     found = _VERSION.match(text)
     if found is None:
-        raise ProtocolViolation(f"{text[:40]!r} is not a version of an etcd")
+        raise ProtocolViolation(f"{text[:40]!r} is not a valid etcd version")
     return tuple(map(int, found.groups()))
 
 

@@ -54,7 +54,7 @@ class _Stream:
         self.silent_pulses = 0
         self.silent_pulses_max = silent_pulses_max
         self.replaced = False
-        self.why = "etcd ended it"
+        self.why = "etcd cancelled the watch"
         self.lost = False
 
     def lose(self, why: str) -> None:
@@ -131,7 +131,7 @@ class EtcdWatches:
         if self._gateway.closed:
             raise WatchLost("this engine is closed")
         if self._stream_count >= STREAMS_MAX:
-            raise WatchLost(f"{STREAMS_MAX} watches are open, and no more are kept")
+            raise WatchLost(f"the limit of {STREAMS_MAX} open watches has been reached")
         endpoint = self._gateway.endpoint
         self._streams[endpoint].add(stream)
         self._keep_pulse(endpoint)
@@ -167,20 +167,20 @@ class EtcdWatches:
             self._over(refusal_of(told))
         result = told.get("result")
         if not isinstance(result, dict):
-            raise WatchLost("an answer does not come from an etcd")
+            raise WatchLost("the server did not send a valid etcd response")
         # A member that lags behind may answer with lower revisions. That does not mean that the etcd was restored.
         self._gateway.history.see(self._gateway.history.mark(), header_of(result), linearizable=False)
         if result.get("canceled"):
             compacted = result.get("compact_revision")
             if compacted is not None:
-                raise WatchLost(f"changes up to revision {compacted} are compacted")
+                raise WatchLost(f"changes up to revision {compacted} have been compacted")
             self._over(EtcdRefusal(0, str(result.get("cancel_reason", "cancelled"))))
         return events_of(result)
 
     def _over(self, refusal: EtcdRefusal) -> None:
         if reason_of(refusal) is RefusalReason.TOKEN_BAD:
             self._gateway.login.forget()
-        raise WatchLost(refusal.words or f"etcd ended it with code {refusal.code}")
+        raise WatchLost(refusal.words or f"etcd cancelled the watch with code {refusal.code}")
 
     # --- the pulse ------------------------------------------------------------------------------------------------
 
@@ -197,7 +197,7 @@ class EtcdWatches:
                     endpoint, TXN, self._probe, timeout_s=LOGIN_S_MAX, attempt_s=PULSE_TIMEOUT_S
                 )
             except (EngineError, OutcomeUnknown, EtcdRefusal) as error:
-                self._lose(endpoint, f"its member does not serve: {error}")
+                self._lose(endpoint, f"the etcd member is unavailable: {error}")
             else:
                 self._replace_silent(endpoint)
 
@@ -210,7 +210,7 @@ class EtcdWatches:
                 due.append(stream)
         for stream in sorted(due, key=lambda each: -each.silent_pulses)[:REPLACEMENTS_MAX]:
             stream.replaced = True
-            stream.lose("it was silent for too long")
+            stream.lose("etcd sent nothing on the watch for too long")
 
     def _lose(self, endpoint: Address, why: str) -> None:
         for stream in self._streams[endpoint]:
@@ -225,7 +225,7 @@ async def _lines(connection: HttpConnection, head: ResponseHead) -> AsyncIterato
         *lines, last = rest.split(b"\n")
         rest = bytearray(last)
         if len(rest) > LINE_BYTES_MAX:
-            raise WatchLost(f"an answer has more than {LINE_BYTES_MAX} bytes")
+            raise WatchLost(f"a response is larger than {LINE_BYTES_MAX} bytes")
         if answers := _read(lines):
             yield answers
     if rest:  # up to 3.5 the last answer, with the reason of the end, has no line break
@@ -236,4 +236,4 @@ def _read(lines: Sequence[bytes | bytearray]) -> list[Json]:
     try:
         return [msgspec.json.decode(line, type=dict) for line in lines if line]
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise WatchLost(f"an answer cannot be read: {error}") from error
+        raise WatchLost(f"a response cannot be parsed: {error}") from error

@@ -172,7 +172,7 @@ def _as_etcd_says_it() -> Iterator[None]:
     try:
         yield
     except (KeyError, ValueError, TypeError, AttributeError) as error:
-        raise ProtocolViolation(f"this is not an answer of an etcd: {error!r}") from error
+        raise ProtocolViolation(f"not a valid etcd response: {error!r}") from error
 
 
 def _condition(condition: Condition) -> Json:

@@ -27,7 +27,7 @@ def reopen_access(access: ApiAccess) -> ApiAccess:
     assert access.settings is not None
     found = open_access(access.settings)
     if access.location != found.location:
-        raise InvalidInput("kubeconfig", "names another server or namespace than before", "connect again")
+        raise InvalidInput("kubeconfig", "now specifies a different server or namespace", "connect again")
     return found
 
 
@@ -38,7 +38,7 @@ def _from_pod(settings: KubernetesSettings) -> ApiAccess:
     )
     if not host or not port.isdecimal():
         raise InvalidInput(
-            "url", "this process does not run in a pod", "name a kubeconfig: ?kubeconfig=/path"
+            "url", "this process is not running in a pod", "specify a kubeconfig with ?kubeconfig=/path"
         )
     authorities = SERVICE_ACCOUNT / "ca.crt"
     try:
@@ -47,7 +47,7 @@ def _from_pod(settings: KubernetesSettings) -> ApiAccess:
     except OSError as error:
         raise InvalidInput(
             "url",
-            f"the pod's service account cannot be read: {error}",
+            f"the pod's service account in {SERVICE_ACCOUNT} cannot be read: {error}",
             "mount its token (automountServiceAccountToken)",
         ) from error
     return ApiAccess(

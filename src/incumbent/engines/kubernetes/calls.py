@@ -82,7 +82,7 @@ class Calls:
         except asyncio.CancelledError:
             caller = asyncio.current_task()
             if task.cancelled() and not (caller is not None and caller.cancelling()):
-                raise OutcomeUnknown("this client was closed while it waited for an answer") from None
+                raise OutcomeUnknown("this client was closed while it was waiting for a response") from None
             raise
 
     async def ask(self, act: Callable[[Leases], Awaitable[T]], *, urgent: bool = False) -> T:
@@ -93,7 +93,7 @@ class Calls:
         if urgent:
             return await self._repeat(act, asked_s + self._timeout_s)
         if self._pending >= PENDING_MAX:
-            raise Overloaded(f"{PENDING_MAX} calls are waiting for the API server")
+            raise Overloaded(f"{PENDING_MAX} calls are already waiting for the API server; retry later")
         self._pending += 1
         try:
             async with self._places:
@@ -124,13 +124,14 @@ class Calls:
             except (EngineUnavailable, Overloaded) as error:
                 if unknown is not None or leases.wrote:
                     raise unknown or OutcomeUnknown(
-                        f"a part of it was done before this error: {error}"
+                        f"the operation was partly applied before this error: {error}"
                     ) from error
                 raise
             if loop.time() + wait_s >= deadline_s:
                 if leases.wrote:
                     raise unknown or OutcomeUnknown(
-                        "a part of it was done; other clients changed the same Lease during each attempt"
+                        "the operation was partly applied, but other clients changed the same Lease during "
+                        "each attempt to finish it"
                     )
                 raise unknown or EngineUnavailable("other clients changed the same Lease during each attempt")
             await asyncio.sleep(wait_s)

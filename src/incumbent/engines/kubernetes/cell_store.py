@@ -73,7 +73,7 @@ class CellStore:
         if step.based_on is not None:
             became = cells.settled(cells.read_table(election), step.writes, step.tag, step.based_on)
             if became is None:
-                raise Undecidable("the answer was lost, and the cells were written over since")
+                raise Undecidable("the response was lost, and the cells have been overwritten since")
             if became:
                 return became
         _check_guard(election, step.claimed)

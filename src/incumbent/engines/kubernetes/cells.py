@@ -156,7 +156,7 @@ def prepare(election: Lease, group: str, writes: Sequence[CellWrite], tag: str, 
         slot = table.get(key, ABSENT)
         if write.expected_version not in (None, slot.version):
             raise VersionConflict(
-                f"{write.name[:80]!r} has version {slot.version}, and {write.expected_version} was expected"
+                f"{write.name[:80]!r} has version {slot.version}, but {write.expected_version} was expected"
             )
         replaced += slot.pieces
         if write.value is None or (roomy and len(write.value) <= INLINE_BYTES_MAX):

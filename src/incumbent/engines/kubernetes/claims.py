@@ -201,10 +201,11 @@ def _next_token(election: Lease | None, snapshot: GroupSnapshot) -> int:
     """
     revision = max(snapshot.revision, 0 if election is None else version_of(election))
     if not 0 < revision <= TOKEN_NATIVE_MAX:
-        raise Unsupported(f"the resourceVersion {revision} does not fit a token's 56 bits")
+        raise Unsupported(f"the resourceVersion {revision} does not fit in the 56 bits of a fencing token")
     token = make_token(snapshot.incarnation, revision)
     if election is not None and token <= token_of(election):
         raise IncarnationChanged(
-            f"the token {token} would come after {token_of(election)}: the cluster was restored; run `incumbent engine bump URL`"
+            f"the new token {token} is not higher than the previous one, {token_of(election)}, because the "
+            "cluster was restored; run `incumbent engine bump URL`"
         )
     return token

@@ -56,7 +56,7 @@ async def list_groups(calls: Calls, prefix: str) -> AsyncGenerator[Sequence[Stor
         except Gone:  # the caller took so long that the revision was compacted
             cursor, restarts = "", restarts + 1
             if restarts == LISTS_MAX:
-                raise EngineUnavailable("the revision is compacted before all pages are read") from None
+                raise EngineUnavailable("the revision was compacted before all pages were read") from None
             continue
         groups: list[StoredGroup] = []
         for lease in page.leases:

@@ -135,7 +135,7 @@ class ApiServer:
         if isinstance(error, Unauthorized):
             return error
         if verb in self.done and isinstance(error, NotAllowed | InvalidInput):
-            return EngineUnavailable(f"a right that was there before is missing now: {error}")
+            return EngineUnavailable(f"a permission that worked earlier is now denied: {error}")
         return error
 
     async def watch(
@@ -215,7 +215,8 @@ class ApiServer:
         except InvalidInput as error:  # perhaps it is being written
             if str(error) != self._unreadable:
                 logger.warning(
-                    "the credentials changed and cannot be read, the former ones stay in use: %s", error
+                    "the credentials have changed but cannot be read, so the previous ones are still used: %s",
+                    error,
                 )
             self._unreadable = str(error)
             return
@@ -260,7 +261,7 @@ class Leases:
                 return await self._pages(selector, page, since)
             except Gone:  # the revision of the next page was compacted
                 await self._pause(
-                    READ_PAUSE_S, EngineUnavailable("the revision is compacted before all pages are read")
+                    READ_PAUSE_S, EngineUnavailable("the revision was compacted before all pages were read")
                 )
 
     async def _pages(self, selector: str, page: int, since: int) -> Listed:
@@ -334,7 +335,7 @@ class Leases:
         except (Conflict, Exists, NotThere, Unsupported):
             pass  # a missing right is refused before that; some admission webhooks do not support dry runs
         except OutcomeUnknown as error:
-            raise EngineUnavailable(f"the API server cannot be asked: {error}") from error
+            raise EngineUnavailable(f"the request to the API server failed: {error}") from error
 
     async def version(self) -> str:
         """The server's version."""
@@ -350,20 +351,24 @@ class Leases:
         while True:
             timeout = self._deadline_s - loop.time()
             if timeout <= 0:
-                raise EngineUnavailable("the API server did not answer in time")
+                raise EngineUnavailable("the API server did not respond in time")
             try:
                 reply = await self._server.ask(method, target, body, timeout, afresh=afresh)
                 if reply.status in (200, 201, 202):
                     answer = parsed(reply.body)
                     if kind and answer.get("kind") != kind:
-                        raise OutcomeUnknown(f"the answer is not a {kind} but {str(answer)[:100]}")
+                        raise OutcomeUnknown(
+                            f"expected a {kind} in the response, but got {str(answer)[:100]}"
+                        )
                     self.wrote = self.wrote or method != "GET"
                     self._server.done.add(verb)
                     return answer
             except OutcomeUnknown as error:
                 if method != "GET":
                     raise
-                await self._pause(READ_PAUSE_S, EngineUnavailable(f"the API server cannot be read: {error}"))
+                await self._pause(
+                    READ_PAUSE_S, EngineUnavailable(f"the API server's response cannot be read: {error}")
+                )
                 continue
             if reply.status == 401 and not afresh:
                 afresh = True

@@ -35,7 +35,7 @@ async def examine(url: str) -> Examination:
         leases = server.until(asyncio.get_running_loop().time() + timeout_s)
         version = await _version(leases)
         findings = await _findings(leases)
-        fix = "name an https server in the kubeconfig"
+        fix = "use an https server in the kubeconfig"
         access = server.access
         unencrypted = plain_text("kubernetes", [access.host], fix) if access.tls is None else ()
     finally:
@@ -44,7 +44,7 @@ async def examine(url: str) -> Examination:
         server=f"Kubernetes {version} at {server.access.host}:{server.access.port}, namespace {server.access.namespace}",
         ttl_min_s=TTL_MIN_S,
         ttl_max_s=TTL_MAX_S,
-        clock="the server's clock is not used: each client counts on its own, so a step of a wall clock changes nothing",
+        clock="the server's clock is not used: each client measures time itself, so wall clock changes have no effect",
         findings=(*findings, *unencrypted),
     )
 
@@ -53,7 +53,7 @@ async def _version(leases: Leases) -> str:
     try:
         return await leases.version()
     except (NotAllowed, NotThere, EngineUnavailable):
-        return "(version not told)"
+        return "(unknown version)"
 
 
 async def _findings(leases: Leases) -> list[Finding]:
@@ -83,7 +83,10 @@ async def _revisions(leases: Leases) -> list[Finding]:
         return [Finding(Severity.FAULT, "revisions-unusable", str(error))]
     if versions[0] < versions[1]:
         return []
-    words = f"resourceVersions do not rise ({versions}): no tokens"
+    words = (
+        f"resourceVersions do not increase ({versions}), so they cannot be used as fencing tokens; use "
+        "another engine"
+    )
     return [Finding(Severity.FAULT, "revisions-unusable", words)]
 
 
@@ -91,5 +94,8 @@ async def _crowd(leases: Leases) -> list[Finding]:
     listed = await leases.list(f"{EVERYTHING_BUT_BLOBS},{KIND}=session")
     if len(listed.leases) <= SESSIONS_MANY:
         return []
-    words = f"{len(listed.leases)} sessions in this namespace, and every claim lists them: give applications namespaces of their own"
+    words = (
+        f"this namespace has {len(listed.leases)} sessions, and every attempt to lead lists them all; use a "
+        "separate namespace for each application"
+    )
     return [Finding(Severity.WARNING, "many-sessions", words)]

@@ -159,7 +159,11 @@ class KubernetesEngine:
             except Exists:
                 found = await self._live_session(leases, name, None)
             if duration_ns(found) != duration:
-                raise InvalidInput("request_id", "opened a session with another ttl", "use a fresh one")
+                raise InvalidInput(
+                    "request_id",
+                    "was already used for a session with a different ttl",
+                    "use a new request id",
+                )
             return await leases.update(renewed(found))
 
         try:
@@ -261,7 +265,7 @@ class KubernetesEngine:
                 self._history.broke(self._written_in[name])
                 self._forget(name)
                 self._history.check(self._history.newest[0])
-                raise IncarnationChanged("etcd was restored since this session was renewed last")
+                raise IncarnationChanged("etcd was restored after this session was last renewed")
             if not self._observed.is_over(lease):
                 return lease
             lease = await ending.mark(leases, lease)
@@ -452,7 +456,9 @@ class KubernetesEngine:
             case int():
                 return self._informer.watch((hashed(group), election_name(group)), after)
             case _:
-                raise InvalidInput("after", "is not a cursor", "pass the one of a Waiting or a Roster")
+                raise InvalidInput(
+                    "after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster"
+                )
 
     # --- all groups -----------------------------------------------------------------------------------------------
 
@@ -491,7 +497,9 @@ class KubernetesEngine:
                 if step.based_on is None:
                     raise
                 # This attempt found the session ended, but an earlier one did not, and may still be done.
-                raise Undecidable("the answer was lost, and the member's session has ended since") from error
+                raise Undecidable(
+                    "the response was lost, and the member's session has ended since"
+                ) from error
             return await self._cells.write(leases, step)
 
         cells = await self._calls.finish(act)

@@ -145,7 +145,7 @@ class ExecPlugin:
         try:
             said = msgspec.json.decode(output, type=_ExecCredential)
         except (msgspec.DecodeError, ValueError, RecursionError):  # not chained: it may quote a secret
-            raise self._unusable("did not print an ExecCredential with a status as JSON") from None
+            raise self._unusable("did not print a JSON ExecCredential with a status") from None
         if (said.api_version, said.kind) != (self.api_version, "ExecCredential"):
             problem = (
                 f"printed {said.kind[:40]} {said.api_version[:80]}, not ExecCredential {self.api_version}"
@@ -197,7 +197,7 @@ class PluginRunner:
         if self._current is None:
             raise self._error or EngineUnavailable("this client is closed")
         if self._error is not None:
-            raise Unauthorized(f"the API server does not accept our credentials, and {self._error}")
+            raise Unauthorized(f"the API server rejected the credentials, and {self._error}")
         return self._current
 
     def rejected(self, credential: PluginCredential) -> None:

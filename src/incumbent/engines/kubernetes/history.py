@@ -53,6 +53,6 @@ class KubernetesHistory:
 
     def _problem(self) -> str:
         return (
-            "the cluster's etcd was restored from a backup, so tokens may come twice: this process leads nothing until "
-            f"`incumbent engine bump '{self._url}'` has printed {self._needs} or more"
+            "the cluster's etcd was restored from a backup, so tokens could repeat; this process will not "
+            f"lead until you run `incumbent engine bump '{self._url}'` and it prints {self._needs} or more"
         )

@@ -248,7 +248,7 @@ class Informer:
                 logger.info("the watch on the API server was lost: %s", error)
                 lost = True
             except Exception:
-                logger.exception("the watch on the API server failed in an unknown way")
+                logger.exception("the watch on the API server failed unexpectedly")
                 lost = True
             if lost:
                 must_read = True
@@ -282,7 +282,7 @@ class Informer:
                 listed, unused = await self._list()
                 break
         else:
-            raise EngineUnavailable("the revision is compacted before all pages are read")
+            raise EngineUnavailable("the revision was compacted before all pages were read")
         is_older = self.has_seen_newer(listed, self.position)
         self._history.saw((incarnation_of(listed), listed.revision), asked_at, is_older=is_older)
         self._breaks = self._history.breaks

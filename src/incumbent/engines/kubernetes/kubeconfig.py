@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import base64
-import binascii
 import json
 import os
 import ssl
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,7 @@ from incumbent.engines.kubernetes.exec_plugin import API_VERSIONS, ExecPlugin
 from incumbent.engines.kubernetes.settings import KubernetesSettings
 from incumbent.engines.tls import checking_context
 from incumbent.errors import InvalidInput
+from incumbent.system.textfile import read_text
 
 KUBECONFIG_BYTES_MAX: Final = 1024 * 1024
 NAMESPACE_DEFAULT: Final = "default"
@@ -31,42 +32,56 @@ _OWN_CREDENTIALS: Final = ("token", "tokenFile", "client-certificate", "client-c
 class KubeconfigPart:
     """An object of a kubeconfig. Its paths are relative to that file's folder."""
 
-    folder: Path
+    file: Path
     said: Mapping[str, Any]
+    prefix: str = ""  # of its keys in errors, such as "users[admin].user."
 
     def text(self, name: str) -> str:
         value = self.said.get(name) or ""
         if not isinstance(value, str):
-            raise _bad(f"has a `{name}` that is not a string", "mend it")
+            raise self.invalid(name, "is not a string", "put the value in quotes")
         return value
 
     def path(self, name: str) -> Path | None:
         value = self.text(name)
-        return self.folder / value if value else None
+        return self.file.parent / value if value else None
 
     def decoded(self, name: str) -> bytes:
         try:
             return base64.b64decode(self.text(name), validate=True)
-        except binascii.Error as error:
-            raise _bad(f"has a `{name}` that is not base64", "mend it") from error
+        except ValueError as error:
+            raise self.invalid(name, "is not base64", "encode the value as base64, on one line") from error
+
+    def child(self, name: str, said: Mapping[str, Any]) -> KubeconfigPart:
+        return KubeconfigPart(self.file, said, f"{self.prefix}{name}.")
+
+    def invalid(self, name: str, problem: str, fix: str) -> InvalidInput:
+        """An error that names the file and the key. It leaves out the value, which may be a secret."""
+        return _bad(f"{self.file}: {self.prefix}{name} {problem}", fix)
 
 
 def read_access(settings: KubernetesSettings) -> ApiAccess:
     """Raises InvalidInput."""
     whole = Path(settings.kubeconfig)  # a path may have a colon in it
     paths = [whole] if whole.is_file() else [Path(path) for path in settings.kubeconfig.split(os.pathsep)]
-    configs = [KubeconfigPart(path.parent, _read(path)) for path in paths]
+    configs = [KubeconfigPart(path, _read(path)) for path in paths]
     context_name = settings.context or next(filter(None, (c.text("current-context") for c in configs)), "")
     if not context_name:
-        raise _bad("names no current-context", "add ?context=NAME")
+        raise _bad(
+            f"{settings.kubeconfig} has no current-context", "set one, or add ?context=NAME to the URL"
+        )
     context = _named(configs, "contexts", "context", context_name)
     cluster = _named(configs, "clusters", "cluster", context.text("cluster"))
     user_name = context.text("user")
     user = _named(configs, "users", "user", user_name) if user_name else KubeconfigPart(whole, {})
     _refuse_unsupported(cluster, user)
-    server = urlsplit(cluster.text("server"))
+    try:
+        server = urlsplit(cluster.text("server"))
+        port = server.port
+    except ValueError as error:
+        raise cluster.invalid("server", "has an invalid host or port", "use https://host:port") from error
     if server.scheme not in ("http", "https") or not server.hostname:
-        raise _bad("has a cluster whose server is not an http or https URL", "write https://host:port")
+        raise cluster.invalid("server", "is not an http or https URL", "use https://host:port")
     encrypted = server.scheme == "https"
     certificates = (
         cluster.path("certificate-authority"),
@@ -75,7 +90,7 @@ def read_access(settings: KubernetesSettings) -> ApiAccess:
     )
     return ApiAccess(
         server.hostname,
-        server.port or (443 if encrypted else 80),
+        port or (443 if encrypted else 80),
         server.path.rstrip("/"),
         _tls(cluster, user) if encrypted else None,
         cluster.text("tls-server-name") or server.hostname,
@@ -92,22 +107,22 @@ def _plugin(cluster: KubeconfigPart, user: KubeconfigPart) -> ExecPlugin | None:
     if not said or any(map(user.said.get, _OWN_CREDENTIALS)):
         return None
     if not isinstance(said, dict):
-        raise _bad("has an `exec` that is not an object", "give it a command and an apiVersion")
-    part = KubeconfigPart(user.folder, said)
+        raise user.invalid("exec", "is not an object", "add a command and an apiVersion to it")
+    part = user.child("exec", said)
     command, arguments, env = part.text("command"), said.get("args") or [], said.get("env") or []
     if not command:
-        raise _bad("has an `exec` without a command", "set exec.command")
+        raise part.invalid("command", "is missing", "set it to the plugin's executable")
     if part.text("apiVersion") not in API_VERSIONS:
-        raise _bad("has an `exec` with an unsupported apiVersion", f"use {' or '.join(API_VERSIONS)}")
+        raise part.invalid("apiVersion", "is not supported", f"use {' or '.join(API_VERSIONS)}")
     if part.text("interactiveMode") not in ("", "Never", "IfAvailable"):
-        raise _bad("has an `exec` that needs a terminal", "set exec.interactiveMode to Never or IfAvailable")
+        raise part.invalid("interactiveMode", "requires a terminal", "set it to Never or IfAvailable")
     if not isinstance(arguments, list) or not all(isinstance(each, str) for each in arguments):
-        raise _bad("has `exec.args` that are not a list of strings", "put each argument in quotes")
+        raise part.invalid("args", "is not a list of strings", "put each argument in quotes")
     if not isinstance(env, list) or not all(isinstance(each, dict) and each.get("name") for each in env):
-        raise _bad("has an `exec.env` that is not a list of variables", "give each a name and a value")
-    variables = [KubeconfigPart(user.folder, each) for each in env]
+        raise part.invalid("env", "is not a list of variables", "give each a name and a value")
+    variables = [part.child(f"env[{number}]", each) for number, each in enumerate(env)]
     return ExecPlugin(
-        (str(user.folder / command) if os.sep in command else command, *arguments),
+        (str(user.file.parent / command) if os.sep in command else command, *arguments),
         {variable.text("name"): variable.text("value") for variable in variables},
         part.text("apiVersion"),
         _cluster_info(cluster) if said.get("provideClusterInfo") else None,
@@ -122,7 +137,9 @@ def _cluster_info(cluster: KubeconfigPart) -> dict[str, object]:
     try:
         authority = authority or (file.read_bytes() if file else b"")
     except OSError as error:
-        raise _bad(f"has a certificate-authority that cannot be read: {error}", "correct the path") from error
+        raise cluster.invalid(
+            "certificate-authority", f"cannot be read: {error}", "correct the path"
+        ) from error
     info: dict[str, object] = {
         "server": cluster.text("server"),
         "tls-server-name": cluster.text("tls-server-name"),
@@ -136,71 +153,77 @@ def _cluster_info(cluster: KubeconfigPart) -> dict[str, object]:
 
 
 def _read(path: Path) -> Mapping[str, Any]:
+    text = read_text("kubeconfig", path, bytes_max=KUBECONFIG_BYTES_MAX)
     try:
-        if path.stat().st_size > KUBECONFIG_BYTES_MAX:
-            raise _bad("is larger than 1 MiB", "name a kubeconfig")
-        text = path.read_text()
-    except (OSError, UnicodeDecodeError) as error:
-        raise _bad(f"cannot be read: {error}", "name a kubeconfig") from error
-    try:
-        config = json.loads(text) if text.lstrip().startswith("{") else _read_yaml(text)
-    except (ValueError, RecursionError) as error:
-        raise _bad("is neither JSON nor YAML", "name a kubeconfig") from error
+        config = json.loads(text) if text.lstrip().startswith("{") else _read_yaml(path, text)
+    except json.JSONDecodeError as error:
+        raise _bad(
+            f"{path}, line {error.lineno}: invalid JSON ({error.msg})", "correct the syntax"
+        ) from error
+    except RecursionError as error:
+        raise _bad(f"{path} is nested too deeply", "check that it is a kubeconfig") from error
+    except ValueError as error:
+        raise _bad(f"{path} contains an invalid date or number", "put the value in quotes") from error
     if not isinstance(config, dict):
-        raise _bad("holds no object", "name a kubeconfig")
+        raise _bad(f"{path} does not contain an object", "check that it is a kubeconfig")
     return config
 
 
-def _read_yaml(text: str) -> object:
+def _read_yaml(path: Path, text: str) -> object:
     try:
         import yaml  # type: ignore[import-untyped]
     except ImportError as error:
-        raise _bad("is YAML, and PyYAML is not installed", "pip install pyyaml") from error
+        raise _bad(f"{path} is YAML, but PyYAML is not installed", "pip install pyyaml") from error
     try:
         return yaml.safe_load(text)
-    except yaml.YAMLError as error:
-        raise ValueError("no YAML") from error
+    except (yaml.MarkedYAMLError, yaml.reader.ReaderError) as error:
+        position = error.problem_mark.index if isinstance(error, yaml.MarkedYAMLError) else error.position
+        line = text.count("\n", 0, position) + 1
+        # PyYAML's own message quotes the line, which may contain a token.
+        raise _bad(
+            f"{path}, line {line}: invalid YAML", "correct the syntax, and indent with spaces, not tabs"
+        ) from None
 
 
 def _refuse_unsupported(cluster: KubeconfigPart, user: KubeconfigPart) -> None:
-    for what, fix in (
-        ("auth-provider", "use an exec plugin, a tokenFile or a service account"),
-        ("username", "give a token by tokenFile: API servers no longer accept passwords"),
-        ("as", "use a service account of its own in place of impersonation"),
+    for part, name, fix in (
+        (user, "auth-provider", "use an exec plugin, a tokenFile or a service account"),
+        (user, "username", "use a tokenFile, because API servers no longer accept passwords"),
+        (user, "as", "use a dedicated service account instead of impersonation"),
+        (cluster, "insecure-skip-tls-verify", "set certificate-authority instead"),
+        (cluster, "proxy-url", "specify a server that can be reached directly"),
     ):
-        if user.said.get(what):
-            raise _bad(f"has a user with `{what}`, which is not supported", fix)
-    if cluster.said.get("insecure-skip-tls-verify"):
-        raise _bad(
-            "has a cluster with `insecure-skip-tls-verify`, which is refused",
-            "name its certificate-authority",
-        )
-    if cluster.said.get("proxy-url"):
-        raise _bad(
-            "has a cluster with `proxy-url`, which is not supported",
-            "name a server that can be reached directly",
-        )
+        if part.said.get(name):
+            raise part.invalid(name, "is not supported", fix)
 
 
 def _tls(cluster: KubeconfigPart, user: KubeconfigPart, from_plugin: bytes = b"") -> ssl.SSLContext:
-    try:
-        inline = cluster.decoded("certificate-authority-data")
-        authority = cluster.path("certificate-authority")
+    inline, authority = cluster.decoded("certificate-authority-data"), cluster.path("certificate-authority")
+    with _loading(cluster, "certificate-authority-data" if inline else "certificate-authority"):
         tls = checking_context(
             str(authority) if authority and not inline else None, inline=inline.decode() if inline else None
         )
-        certificate, key = user.path("client-certificate"), user.path("client-key")
-        certificate_data, key_data = (user.decoded(f"client-{part}-data") for part in ("certificate", "key"))
-        if from_plugin or certificate_data or key_data:
-            with tempfile.NamedTemporaryFile() as pem:  # 0600; the library loads from files only
-                pem.write(from_plugin or certificate_data + b"\n" + key_data)
-                pem.flush()
-                tls.load_cert_chain(pem.name)
-        elif certificate:
+    certificate, key = user.path("client-certificate"), user.path("client-key")
+    certificate_data, key_data = (user.decoded(f"client-{part}-data") for part in ("certificate", "key"))
+    if from_plugin or certificate_data or key_data:
+        source = "exec's certificate" if from_plugin else "client-certificate-data or client-key-data"
+        # The file has mode 0600. The library loads from files only.
+        with _loading(user, source), tempfile.NamedTemporaryFile() as pem:
+            pem.write(from_plugin or certificate_data + b"\n" + key_data)
+            pem.flush()
+            tls.load_cert_chain(pem.name)
+    elif certificate:
+        with _loading(user, "client-certificate or client-key"):
             tls.load_cert_chain(certificate, key)
-    except (OSError, ValueError) as error:  # a bad certificate is an OSError too
-        raise _bad(f"has certificates that cannot be used: {error}", "mend them") from error
     return tls
+
+
+@contextmanager
+def _loading(part: KubeconfigPart, name: str) -> Iterator[None]:
+    try:
+        yield
+    except (OSError, ValueError) as error:  # a bad certificate is an OSError too
+        raise part.invalid(name, f"cannot be used: {error}", "use valid PEM certificates and keys") from error
 
 
 def _named(configs: Sequence[KubeconfigPart], listed: str, kind: str, name: str) -> KubeconfigPart:
@@ -208,9 +231,12 @@ def _named(configs: Sequence[KubeconfigPart], listed: str, kind: str, name: str)
         entries = config.said.get(listed)
         for entry in entries if isinstance(entries, list) else ():
             if isinstance(entry, dict) and entry.get("name") == name and isinstance(entry.get(kind), dict):
-                return KubeconfigPart(config.folder, entry[kind])
-    raise _bad(f"has no {kind} named {name[:80]!r}", "name one that is there")
+                return config.child(f"{listed}[{name[:80]}].{kind}", entry[kind])
+    files = " or ".join(str(config.file) for config in configs)
+    raise _bad(
+        f"there is no {kind} named {name[:80]!r} in {files}", f"add it to `{listed}`, or use another one"
+    )
 
 
 def _bad(problem: str, fix: str) -> InvalidInput:
-    return InvalidInput("kubeconfig", f"the kubeconfig {problem}", fix)
+    return InvalidInput("kubeconfig", problem, fix)

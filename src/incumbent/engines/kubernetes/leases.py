@@ -149,7 +149,7 @@ def as_revision(text: object) -> int:
     if isinstance(text, str) and text.isascii() and text.isdecimal() and len(text) < 20:
         return int(text)
     raise Unsupported(
-        f"this API server's resourceVersions are not integers ({text!r}), so no token can be made of them"
+        f"this API server's resourceVersions are not integers ({text!r}), so they cannot be used as fencing tokens"
     )
 
 

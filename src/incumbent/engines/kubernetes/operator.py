@@ -42,7 +42,7 @@ async def _bump(leases: Leases) -> int:
     lease = await leases.find(INCARNATION)
     number = number_of(lease) + 1
     if number > TOKEN_INCARNATION_MAX:
-        raise Unsupported(f"the incarnation is {number - 1} already, and tokens have room for no more")
+        raise Unsupported(f"the incarnation is {number - 1}, the highest that fits in a fencing token")
     marks = {NUMBER: str(number)}
     if lease is None:
         await leases.create(new_lease(INCARNATION, {IN: COMMON, KIND: "incarnation"}, marks, {}))

@@ -10,7 +10,7 @@ from incumbent.engines.reference import PackedReference
 
 class KubernetesReference(PackedReference, frozen=True, array_like=True):
     scheme = "kubernetes"
-    too_long = ("url", "use a shorter path of the kubeconfig")
+    too_long = ("url", "use a shorter path for the kubeconfig")
 
     settings: KubernetesSettings
     name: str

@@ -62,9 +62,9 @@ def parsed(body: bytes) -> dict[str, Any]:
     try:
         said = json.loads(body)
     except (ValueError, RecursionError) as error:
-        raise OutcomeUnknown("the API server's answer is not JSON") from error
+        raise OutcomeUnknown("the API server's response is not JSON") from error
     if not isinstance(said, dict):
-        raise OutcomeUnknown("the API server's answer is not an object")
+        raise OutcomeUnknown("the API server's response is not a JSON object")
     return said
 
 
@@ -79,20 +79,20 @@ def refusal(verb: str, code: int, body: bytes) -> Exception:
     reason, message = str(said.get("reason", "")), str(said.get("message", ""))[:SHOWN_CHARS_MAX]
     details = said.get("details")
     about = details if isinstance(details, dict) else {}
-    what = f"the API server answered {code} {reason}: {message}"
+    what = f"the API server returned {code} {reason}: {message}"
     match code:
         case 401:
-            return Unauthorized(f"the API server does not accept our credentials: {message}")
+            return Unauthorized(f"the API server rejected the credentials: {message}")
         case 403:
             return _forbidden(verb, message, about)
         case 404 if about.get("kind") == "namespaces":
             return InvalidInput(
-                "url", f"there is no such namespace: {message}", "create it, or name another one"
+                "url", f"there is no such namespace: {message}", "create it, or use another one"
             )
         case 404 if about.get("kind") == "leases":
             return NotThere(what)
         case 404:
-            return EngineUnavailable(f"the API server has no Leases, or not yet: {message}")
+            return EngineUnavailable(f"the API server does not serve Leases, or is still starting: {message}")
         case 409:
             return Exists(what) if reason == "AlreadyExists" else Conflict(what)
         case 410:
@@ -112,17 +112,21 @@ def _of_something_between(code: int, body: bytes) -> IncumbentError:
     if code == 429:
         return Overloaded(f"too many requests: {shown}")
     if code >= 500:
-        return OutcomeUnknown(f"a proxy in front of the API server answered {code}: {shown}")
-    return EngineUnavailable(f"a proxy in front of the API server answered {code}: {shown}")
+        return OutcomeUnknown(f"a proxy in front of the API server returned {code}: {shown}")
+    return EngineUnavailable(f"a proxy in front of the API server returned {code}: {shown}")
 
 
 def _forbidden(verb: str, message: str, about: Mapping[str, Any]) -> IncumbentError:
     if NOT_READY in message or TERMINATING in str(about.get("causes")):
-        return EngineUnavailable(f"the API server takes no new Leases now: {message}")
+        return EngineUnavailable(f"the API server is not accepting new Leases: {message}")
     if QUOTA in message:
-        return Overloaded(f"the namespace has no room for another Lease, raise its ResourceQuota: {message}")
+        return Overloaded(
+            f"the namespace has reached its quota of Leases; raise its ResourceQuota: {message}"
+        )
     if CANNOT not in message:
-        return NotAllowed(f"the cluster's policy does not admit it, ask its administrators: {message}")
+        return NotAllowed(
+            f"the cluster's admission policy rejected the request; contact its administrators: {message}"
+        )
     return missing(verb, said=message)
 
 
@@ -131,5 +135,5 @@ def missing(*verbs: str, said: str = "") -> NotAllowed:
     return NotAllowed(
         f"not allowed: {', '.join(verbs)} on Leases. Give this user a Role with {{apiGroups: [coordination.k8s.io], "
         f"resources: [leases], verbs: [{', '.join(VERBS)}]}}"
-        + (f". The API server said: {said}" if said else "")
+        + (f". The API server reported: {said}" if said else "")
     )

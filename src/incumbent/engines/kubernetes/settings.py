@@ -46,13 +46,17 @@ def parse_text(url: str | EngineUrl) -> tuple[KubernetesSettings, float]:
     parsed = read_url(url)
     parsed.allow_options(OPTIONS)
     if parsed.user is not None or parsed.password is not None:
-        raise InvalidInput("url", "names a user", f"credentials come from a kubeconfig or the pod: {EXAMPLE}")
+        raise InvalidInput(
+            "url",
+            "contains a user name",
+            f"remove it, because credentials come from a kubeconfig or the pod: {EXAMPLE}",
+        )
     if len(parsed.hosts) > 1 or parsed.path.strip("/") or any(host.port is not None for host in parsed.hosts):
-        raise InvalidInput("url", "names more than one namespace", f"write {EXAMPLE}")
+        raise InvalidInput("url", "contains more than one namespace", f"use {EXAMPLE}")
     namespace = parsed.hosts[0].name if parsed.hosts else ""
     if namespace and (len(namespace) > 63 or not _is_label(namespace)):
         raise InvalidInput(
-            "url", f"{namespace[:80]!r} is not a namespace", "lowercase letters, digits and '-'"
+            "url", f"{namespace[:80]!r} is not a valid namespace", "use lowercase letters, digits and '-'"
         )
     options = parsed.options
     settings = KubernetesSettings(options.get("kubeconfig", ""), options.get("context", ""), namespace)
@@ -81,10 +85,10 @@ def find_settings(kubeconfig: str, context: str, namespace: str) -> KubernetesSe
     paths = [Path(path) for path in named] or [Path.home() / ".kube" / "config"]
     found = [str(path.absolute()) for path in paths if path.is_file()]
     if not found:
-        several = "none of them is a file" if len(paths) > 1 else "is no file"
+        several = "are not files" if len(paths) > 1 else "is not a file"
         raise InvalidInput(
             "kubeconfig",
-            f"{os.pathsep.join(map(str, paths))} {several}, and this process does not run in a pod",
-            "name one: ?kubeconfig=/path",
+            f"{os.pathsep.join(map(str, paths))} {several}, and this process is not running in a pod",
+            "specify a kubeconfig with ?kubeconfig=/path",
         )
     return KubernetesSettings(os.pathsep.join(found), context, namespace)

@@ -68,12 +68,12 @@ def read_settings(url: str | EngineUrl) -> LocalSettings:
     parsed = read_url(url)
     parsed.allow_options(OPTIONS)
     if parsed.hosts or parsed.user is not None:
-        raise InvalidInput("url", "local:// takes no host", "write local:///absolute/directory")
+        raise InvalidInput("url", "a local:// URL cannot have a host", "use local:///absolute/directory")
     if not parsed.path.startswith("/") or not parsed.path.strip("/") or "\0" in parsed.path:
-        raise InvalidInput("url", "names no directory", "write local:///absolute/directory")
+        raise InvalidInput("url", "has no directory", "use local:///absolute/directory")
     if parsed.options.get("detect_death", "yes") not in ("yes", "no"):
         raise InvalidInput(
-            "url", "detect_death is neither yes nor no", "write detect_death=no, or leave it out"
+            "url", "detect_death is not a valid boolean", "use detect_death=no, or omit the option"
         )
     detect_death = parsed.options.get("detect_death") != "no"
     return LocalSettings(Path(parsed.file_path), parsed.seconds("busy_timeout", 5.0), detect_death)

@@ -72,7 +72,9 @@ def prepare_directory(directory: Path, *, mountinfo: Path = MOUNTINFO, make: boo
     Raises InvalidInput before anything is written.
     """
     if len(os.fsencode(directory)) > DIRECTORY_BYTES_MAX:
-        raise InvalidInput("url", "the directory's path is too long", f"at most {DIRECTORY_BYTES_MAX} bytes")
+        raise InvalidInput(
+            "url", "the directory's path is too long", f"use at most {DIRECTORY_BYTES_MAX} bytes"
+        )
     real = directory.resolve()
     refuse_network_file_system("url", real, mountinfo)
     try:
@@ -84,15 +86,17 @@ def prepare_directory(directory: Path, *, mountinfo: Path = MOUNTINFO, make: boo
             return real
         access = access_of(real)
     except FileExistsError as error:
-        raise InvalidInput("url", f"{real} is not a directory", "name a directory") from error
+        raise InvalidInput("url", f"{real} is not a directory", "specify a directory") from error
     except OSError as error:
         raise InvalidInput(
-            "url", f"{real} cannot be used: {error.strerror}", "name a writable one"
+            "url", f"{real} cannot be used: {error.strerror}", "specify a writable directory"
         ) from error
     if not access.is_trusted and not is_superuser():
-        raise InvalidInput("url", f"{real} belongs to another user", "name a directory of this user's")
+        raise InvalidInput(
+            "url", f"{real} belongs to another user", "specify a directory that this user owns"
+        )
     if access.others_may_write:
-        own = f"name a directory of its own, {real / 'incumbent'} for example"
+        own = f"use a dedicated directory, such as {real / 'incumbent'}"
         private = access.protecting_command and _is_ours(real)
         raise InvalidInput(
             "url", f"other users may write to {real}", f"run: {access.protecting_command}" if private else own
@@ -117,7 +121,7 @@ def temporary_beside(directory: Path) -> Path:
         return Path(tempfile.mkdtemp(prefix=".incumbent-doctor-", dir=nearest(directory)))
     except OSError as error:
         raise InvalidInput(
-            "url", f"{directory} cannot be used: {error.strerror}", "name a writable one"
+            "url", f"{directory} cannot be used: {error.strerror}", "specify a writable directory"
         ) from error
 
 
@@ -125,7 +129,7 @@ def remove_temporary(directory: Path) -> None:
     try:
         shutil.rmtree(directory)
     except OSError as error:
-        logger.warning("the temporary directory %s is left; delete it: %s", directory, error)
+        logger.warning("could not remove the temporary directory %s; delete it by hand: %s", directory, error)
 
 
 def require_database(directory: Path) -> None:
@@ -145,7 +149,7 @@ def refuse_directory_of_others(directory: Path) -> None:
         raise InvalidInput(
             "url",
             f"user {access.owner} owns {directory}, and could decide who leads",
-            "run this process as that user, or name a directory that root owns",
+            "run this process as that user, or use a directory that root owns",
         )
 
 
@@ -157,7 +161,7 @@ def refuse_foreign_database(path: Path) -> None:
     """
     try:
         if not stat.S_ISREG(path.lstat().st_mode):
-            raise InvalidInput("url", f"{path} is not a regular file", "name a directory of its own")
+            raise InvalidInput("url", f"{path} is not a regular file", "use a dedicated directory")
         with closing(sqlite3.connect(f"file:{quote(str(path))}?mode=ro&immutable=1", uri=True)) as connection:
             (application,) = connection.execute("PRAGMA application_id").fetchone()
             (version,) = connection.execute("PRAGMA user_version").fetchone()
@@ -166,13 +170,13 @@ def refuse_foreign_database(path: Path) -> None:
     except OSError as error:
         raise InvalidInput("url", f"{path} cannot be read: {error.strerror}", "check its owner") from error
     except sqlite3.Error as error:
-        raise InvalidInput("url", f"{path} cannot be read: {error}", "name a directory of its own") from error
+        raise InvalidInput("url", f"{path} cannot be read: {error}", "use a dedicated directory") from error
     if application != APPLICATION_ID:
-        raise InvalidInput("url", f"{path} was not written by incumbent", "name a directory of its own")
+        raise InvalidInput("url", f"{path} was not written by incumbent", "use a dedicated directory")
     if version != FORMAT:
         raise InvalidInput(
             "url",
-            f"{path} has format {version}, and this version reads {FORMAT}",
+            f"{path} has format {version}, but this version reads format {FORMAT}",
             "use the same version everywhere",
         )
 
@@ -205,7 +209,7 @@ def create_database(directory: Path, holder: HolderProcess) -> None:
     except FileExistsError:
         return  # another process was faster
     except FileNotFoundError as error:
-        raise EngineUnavailable(f"{directory} was deleted while its database was made") from error
+        raise EngineUnavailable(f"{directory} was deleted while its database was being created") from error
     finally:
         made.unlink(missing_ok=True)
     fsync_directory(directory)

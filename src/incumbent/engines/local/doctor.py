@@ -33,7 +33,7 @@ async def examine(url: str) -> Examination:
             Finding(
                 Severity.WARNING,
                 "disk-nearly-full",
-                f"{free >> 20} MiB are free; a full disk ends every renewal",
+                f"only {free >> 20} MiB are free, and renewals fail when the disk is full; free some space",
             )
         )
     return Examination(

@@ -192,7 +192,7 @@ class LocalEngine:
     async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
         """Woken by datagrams from other processes, by the death of a member's process in front, and by the end of a session's time."""
         if not isinstance(after, int):
-            raise InvalidInput("after", "is not a cursor", "pass the one of a Waiting or a Roster")
+            raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
         seen, openings = after, self._openings
         with self._watchers.watching(mark_of(group)) as watch:
             while True:
@@ -226,7 +226,7 @@ class LocalEngine:
         try:
             found = await self._call(read)
         except EngineUnavailable as error:
-            raise WatchLost(f"the watch cannot go on: {error}") from error
+            raise WatchLost(f"the watch cannot continue: {error}") from error
         if self._openings != openings:
             raise WatchLost("the directory was deleted and created again")
         return found
@@ -269,7 +269,7 @@ class LocalEngine:
         """Run `act` on the thread, in order. If the caller is cancelled, `act` still runs completely or not at all."""
         self._owner.check()
         if self._pending >= INBOX_MAX:
-            raise Overloaded(f"{INBOX_MAX} calls are waiting for the disk")
+            raise Overloaded(f"{INBOX_MAX} calls are already waiting for the disk; retry later")
         self._pending += 1
         try:
             async with self._queue_room:

@@ -50,8 +50,8 @@ def refuse_inherited(database: Path) -> None:
     for user in list(_users):
         if user.opened is not None and user.opened[1] == inode and user.opened[0] != os.getpid():
             raise Unsupported(
-                f"url: process {user.opened[0]} had {database} open when it forked this process without telling Python; "
-                "connect after the fork only (in uWSGI: lazy-apps = true)"
+                f"url: process {user.opened[0]} had {database} open when it forked this process without "
+                "running Python's fork hooks; connect only after the fork (in uWSGI: lazy-apps = true)"
             )
 
 

@@ -91,7 +91,7 @@ class ReopeningStore:
             remember_floor(self._directory, store.revision_seen)
             if not self._vanished():
                 return answer
-        raise EngineUnavailable(f"{self._directory} is deleted again and again")
+        raise EngineUnavailable(f"{self._directory} was deleted during each attempt to open it")
 
     def close(self) -> None:
         with self.in_use:
@@ -115,7 +115,7 @@ class ReopeningStore:
         self._directory = prepare_directory(self._asked, make=not self._look)
         if again:
             logger.warning(
-                "%s was deleted or replaced: its sessions are over, tokens go on from %d",
+                "%s was deleted or replaced: its sessions have ended, and tokens continue from %d",
                 self._directory,
                 floor_of(self._directory),
             )

@@ -98,8 +98,8 @@ class LocalStore:
             live = self._one("SELECT count(*) FROM session")[0]
             if boot == self._boot.id and namespace != self._boot.time_namespace and live:
                 raise Unsupported(
-                    "url: processes of another time namespace use this directory; their times cannot be compared "
-                    "with ours. Use one directory per time namespace"
+                    "url: processes in another time namespace use this directory, and their clocks cannot "
+                    "be compared with this one. Use one directory per time namespace"
                 )
             if boot != self._boot.id:
                 self._end("1")  # every process of another boot is dead
@@ -134,12 +134,16 @@ class LocalStore:
             if found is not None:
                 secret, granted_ns, dead = found
                 if dead:
-                    raise SessionGone("this request id's session was opened by a process that is dead")
+                    raise SessionGone("the session for this request id was opened by a process that has died")
                 if granted_ns != ttl_ns:
-                    raise InvalidInput("request_id", "opened a session with another ttl", "use a fresh one")
+                    raise InvalidInput(
+                        "request_id",
+                        "was already used for a session with a different ttl",
+                        "use a new request id",
+                    )
             else:
                 if self._one("SELECT count(*) FROM session")[0] >= SESSIONS_MAX:
-                    raise Overloaded(f"{self.directory} holds {SESSIONS_MAX} sessions")
+                    raise Overloaded(f"{self.directory} has reached the limit of {SESSIONS_MAX} sessions")
                 secret = secrets.token_bytes(16)
                 self._connection.execute(
                     "INSERT INTO session VALUES (?, ?, ?, ?, 0, 0, ?, ?, ?)",
@@ -162,7 +166,9 @@ class LocalStore:
             uuid = self._one("SELECT uuid FROM meta")[0]
             if not there and uuid != reference.uuid and reference.directory != str(self.directory):
                 raise InvalidInput(
-                    "ref", f"belongs to {reference.directory}", f"this engine keeps {self.directory}"
+                    "ref",
+                    f"belongs to {reference.directory}",
+                    f"use it with that directory, not with {self.directory}",
                 )
             self._end("secret = ?", reference.secret)
         return there

@@ -56,7 +56,9 @@ class WakeupSender:
                     self._directory.remove(name)
                 elif error.errno not in (*_GONE, *_FULL):
                     logger.warning(
-                        "cannot wake %s: %s; that process notices the change a few seconds later", name, error
+                        "cannot notify %s: %s; that process will notice the change a few seconds later",
+                        name,
+                        error,
                     )
 
     def close(self) -> None:

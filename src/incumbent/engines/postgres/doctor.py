@@ -25,8 +25,9 @@ WAITS_FROM: Final = {13: 21, 14: 18, 15: 13, 16: 9, 17: 5}
 """By version, the first release in which commits wait for the synchronous standby also right after a start (release notes of
 17.5: "Fix race condition in handling of synchronous_standby_names immediately after startup")."""
 _CLOCK: Final = (
-    "the server's clock decides nothing: a client ends a session when it has seen the session's renewal counter unchanged for "
-    "a whole TTL on its own suspend-aware clock, so a step of the server's wall clock has no effect"
+    "the server's clock is not used: a client ends a session once its renewal counter has been unchanged "
+    "for a whole TTL on the client's own suspend-aware clock, so changes to the server's wall clock have "
+    "no effect"
 )
 _QUESTIONS: Final = """
 SELECT current_setting('server_version') AS shown, current_setting('server_version_num')::int AS version,
@@ -49,7 +50,7 @@ async def examine(url: str) -> Examination:
         answer = await link.record(_QUESTIONS)
         findings = _judge(settings, answer, pooled=link.pooled, retired=link.retired)
         if link.plain_address:
-            findings += plain_text("postgresql", [link.plain_address], "give sslmode=verify-full")
+            findings += plain_text("postgresql", [link.plain_address], "set sslmode=verify-full")
         if not answer["follows"]:
             findings += await _counters(link, settings)
     members = 1 + answer["senders"]
@@ -70,42 +71,45 @@ def _judge(
 
     version, synchronous = answer["version"], settings.standby == "synchronous"
     say(
-        Severity.FAULT, "postgresql-old", f"PostgreSQL {answer['shown']} is refused; use 13 or newer",
+        Severity.FAULT, "postgresql-old", f"PostgreSQL {answer['shown']} is not supported; use 13 or newer",
         unless=version >= VERSION_MIN,
     )  # fmt: skip
     major, minor = divmod(version, 10000)
     say(
         Severity.FAULT, "postgresql-unsafe-start",
-        f"PostgreSQL {answer['shown']} may acknowledge commits that no standby has right after a start; "
-        f"use {major}.{WAITS_FROM.get(major)} or newer",
+        f"just after it starts, PostgreSQL {answer['shown']} can acknowledge commits that no standby has; "
+f"use {major}.{WAITS_FROM.get(major)} or newer",
         unless=not synchronous or minor >= WAITS_FROM.get(major, 0),
     )  # fmt: skip
     say(
-        Severity.FAULT, "postgresql-standby", "this server is a standby; name the primary, or all hosts",
+        Severity.FAULT, "postgresql-standby", "this server is a standby; specify the primary, or list all hosts",
         unless=not answer["follows"],
     )  # fmt: skip
     say(
         Severity.FAULT, "postgresql-read-only",
-        "default_transaction_read_only is on for this server or database, so nobody can lead; connect to its successor",
+        "default_transaction_read_only is on for this server or database, so nobody can lead; connect to "
+"the server that replaced it",
         unless=not retired,
     )  # fmt: skip
     say(
         Severity.FAULT, "postgresql-fsync-off",
-        "fsync or full_page_writes is off: a power cut loses or damages acknowledged writes; turn both on",
+        "fsync or full_page_writes is off, so a power failure can lose or corrupt acknowledged writes; turn both on",
         unless=answer["durable"],
     )  # fmt: skip
     say(
-        Severity.FAULT, "postgresql-encoding", f"the database is in {answer['encoding']}; use one in UTF8",
+        Severity.FAULT, "postgresql-encoding", f"the database's encoding is {answer['encoding']}; use a UTF8 database",
         unless=answer["encoding"] == "UTF8",
     )  # fmt: skip
     say(
         Severity.WARNING, "postgresql-hidden-standbys",
-        "this role may not see whether the standbys are synchronous; GRANT pg_read_all_stats to it, or use another role",
+        "this role cannot see whether the standbys are synchronous; GRANT pg_read_all_stats to it, or use "
+"another role",
         unless=not answer["hidden"],
     )  # fmt: skip
     say(
         Severity.FAULT, "postgresql-no-synchronous-standby",
-        "the URL says standby=synchronous, but no standby is synchronous: commits are on one disk only, or wait for a standby",
+        "the URL has standby=synchronous, but no standby is synchronous, so commits either reach only one "
+"disk or block; check the standbys and synchronous_standby_names",
         unless=not synchronous or (answer["names"] and answer["synchronous"] + answer["hidden"] > 0),
     )  # fmt: skip
     say(
@@ -115,8 +119,8 @@ def _judge(
     )  # fmt: skip
     say(
         Severity.WARNING, "postgresql-asynchronous-standby",
-        "a standby is asynchronous and the URL does not say so: if it is promoted, acknowledged writes are lost; "
-        "name it in synchronous_standby_names, or add standby=asynchronous to the URL",
+        "a standby is asynchronous, so promoting it can lose acknowledged writes; list it in "
+"synchronous_standby_names, or accept the risk by adding standby=asynchronous to the URL",
         unless=settings.standby != "none" or answer["streaming"] <= answer["synchronous"],
     )  # fmt: skip
     say(
@@ -155,8 +159,9 @@ async def _counters(link: PostgresConnection, settings: PostgresSettings) -> lis
         meta = await link.record(f"SELECT incarnation FROM {settings.quoted}.meta")  # noqa: S608  - see Settings
         if meta["incarnation"] >= INCARNATION_HIGH:
             words = (
-                f"the incarnation is {meta['incarnation']} of at most {TOKEN_INCARNATION_MAX}: it rises with each move to another "
-                "server; plan a move to another schema, with new names for the resources that fences protect"
+                f"the incarnation is {meta['incarnation']} of at most {TOKEN_INCARNATION_MAX}, and rises "
+                "with each move to another server; plan a move to another schema, with new fence names for "
+                "your resources"
             )
             found.append(Finding(Severity.WARNING, "postgresql-incarnation-high", words))
         question = f"SET LOCAL search_path = {settings.quoted}, pg_temp; SELECT {cleanup_sql.CAN_SWEEP}"

@@ -185,7 +185,7 @@ class PostgresEngine:
                 joined = await ask(self._history.changes(group))
             if joined is not None:
                 return joined
-        raise EngineUnavailable("the session leaves that group again and again")
+        raise EngineUnavailable("the session left the group during each attempt to join")
 
     def _answer(self, found: Claimed | queries.QueuedBehind) -> Claimed | Waiting:
         if isinstance(found, Claimed):
@@ -294,7 +294,7 @@ class PostgresEngine:
     async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
         """Woken by notifications. Behind a connection pool it looks every `poll` seconds instead."""
         if not isinstance(after, int):
-            raise InvalidInput("after", "is not a cursor", "pass the one of a Waiting or a Roster")
+            raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
         seen, losses = after, self._wakeups.losses
         await self._wakeups.prepare()
         while True:
@@ -302,7 +302,7 @@ class PostgresEngine:
             try:
                 changes = await self._call(queries.peek(group))
             except IncumbentError as error:
-                raise WatchLost(f"the watch cannot go on: {error}") from error
+                raise WatchLost(f"the watch cannot continue: {error}") from error
             if 0 < changes < seen:  # 0: the group was deleted
                 raise WatchLost("the server lost changes that this client has seen")
             if changes != seen:

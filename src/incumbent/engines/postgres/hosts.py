@@ -126,7 +126,7 @@ async def short_connection(hosts: PostgresHosts) -> AsyncIterator[PostgresConnec
             yield link
     except TimeoutError as error:
         link.abort()
-        raise EngineUnavailable(f"{settings.shown}: no answer in {settings.timeout_s} s") from error
+        raise EngineUnavailable(f"{settings.shown}: no response in {settings.timeout_s} s") from error
     except psycopg.Error as error:
         raise translated(error) from error
     finally:

@@ -128,13 +128,13 @@ class PostgresPool:
             await self._ask(ADOPT)
             reply = replace(await self._ask(query), before_adopted=reply.head)
         if reply.said == "unseen":
-            raise EngineUnavailable(f"{self._settings.shown}: the server restarts too often")
+            raise EngineUnavailable(f"{self._settings.shown}: the server keeps restarting")
         return reply
 
     async def _ask(self, query: PostgresQuery[Any]) -> PostgresReply:
         self._owner.check()
         if self._pending >= PENDING_MAX:
-            raise Overloaded(f"{PENDING_MAX} calls are waiting for the server")
+            raise Overloaded(f"{PENDING_MAX} calls are already waiting for the server; retry later")
         self._pending += 1
         call, loop = _Call(), asyncio.get_running_loop()
         asked_s = loop.time()
@@ -149,14 +149,12 @@ class PostgresPool:
                 self._answered_s = loop.time()
                 return reply
         except TimeoutError as error:
-            words = (
-                f"{self._settings.shown}: no answer in {self._settings.timeout_s} s{self._hosts.timeout_hint}"
-            )
+            words = f"{self._settings.shown}: no response in {self._settings.timeout_s} s{self._hosts.timeout_hint}"
             raise _lost(query, call, words) from error
         except psycopg.Error as error:
             if call.refused:
                 raise translated(error) from error
-            raise _lost(query, call, f"no answer: {error}") from error
+            raise _lost(query, call, f"no response: {error}") from error
         finally:
             self._pending -= 1
 
@@ -193,7 +191,9 @@ class PostgresPool:
         self._busy.discard(link)
         self._idle.give_back(link)
         if link.unreplicated:  # the server reports success all the same
-            raise OutcomeUnknown("the commit stopped waiting for its standby: perhaps no standby has it")
+            raise OutcomeUnknown(
+                "the commit stopped waiting for a standby, so it may not have been replicated"
+            )
         return _reply(row, link.place)
 
     def _statements(self, link: PostgresConnection, query: PostgresQuery[Any]) -> bytes:

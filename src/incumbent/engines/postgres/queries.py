@@ -98,7 +98,9 @@ def open_session(session: bytes, ttl_ns: int, delay_ns: int) -> PostgresQuery[No
             )
         beats, found_ttl_ns, found_delay_ns, incarnation = map(_number, reply.found[:4])
         if found_ttl_ns != ttl_ns:
-            raise InvalidInput("request_id", "opened a session with another ttl", "use a fresh one")
+            raise InvalidInput(
+                "request_id", "was already used for a session with a different ttl", "use a new request id"
+            )
         _check_incarnation(reply, incarnation)
         reply.seen.append(RenewalCount(session, beats, ttl_ns + found_delay_ns))
 
@@ -343,7 +345,7 @@ def bump() -> PostgresQuery[int]:
     def read(reply: PostgresReply) -> int:
         if reply.said:
             raise EngineError(
-                f"the incarnation is {reply.head.incarnation}, which is the highest; use another schema"
+                f"the incarnation is {reply.head.incarnation}, the highest possible; use another schema"
             )
         return _number(reply.found[0])
 
@@ -373,7 +375,7 @@ def _check_said(reply: PostgresReply) -> None:
         case "session":
             raise SessionGone("the session has ended")
         case "member":
-            raise MemberGone("the member was removed while it joined")
+            raise MemberGone("the member was removed while it was joining")
         case "incarnation":
             raise IncarnationChanged("the incarnation was raised since this session was opened")
         case _:

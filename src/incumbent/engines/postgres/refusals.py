@@ -38,16 +38,20 @@ def translated(error: psycopg.Error) -> IncumbentError:
     match state:
         case "42P01" | "42883" | "3F000":
             return IncarnationChanged(
-                f"the engine's tables and functions are gone: {words}; `incumbent engine bump URL` creates them again"
+                f"the engine's tables and functions are missing: {words}; run `incumbent engine bump URL` "
+                "to create them again"
             )
         case "3D000":
             return _no_database(words)
         case "42501":
-            return NotAllowed(f"{words}; grant the role what the engine's page lists under “Permissions”")
+            return NotAllowed(
+                f"{words}; grant the role the privileges listed under “Permissions” in the PostgreSQL "
+                "engine's documentation"
+            )
         case "23502":  # between two statements of a function, the group was created and deleted again
             return EngineUnavailable(f"the group was deleted during the call: {words}")
         case "23514":
-            return EngineError(f"a counter is used up: {words}")
+            return EngineError(f"a counter has reached its maximum: {words}")
         case "25006":
             return EngineUnavailable(
                 f"this server is a standby, or was retired with default_transaction_read_only: {words}; connect to the primary"
@@ -83,4 +87,4 @@ def first_line(error: psycopg.Error) -> str:
 
 
 def _no_database(words: str) -> InvalidInput:
-    return InvalidInput("url", words, "name an existing database")
+    return InvalidInput("url", words, "specify an existing database")

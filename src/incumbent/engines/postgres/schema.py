@@ -122,7 +122,7 @@ async def settle(link: PostgresConnection, settings: PostgresSettings) -> bool:
                 f"{first_line(error)}: the schema {settings.schema} and this version's functions in it must be created; connect once "
                 f"as its owner, or make the role its owner: CREATE SCHEMA {settings.quoted} AUTHORIZATION …"
             ) from error
-    raise EngineUnavailable(f"the schema {settings.schema} is created and dropped again and again")
+    raise EngineUnavailable(f"the schema {settings.schema} was dropped during each attempt to create it")
 
 
 async def require(link: PostgresConnection, settings: PostgresSettings) -> None:
@@ -143,7 +143,7 @@ async def reject_clash(link: PostgresConnection, settings: PostgresSettings) -> 
         raise InvalidInput(
             "url",
             f"schema={settings.schema} already contains {', '.join(foreign)}, and incumbent needs these names for its own tables",
-            "remove schema= from the URL, or name a schema that is only for incumbent",
+            "remove schema= from the URL, or specify a schema that only incumbent uses",
         )
 
 
@@ -164,18 +164,22 @@ async def add_cleanup(link: PostgresConnection, settings: PostgresSettings) -> N
     except psycopg.Error as error:
         await link.run("ROLLBACK")
         if not isinstance(error, _RACED):
-            logger.warning("unused names stay in the schema %s for now: %s", schema, first_line(error))
+            logger.warning(
+                "unused names cannot be removed from the schema %s for now: %s", schema, first_line(error)
+            )
 
 
 async def _examine(link: PostgresConnection, settings: PostgresSettings) -> None:
     """Refuse a server that the engine cannot use."""
     if link.follows:
-        raise EngineUnavailable(f"{settings.shown}: this server is a standby; name the primary, or all hosts")
+        raise EngineUnavailable(
+            f"{settings.shown}: this server is a standby; specify the primary, or list all hosts"
+        )
     server = await look(link)
     if server["version"] < VERSION_MIN:
         raise Unsupported(f"url: PostgreSQL {server['shown']} is too old; use 13 or newer")
     if server["encoding"] != "UTF8":
-        raise Unsupported(f"url: the database is in {server['encoding']}; group names need UTF8")
+        raise Unsupported(f"url: the database's encoding is {server['encoding']}; use a UTF8 database")
     if settings.standby == "synchronous" and not server["standbys"]:
         raise Unsupported("url: standby=synchronous, but the server's synchronous_standby_names is empty")
 
@@ -190,8 +194,9 @@ async def look(link: PostgresConnection) -> dict[str, Any]:
         psycopg.ProgrammingError,
     ) as error:
         raise Unsupported(
-            f"url: this server hides the position of its log, which tokens need to rise over a failover: {first_line(error)}; "
-            "use one that allows pg_current_wal_flush_lsn() and pg_walfile_name(), which Amazon Aurora does not"
+            "url: this server does not expose its WAL position, which is needed for tokens to rise across "
+            f"a failover: {first_line(error)}; use a server that allows pg_current_wal_flush_lsn() and "
+            "pg_walfile_name(), which Amazon Aurora does not"
         ) from error
 
 
@@ -213,7 +218,8 @@ async def _make(link: PostgresConnection, settings: PostgresSettings) -> bool:
     ((found,),) = await link.run(f"SELECT format FROM {schema}.meta")  # noqa: S608  - see Settings
     if found[0] != FORMAT:
         raise Unsupported(
-            f"url: the schema {settings.schema} has format {found[0]}, and this version reads {FORMAT}; use one version everywhere"
+            f"url: the schema {settings.schema} has format {found[0]}, but this version reads format "
+            f"{FORMAT}; use the same version everywhere"
         )
     if tables[1] is None:
         await _create(link, schema, functions.create())  # the present functions are those of another release

@@ -126,7 +126,9 @@ class PostgresSettings:
 def _places(url: EngineUrl) -> tuple[HostParameters, ...]:
     """The hosts before the URL's path. The option `port` applies to those that have none."""
     if url.hosts and url.options.keys() & {"host", "hostaddr"}:
-        raise InvalidInput("url", "names hosts twice", "with host= or hostaddr=, put no host before the path")
+        raise InvalidInput(
+            "url", "specifies hosts twice", "if you use host= or hostaddr=, remove the host before the path"
+        )
     port = url.options.get("port") or "5432"
     for each in [port] if url.hosts else filter(None, port.split(",")):
         if not (re.fullmatch(r"[0-9]{1,5}", each) and 0 < int(each) < 1 << 16):
@@ -152,5 +154,7 @@ def _one_of(url: EngineUrl, option: str, allowed: tuple[str, ...]) -> str:
     """The first allowed value is the default."""
     value = url.options.get(option, allowed[0])
     if value not in allowed:
-        raise InvalidInput("url", f"{option}={value!r} is not known", f"use one of {', '.join(allowed)}")
+        raise InvalidInput(
+            "url", f"{option}={value!r} is not a valid value", f"use one of {', '.join(allowed)}"
+        )
     return value

@@ -69,7 +69,9 @@ def wakeups(hosts: PostgresHosts, announcer: GroupAnnouncer) -> Wakeups:
         try:
             if link.pooled and settings.wakeups == "auto":
                 logger.info(
-                    "%s: behind a connection pool; watches look every %s s", settings.shown, settings.poll_s
+                    "%s: behind a connection pool; polling for changes every %s s",
+                    settings.shown,
+                    settings.poll_s,
                 )
                 return
             async with asyncio.timeout(settings.timeout_s):
@@ -89,7 +91,7 @@ def wakeups(hosts: PostgresHosts, announcer: GroupAnnouncer) -> Wakeups:
         except psycopg.Error as error:
             raise translated(error) from error
         except TimeoutError as error:
-            raise EngineUnavailable(f"no answer in {settings.timeout_s} s") from error
+            raise EngineUnavailable(f"no response in {settings.timeout_s} s") from error
         finally:
             link.abort()
             await link.close()

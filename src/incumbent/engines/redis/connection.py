@@ -82,7 +82,7 @@ class RedisConnection:
                     raise translated(error, settings) from error
                 problem = f"the server has no database {settings.database}: {error.text}"
                 raise InvalidInput(
-                    "url", problem, "name another database; a Redis Cluster has only 0"
+                    "url", problem, "use another database (a Redis Cluster only has database 0)"
                 ) from error
 
     async def ask(self, *words: Word) -> Any:
@@ -117,7 +117,9 @@ class RedisConnection:
 
     def _lost(self, error: Exception) -> str:
         silent = isinstance(error, TimeoutError) and not error.args
-        return f"{self._settings.shown}: {f'no answer in {self._settings.timeout_s} s' if silent else error}"
+        return (
+            f"{self._settings.shown}: {f'no response in {self._settings.timeout_s} s' if silent else error}"
+        )
 
 
 def _aliases(settings: RedisSettings, address: tuple[str, int]) -> list[str]:
@@ -139,7 +141,7 @@ def translated(error: ErrorReply, settings: RedisSettings) -> IncumbentError:
     """
     words = f"{settings.shown}: {error}"
     if error.code in _REFUSED or any(text in error.text for text in _REFUSED_IN_SCRIPT):
-        return NotAllowed(f"{words}; give the user these rights: {needed(settings)}")
+        return NotAllowed(f"{words}; grant the user these permissions: {needed(settings)}")
     if error.code == "OOM":
         return Overloaded(f"the server's memory is full: {words}")
     if error.code != "ERR":

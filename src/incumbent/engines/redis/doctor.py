@@ -20,8 +20,9 @@ from incumbent.errors import EngineError, EngineUnavailable, NotAllowed, Outcome
 VERSION_MIN: Final = (6, 0)
 SETTINGS: Final = ("maxmemory-policy", "appendonly", "appendfsync", "min-replicas-to-write")
 _CLOCK: Final = (
-    "sessions end by the server's wall clock: a step forwards ends them early, and then two processes may believe that they "
-    "lead; a step backwards delays the successor of a dead leader. Let the clock be slewed, and use fencing"
+    "sessions expire by the server's wall clock. If it jumps forwards, they expire early and two processes "
+    "can both believe that they lead; if it jumps backwards, failover is delayed. Configure the clock to "
+    "slew, and use fencing"
 )
 
 
@@ -59,10 +60,10 @@ async def _refusal(pool: RedisPool, settings: RedisSettings) -> tuple[Finding, .
     except (NotAllowed, Unsupported) as error:
         return (Finding(Severity.FAULT, "redis-rights", str(error)),)
     except (EngineError, OutcomeUnknown) as error:
-        return (Finding(Severity.FAULT, "redis-refuses", f"the server takes no writes now: {error}"),)
+        return (Finding(Severity.FAULT, "redis-refuses", f"the server is rejecting writes: {error}"),)
     if missing == b"ok":
         return ()
-    words = f"the user has no right to {missing.decode()}; give it these: {needed(settings)}"
+    words = f"the user lacks permission for {missing.decode()}; grant these permissions: {needed(settings)}"
     return (Finding(Severity.FAULT, "redis-rights", words),)
 
 
@@ -82,8 +83,8 @@ async def _blindness(pool: RedisPool) -> tuple[Finding, ...]:
         _, (allowed,) = await pool.run(TRIAL_OF_INFO, reads=True)
         if not allowed and pool.sentinels is None:
             words = (
-                "scripts may not run INFO, so they cannot see that a replica was promoted, and may start a term beside an "
-                "earlier one; grant +info if the server has a replica"
+                "scripts cannot run INFO, so they cannot detect that a replica was promoted, and terms can "
+                "overlap; grant +info if the server has a replica"
             )
             return (Finding(Severity.WARNING, "redis-failover-unseen", words),)
     return ()
@@ -121,30 +122,31 @@ def _judge(
     if not settings.advisory:
         yield Finding(
             Severity.WARNING, "redis-advisory",
-            "only fencing tokens protect here, and the URL does not say that you know: check the tokens where writes arrive, "
-            "and add accept=advisory",
+            "Redis can have two leaders after a failure, and only fencing tokens protect against that; "
+"check tokens at your resources, then add accept=advisory to the URL",
         )  # fmt: skip
     if settings.sentinel is not None:
         fix = "; set min-replicas-to-write 1 on all servers to limit that time"
         yield Finding(
             Severity.WARNING, "redis-sentinel",
-            "Sentinel promotes a replica without stopping the old primary, so a process that reaches only the old primary keeps "
-            "leading beside the new leader" + (fix if config.get("min-replicas-to-write", "0") == "0" else ""),
+            "Sentinel promotes a replica without stopping the old primary, so a process that reaches only "
+"the old primary keeps leading alongside the new leader" + (fix if config.get("min-replicas-to-write", "0") == "0" else ""),
         )  # fmt: skip
     if not settings.tls:
         hosts = [host for host, _ in settings.addresses]
-        yield from plain_text("redis", hosts, "give tls=1")
+        yield from plain_text("redis", hosts, "set tls=1")
     elif not (settings.tls.verify and settings.tls.check_hostname):
         yield Finding(
             Severity.WARNING, "redis-unverified",
-            "the server's certificate is not fully verified, so another host could pose as the server; name its authority with "
-            "tls_ca, and remove the option that turns the check off",
+            "the server's certificate is not fully verified, so another host could pose as the server; "
+"specify its CA with tls_ca, and remove the option that turns the check off",
         )  # fmt: skip
     if not info or not config:
         yield Finding(
             Severity.INFO, "redis-untold",
-            "this user may not read all settings of the server, so findings may be missing; grant +info and +config|get, or "
-            "check with the server's operator that noeviction and appendfsync always are set",
+            "this user cannot read all of the server's settings, so findings may be missing; grant +info "
+"and +config|get, or check with the server's operator that noeviction and appendfsync always "
+"are set",
         )  # fmt: skip
     if info:
         yield from _judge_server(info, config, replicas)
@@ -157,12 +159,13 @@ def _judge_server(info: dict[str, str], config: dict[str, str], replicas: int) -
             Severity.FAULT, "redis-old", f"Redis {info.get('redis_version')} is not tested; use 6.2 or newer"
         )
     if info.get("role") != "master":
-        yield Finding(Severity.FAULT, "redis-replica", "this server is a replica; name the primary")
+        yield Finding(Severity.FAULT, "redis-replica", "this server is a replica; specify the primary")
     policy = config.get("maxmemory-policy", info.get("maxmemory_policy", "noeviction"))
     if policy != "noeviction":
         yield Finding(
             Severity.FAULT, "redis-evicts",
-            f"maxmemory-policy is {policy}: a full server deletes live sessions; use noeviction",
+            f"maxmemory-policy is {policy}, so the server can evict live sessions when its memory is full; "
+"use noeviction",
         )  # fmt: skip
     kept = config.get("appendonly", "yes" if info.get("aof_enabled") == "1" else "no") == "yes"
     if not kept or config.get("appendfsync", "always") != "always":
@@ -181,8 +184,8 @@ def _judge_server(info: dict[str, str], config: dict[str, str], replicas: int) -
     if version < (6, 2, 7) and config.get("min-replicas-to-write", "0") != "0":
         yield Finding(
             Severity.WARNING, "redis-known-fault",
-            "before 6.2.7 scripts ignore min-replicas-to-write, so a primary that is cut off from its replicas keeps its leader; use a "
-            "newer version",
+            "before 6.2.7, scripts ignore min-replicas-to-write, so a primary that is partitioned from its "
+"replicas keeps its leader; use a newer version",
         )  # fmt: skip
     if (7, 0, 0) <= version < (7, 0, 5) and info.get("cluster_enabled") == "1":
         yield Finding(

@@ -90,8 +90,8 @@ class RedisEngine:
             head, _ = await engine._run(scripts.HELLO, reads=True)
             if head.format != scripts.FORMAT:
                 raise Unsupported(
-                    f"url: the namespace {settings.namespace} has format {head.format}, and this version reads "
-                    f"{scripts.FORMAT}; use one version everywhere"
+                    f"url: the namespace {settings.namespace} has format {head.format}, but this version "
+                    f"reads format {scripts.FORMAT}; use the same version everywhere"
                 )
         except BaseException:
             await engine.close()
@@ -111,11 +111,13 @@ class RedisEngine:
             ttl, scripts.OPEN, session.hex(), repr(ttl), lasts_ms, " ".join(IN_SCRIPTS)
         )
         if said == b"ttl":
-            raise InvalidInput("request_id", "opened a session with another ttl", "use a fresh one")
+            raise InvalidInput(
+                "request_id", "was already used for a session with a different ttl", "use a new request id"
+            )
         if said == b"right":
             raise NotAllowed(
-                f"{self._settings.shown}: the user has no right to {rest[0].decode()}; "
-                f"give it these: {needed(self._settings)}"
+                f"{self._settings.shown}: the user lacks permission for {rest[0].decode()}; grant these "
+                f"permissions: {needed(self._settings)}"
             )
         _check(said)
         self._recovery.saw_session(lasts_ms)
@@ -195,7 +197,7 @@ class RedisEngine:
             if said != b"left":
                 _check(said)
                 return head, rest
-        raise EngineUnavailable("the session leaves that group again and again")
+        raise EngineUnavailable("the session left the group during each attempt to join")
 
     async def update(self, member: Member, value: bytes) -> None:
         _check_id(member)
@@ -251,14 +253,14 @@ class RedisEngine:
             case b"first":
                 raise NotFirst("the member is not the first of its group")
         _check(said)
-        raise EngineError(f"unknown answer of a script: {said!r}")
+        raise EngineError(f"unexpected response from a script: {said!r}")
 
     # --- watching -------------------------------------------------------------------------------------------------
 
     async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
         """Woken by messages. Also looks when the first member's session would end, since Redis does not announce that."""
         if not isinstance(after, int):
-            raise InvalidInput("after", "is not a cursor", "pass the one of a Waiting or a Roster")
+            raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
         seen, losses = after, self._wakeups.losses
         await self._wakeups.prepare()
         while True:
@@ -266,7 +268,7 @@ class RedisEngine:
             try:
                 _, (text, left_ms) = await self._run(scripts.PEEK, group, reads=True)
             except IncumbentError as error:
-                raise WatchLost(f"the watch cannot go on: {error}") from error
+                raise WatchLost(f"the watch cannot continue: {error}") from error
             # A group that was deleted and created again counts from elsewhere, so any other count is a change.
             if int(text) != seen:
                 seen = int(text)
@@ -414,11 +416,11 @@ def _check(said: bytes) -> None:
         case b"incarnation":
             raise IncarnationChanged("the incarnation was raised since this session was opened")
         case _:
-            raise EngineError(f"unknown answer of a script: {said!r}")
+            raise EngineError(f"unexpected response from a script: {said!r}")
 
 
 def _refuse(said: bytes, member: Member) -> NoReturn:
     if said == b"member":
         raise MemberGone(f"member {member.id} has left, was removed, or its session ended")
     _check(said)
-    raise EngineError(f"unknown answer of a script: {said!r}")
+    raise EngineError(f"unexpected response from a script: {said!r}")

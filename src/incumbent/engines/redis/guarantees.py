@@ -36,7 +36,7 @@ GUARANTEES: Final = Guarantees(
     detects_process_death=False,
     server_clock="wall",
     renew_writes="one",
-    token_source="the group's last token plus one, or the server's clock in µs where that is more",  # noqa: S106
+    token_source="the group's last token plus one, or the server's clock in µs if that is higher",  # noqa: S106
     cell_bytes_max=CELL_BYTES_MAX,
 )
 
@@ -46,5 +46,5 @@ def guarantees(*, advisory: bool, sentinel: bool = False) -> Guarantees:
     declared = replace(GUARANTEES, fenced=True, survives_pause=True) if advisory else GUARANTEES
     if not sentinel:
         return declared
-    source = "; with Sentinel, a primary that is cut off keeps issuing tokens beside the new one"
+    source = "; with Sentinel, a partitioned primary keeps issuing tokens alongside the new one"
     return replace(declared, token_source=declared.token_source + source)

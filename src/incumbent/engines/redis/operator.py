@@ -22,6 +22,6 @@ async def bump(url: str) -> int:
         await pool.close()
     if said != b"ok":
         raise EngineError(
-            f"the incarnation is {head.incarnation}, which is the highest; use another namespace"
+            f"the incarnation is {head.incarnation}, the highest possible; use another namespace"
         )
     return head.incarnation

@@ -79,7 +79,7 @@ class RedisPool:
         """
         self._owner.check()
         if self._calls >= self._size + PENDING_MAX:
-            raise Overloaded(f"{PENDING_MAX} calls are waiting for the server")
+            raise Overloaded(f"{PENDING_MAX} calls are already waiting for the server; retry later")
         failures = self._failures
         self._calls += 1
         try:
@@ -196,7 +196,7 @@ class RedisPool:
                     16
                 ).hex()  # if this data is lost, its successor must look different
             return head, rest
-        raise EngineUnavailable("the nodes of the Redis Cluster redirect again and again")
+        raise EngineUnavailable("the nodes of the Redis Cluster redirected the request too many times")
 
     async def _asked(self, address: tuple[str, int], script: Script, arguments: tuple[Argument, ...]) -> Any:
         """Ask the node that the slot is moving to. The session's key has arrived there, so it can be renewed during the move."""
@@ -256,7 +256,7 @@ def _read(answer: Any) -> tuple[RedisHeader, list[Any]]:
             uuid, version, int(incarnation), int(revision), int(longest), int(inherited), primary
         ), rest
     except (TypeError, ValueError, AttributeError) as error:
-        raise OutcomeUnknown(f"what answers there is not a Redis server: it says {answer!r:.100}") from error
+        raise OutcomeUnknown(f"the server is not Redis: it responded with {answer!r:.100}") from error
 
 
 def _node(error: ErrorReply, link: RedisConnection) -> tuple[str, int]:

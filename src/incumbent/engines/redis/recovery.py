@@ -79,7 +79,10 @@ class Recovery:
     def resumed(self, loss: DataLoss) -> None:
         if self.loss is loss:
             self.loss = None
-            logger.info("%s: this process may lead again after the loss of data", self._shown_url)
+            logger.info(
+                "%s: the wait after the loss of data has ended, and this process can lead again",
+                self._shown_url,
+            )
 
     def check(self) -> None:
         """Raises IncarnationChanged while this client may not lead."""

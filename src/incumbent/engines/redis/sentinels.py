@@ -86,7 +86,7 @@ class Sentinels:
                 is_failing = False
             except IncumbentError as error:
                 if not is_failing:
-                    logger.warning("a failover would go unnoticed: %s", error)
+                    logger.warning("a failover cannot be detected at the moment: %s", error)
                 is_failing = True
             self._links = {link for link in self._links if link.is_open}
 
@@ -130,7 +130,7 @@ class Sentinels:
             f"{show_address(address)}: {str(error).removeprefix(f'{shown}: ')}"
             for address, error in zip(self._pools, errors, strict=True)
         )
-        return kind(f"{shown}: no Sentinel names the primary: {'; '.join(reasons)}")
+        return kind(f"{shown}: no Sentinel reported a primary: {'; '.join(reasons)}")
 
     async def _ask(self, address: Address) -> tuple[int, Address]:
         """Return the epoch of this Sentinel's configuration, and its primary."""
@@ -166,13 +166,13 @@ class Sentinels:
             try:
                 await link.open()
             except NotAllowed as error:
-                raise NotAllowed(f"{error}; give the Sentinels' login as sentinel_password") from error
+                raise NotAllowed(f"{error}; set sentinel_password to the Sentinels' password") from error
         return link
 
 
 def _refusal(error: ErrorReply, name: str) -> IncumbentError:
     if error.code == "NOAUTH":
-        return NotAllowed(f"{error}; give the Sentinels' login as sentinel_password")
+        return NotAllowed(f"{error}; set sentinel_password to the Sentinels' password")
     if error.code == "NOPERM":
         return NotAllowed(f"{error}; grant +sentinel|master +sentinel|get-master-addr-by-name")
     if error.text.startswith("No such master"):
@@ -183,6 +183,6 @@ def _refusal(error: ErrorReply, name: str) -> IncumbentError:
         return InvalidInput(
             "url",
             "the host is not a Sentinel",
-            "name the Sentinels (usually port 26379), or remove master_name",
+            "list the Sentinels (usually on port 26379), or remove master_name",
         )
     return EngineUnavailable(str(error))

@@ -98,13 +98,11 @@ class RedisSettings:
         parsed.allow_options(OPTIONS)
         sentinel = _sentinel(parsed)
         if not parsed.hosts or (len(parsed.hosts) > 1 and sentinel is None):
-            fix = "write redis://host:6379/0, or add master_name if the hosts are Sentinels"
-            raise InvalidInput("url", f"names {len(parsed.hosts)} hosts", fix)
+            fix = "use redis://host:6379/0, or add master_name if the hosts are Sentinels"
+            raise InvalidInput("url", f"contains {len(parsed.hosts)} hosts", fix)
         database = parsed.either("db", parsed.path.strip("/")) or "0"
         if not (database.isascii() and database.isdigit() and len(database) < 6):
-            raise InvalidInput(
-                "url", "the path or db is not the number of a database", "write redis://host:6379/0"
-            )
+            raise InvalidInput("url", "the path or db is not a database number", "use redis://host:6379/0")
         namespace = parsed.options.get("namespace", "incumbent")
         if not _NAMESPACE.fullmatch(namespace):
             raise InvalidInput(
@@ -112,7 +110,7 @@ class RedisSettings:
             )
         accept = parsed.options.get("accept", "")
         if accept not in ("", ADVISORY):
-            raise InvalidInput("url", f"accept={accept!r} is not known", f"use accept={ADVISORY}")
+            raise InvalidInput("url", f"accept={accept!r} is not a valid value", f"use accept={ADVISORY}")
         host, port = parsed.hosts[0].name, parsed.hosts[0].port or (SENTINEL_PORT if sentinel else 6379)
         user, password = parsed.either("username", parsed.user), parsed.either("password", parsed.password)
         return cls(
@@ -131,7 +129,7 @@ def _sentinel(url: EngineUrl) -> SentinelSettings | None:
     if not options.get("master_name"):
         if any(name in options for name in ("master_name", *_SENTINEL_OPTIONS)):
             raise InvalidInput(
-                "master_name", "is missing", "give the name under which the Sentinels know the primary"
+                "master_name", "is missing", "specify the name by which the Sentinels know the primary"
             )
         return None
     return SentinelSettings(
@@ -179,6 +177,6 @@ def _choice(url: EngineUrl, option: str, meanings: Mapping[str, bool]) -> bool |
     value = url.options.get(option)
     if value is not None and value.lower() not in meanings:
         raise InvalidInput(
-            "url", f"{option}={value[:20]!r} is not known", f"use one of {', '.join(meanings)}"
+            "url", f"{option}={value[:20]!r} is not a valid value", f"use one of {', '.join(meanings)}"
         )
     return None if value is None else meanings[value.lower()]

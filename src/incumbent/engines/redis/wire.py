@@ -109,7 +109,7 @@ class Wire(asyncio.Protocol):
         return answer
 
     def close(self) -> None:
-        self._give_up(ConnectionAbortedError("closed by this side"))
+        self._give_up(ConnectionAbortedError("closed by the client"))
 
     # --- asyncio.Protocol -----------------------------------------------------------------------------------------
 
@@ -138,9 +138,9 @@ class Wire(asyncio.Protocol):
                     self._transport.pause_reading()
         except _MoreToCome:
             if len(self._received) - at > ANSWER_BYTES_MAX:
-                self._give_up(ValueError(f"an answer of more than {ANSWER_BYTES_MAX} bytes"))
+                self._give_up(ValueError(f"a response is larger than {ANSWER_BYTES_MAX} bytes"))
         except (ValueError, RecursionError) as error:
-            self._give_up(ValueError(f"an answer that is not RESP: {error}"))
+            self._give_up(ValueError(f"a response is not valid RESP: {error}"))
         self._received = self._received[at:]
         if self._unread:
             self._wake()

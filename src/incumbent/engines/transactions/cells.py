@@ -114,7 +114,7 @@ class CellStep:
 
     def conflict(self) -> VersionConflict:
         named = ", ".join(repr(w.name[:40]) for w in self.writes if w.expected_version is not None)
-        return VersionConflict(f"not all of the cells {named} have the version that was expected")
+        return VersionConflict(f"at least one of the cells {named} does not have the expected version")
 
     def _key(self, write: CellWrite) -> bytes:
         return self.keys.cell_key(self.group, write.name)
@@ -143,7 +143,7 @@ def as_cell(found: OperationResult) -> Cell:
 def encode_cell(value: bytes | None, writer: bytes) -> bytes:
     """A cell as it is stored. `writer` is the id of the step that wrote it: a client that lost the answer recognises its own
     write by it, even among writes of the same value."""
-    invariant(len(writer) == WRITER_BYTES, "a writer's id has its length", size=len(writer))
+    invariant(len(writer) == WRITER_BYTES, "a writer's id has the expected length", size=len(writer))
     return (_ABSENT if value is None else _PRESENT) + writer + (value or b"")
 
 
@@ -151,5 +151,5 @@ def decode_cell(stored: bytes) -> tuple[bytes | None, bytes]:
     """The value (None = deleted) and the writer."""
     kind, writer, value = stored[:1], stored[1 : 1 + WRITER_BYTES], stored[1 + WRITER_BYTES :]
     if kind not in (_ABSENT, _PRESENT) or len(writer) != WRITER_BYTES or (kind == _ABSENT and value):
-        raise InvariantViolated(f"a cell's {len(stored)} bytes are not what encode_cell writes")
+        raise InvariantViolated(f"a cell's {len(stored)} bytes are not in the format of encode_cell")
     return (value if kind == _PRESENT else None), writer

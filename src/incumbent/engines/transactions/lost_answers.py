@@ -43,7 +43,7 @@ async def until_known(ask: Callable[[float], Awaitable[T]], timeout_s: float) ->
             if unknown is None:
                 raise
             raise unknown from error
-    raise unknown or OutcomeUnknown(f"no answer in {ATTEMPTS_MAX} attempts")
+    raise unknown or OutcomeUnknown(f"no response in {ATTEMPTS_MAX} attempts")
 
 
 async def settle(step: CellStep, store: TransactionStore, timeout_s: float) -> tuple[Cell, ...]:
@@ -81,7 +81,7 @@ async def settle(step: CellStep, store: TransactionStore, timeout_s: float) -> t
                 raise refusal
             case StepTrace.NOT_DONE:
                 continue
-    raise unknown or OutcomeUnknown(f"no answer in {ATTEMPTS_MAX} attempts")
+    raise unknown or OutcomeUnknown(f"no response in {ATTEMPTS_MAX} attempts")
 
 
 def _now_s() -> float:

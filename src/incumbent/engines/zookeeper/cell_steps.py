@@ -282,7 +282,7 @@ class ZooKeeperCellStep:
 
     def _conflict(self) -> VersionConflict:
         named = ", ".join(repr(w.name[:40]) for w in self.writes if w.expected_version is not None)
-        return VersionConflict(f"not all of the cells {named} have the version that was expected")
+        return VersionConflict(f"at least one of the cells {named} does not have the expected version")
 
 
 def _creation(path: str, value: bytes, *, ephemeral: bool = False) -> Op:

@@ -50,7 +50,7 @@ class StoredCell:
             return cls(counter, created=created)  # created empty, before its first write
         kind, writer, value = data[:1], data[1 : 1 + WRITER_BYTES], data[1 + WRITER_BYTES :]
         if kind not in (_ABSENT, _INLINE, _APART) or len(writer) != WRITER_BYTES:
-            raise InvariantViolated(f"a cell's {len(data)} bytes are not what encode writes")
+            raise InvariantViolated(f"a cell's {len(data)} bytes are not in the format of encode")
         return cls(counter, zxid, writer, value if kind == _INLINE else None, kind == _APART, created)
 
     @property

@@ -29,8 +29,8 @@ LOSING: Final = (
 """From the first version on, and before the second, an ensemble may lose acknowledged writes when a server comes back."""
 TTL_USUAL_S: Final = 5.0
 CLOCK: Final = (
-    "monotonic: the leader counts sessions by System.nanoTime, so a step of the wall clock changes nothing; it rounds their ends "
-    "up to its tick"
+    "monotonic: the leader times sessions with System.nanoTime, so wall clock changes have no effect; "
+    "expiry is rounded up to the next tick"
 )
 
 
@@ -82,7 +82,9 @@ async def examine(url: str) -> Examination:
 def _about_servers(told: list[ServerReport]) -> list[Finding]:
     findings = [
         Finding(
-            Severity.WARNING, "server-unreachable", f"{one.name} is not reached: start it or leave it out"
+            Severity.WARNING,
+            "server-unreachable",
+            f"{one.name} cannot be reached; start it, or remove it from the URL",
         )
         for one in told
         if not one.reached
@@ -91,7 +93,8 @@ def _about_servers(told: list[ServerReport]) -> list[Finding]:
         Finding(
             Severity.WARNING,
             "no-quorum",
-            f"{one.name} runs and serves no clients: it reaches less than half of its ensemble, or an election is going on",
+            f"{one.name} is running but not serving clients: it has no quorum, or an election is in "
+            "progress; check the other servers",
         )
         for one in told
         if one.reached and (not one.serves or one.granted_ms is None)
@@ -101,7 +104,8 @@ def _about_servers(told: list[ServerReport]) -> list[Finding]:
             Finding(
                 Severity.WARNING,
                 "standalone",
-                "a single server: while it is down there is no leader, and with its disk all data is lost; run three",
+                "there is only one server, so elections stop while it is down, and losing its disk loses "
+                "all data; run three servers",
             )
         )
     return findings
@@ -115,7 +119,8 @@ def _about_versions(told: list[ServerReport]) -> list[Finding]:
             Finding(
                 Severity.INFO,
                 "version-unknown",
-                f"{', '.join(silent)} does not answer srvr: add it to 4lw.commands.whitelist to have the version looked at",
+                f"{', '.join(silent)} does not respond to srvr, so its version cannot be checked; add srvr "
+                "to 4lw.commands.whitelist",
             )
         )
     for one in told:
@@ -123,13 +128,13 @@ def _about_versions(told: list[ServerReport]) -> list[Finding]:
             continue
         version = _numbers(one.version)
         if version < VERSION_MIN:
-            words = f"{one.name} is {one.version}: use {'.'.join(map(str, VERSION_MIN))} or newer"
+            words = f"{one.name} runs {one.version}, which is too old; use {'.'.join(map(str, VERSION_MIN))} or newer"
             findings.append(Finding(Severity.FAULT, "version-too-old", words))
         losing = next((issue for first, mended, issue in LOSING if first <= version < mended), None)
         if losing is not None and one.mode != "standalone":
             words = (
-                f"{one.name} is {one.version}, which may lose acknowledged writes when a server comes back ({losing}), and then two "
-                f"may lead: use 3.8.5, 3.9.4 or newer"
+                f"{one.name} runs {one.version}, which can lose acknowledged writes when a server rejoins "
+                f"({losing}), resulting in two leaders; use 3.8.5, 3.9.4 or newer"
             )
             findings.append(Finding(Severity.WARNING, "loses-writes", words))
     return findings
@@ -142,19 +147,22 @@ def _about_sessions(told: list[ServerReport], shortest_ms: int, longest_ms: int)
         findings.append(Finding(Severity.FAULT, "local-sessions", words))
     if len({one.granted_ms for one in told if one.granted_ms is not None}) > 1:
         words = (
-            "the servers differ in min/maxSessionTimeout: a session is renewed only by those that grant all of it, so give all the "
-            "same"
+            "the servers have different min/maxSessionTimeout settings, and a session can only be renewed "
+            "by those that allow its full timeout; use the same settings on all servers"
         )
         findings.append(Finding(Severity.WARNING, "bounds-differ", words))
     if not shortest_ms <= TTL_USUAL_S * 1000 <= longest_ms:
         bounds = f"{shortest_ms / 1000} to {longest_ms / 1000} s"
-        words = f"a TTL of {TTL_USUAL_S} s is outside of {bounds}: give another, or change tickTime or min/maxSessionTimeout"
+        words = (
+            f"a TTL of {TTL_USUAL_S} s is outside the allowed range of {bounds}; use another TTL, or change "
+            "tickTime or min/maxSessionTimeout"
+        )
         findings.append(Finding(Severity.WARNING, "usual-ttl-refused", words))
     limits = [one.connections_max for one in told if one.connections_max]
     if limits:
         words = (
-            f"a server takes {min(limits)} connections from one host (maxClientCnxns): each candidate's process needs 2, and a third "
-            f"for a moment"
+            f"a server accepts {min(limits)} connections from each host (maxClientCnxns); each candidate's "
+            "process needs 2, and briefly a third"
         )
         findings.append(Finding(Severity.INFO, "connection-limit", words))
     return findings
@@ -163,11 +171,12 @@ def _about_sessions(told: list[ServerReport], shortest_ms: int, longest_ms: int)
 def _about_access(settings: ZooKeeperSettings) -> Iterator[Finding]:
     if settings.login is None:
         words = (
-            "no user in the URL, so everyone who can connect may remove any candidate: write user:password@"
+            "the URL has no credentials, so anyone who can connect can remove any candidate; add "
+            "user:password@ to it"
         )
         yield Finding(Severity.INFO, "open-to-all", words)
     if settings.tls is None:
-        fix = "give tls_ca or tls=1, and the port that is ZooKeeper's secureClientPort"
+        fix = "set tls_ca or tls=1, and connect to ZooKeeper's secureClientPort"
         if settings.login is not None:
             yield Finding(Severity.WARNING, "password-in-clear", f"the password is sent unencrypted; {fix}")
         yield from plain_text("zookeeper", (host for host, _ in settings.hosts), fix)
@@ -176,8 +185,8 @@ def _about_access(settings: ZooKeeperSettings) -> Iterator[Finding]:
 def _about_cleanup(told: list[ServerReport], root: str) -> Iterator[Finding]:
     if any(one.delete_denied for one in told):
         words = (
-            f"this user may not delete nodes below {root}, so `incumbent prune` fails and only the server removes unused locks, "
-            f"by default 10,000 a minute: grant the permission delete on {root}"
+            f"this user cannot delete nodes below {root}, so `incumbent prune` fails and only the server "
+            f"removes unused locks, by default 10,000 a minute; grant the delete permission on {root}"
         )
         yield Finding(Severity.WARNING, "cannot-delete", words)
 

@@ -50,7 +50,7 @@ class ZooKeeperEnder(BaseEnder[ZooKeeperReference, ZooKeeperHosts]):
             except (EngineUnavailable, TimeoutError) as error:
                 trouble = error
                 hosts.failed(address)
-        raise EngineUnavailable(f"no server was reached: {trouble}")
+        raise EngineUnavailable(f"no server could be reached: {trouble}")
 
     async def _end_once(self, hosts: ZooKeeperHosts, reference: ZooKeeperReference) -> bool:
         address = hosts.first

@@ -160,7 +160,9 @@ class ZooKeeperEngine:
             case GroupCursor():
                 return watch_group(self.store, group, after)
             case _:
-                raise InvalidInput("after", "is not a cursor", "pass the one of a Waiting or a Roster")
+                raise InvalidInput(
+                    "after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster"
+                )
 
     # --- cells ----------------------------------------------------------------------------------------------------
 
@@ -204,7 +206,9 @@ class ZooKeeperEngine:
         reference = ZooKeeperReference.from_bytes(ref)
         if reference.root != self.store.settings.root:
             raise InvalidInput(
-                "ref", f"belongs below {reference.root!r}", f"this engine is at {self.store.settings.root!r}"
+                "ref",
+                f"belongs to the path {reference.root!r}",
+                f"use it with that path, not with {self.store.settings.root!r}",
             )
         return reference
 

@@ -73,8 +73,8 @@ class ZooKeeperHistory:
             self._must_exceed is not None and incarnation <= self._must_exceed
         ):
             raise IncarnationChanged(
-                f"ZooKeeper was restored or emptied, and its incarnation {incarnation} was not raised since: run "
-                "`incumbent engine bump URL`"
+                f"ZooKeeper was restored or emptied, and its incarnation ({incarnation}) has not been "
+                "raised since; run `incumbent engine bump URL`"
             )
         self._must_exceed = None
         self.incarnation = incarnation

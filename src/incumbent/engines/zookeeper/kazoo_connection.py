@@ -206,7 +206,7 @@ class KazooConnection:
         zxid = int(self._client.last_zxid or 0)  # read before the number of the connection is compared
         if connection != self._connection:
             zxid = 0
-        lost: Exception | None = TimeoutError(f"no answer within {timeout:.1f} s") if late else None
+        lost: Exception | None = TimeoutError(f"no response within {timeout:.1f} s") if late else None
         results = [None if future in late else future.result() for future in waiting]
         for result in results:
             if isinstance(result, _LOST):
@@ -218,8 +218,12 @@ class KazooConnection:
         if lost is None:
             return results, zxid
         if writes:
-            raise OutcomeUnknown(f"ZooKeeper was lost before the answer: {lost!r}") from lost
-        raise EngineUnavailable(f"ZooKeeper was lost before the answer: {lost!r}") from lost
+            raise OutcomeUnknown(
+                f"the connection to ZooKeeper was lost before it responded: {lost!r}"
+            ) from lost
+        raise EngineUnavailable(
+            f"the connection to ZooKeeper was lost before it responded: {lost!r}"
+        ) from lost
 
     def send(self, start: Start, then: Callable[[Any], None]) -> None:
         """Send a request without waiting, and pass its result or exception to `then`. Does nothing unless connected."""
@@ -253,7 +257,7 @@ class KazooConnection:
     def watcher(self, *paths: str) -> PathWatcher:
         """Wakes when one of the nodes changes. The caller must close it."""
         if len(self._watchers) >= WATCHES_MAX:
-            raise Overloaded(f"{WATCHES_MAX} watches are open")
+            raise Overloaded(f"the limit of {WATCHES_MAX} open watches has been reached")
         watcher = PathWatcher(self, paths)
         self._watchers.add(watcher)
         for path in paths:
@@ -331,7 +335,7 @@ class KazooConnection:
             async with asyncio.timeout(STOP_TIMEOUT_S):
                 await stopped.wait()
         except TimeoutError:
-            log.info("ZooKeeper does not answer; kazoo's session is left to its timeout")
+            log.info("ZooKeeper is not responding; kazoo's session will end when it times out")
 
     def _stop(self, client: KazooClient, stopped: asyncio.Event) -> None:
         """Runs in a thread, because kazoo waits up to ten seconds for a server that hangs."""

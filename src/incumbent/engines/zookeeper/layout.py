@@ -146,8 +146,8 @@ def queue(layout: QueueLayout, names: Iterable[str]) -> list[QueuedNode]:
             queued_nodes.append(queued)
         elif _SEQUENTIAL.search(name):
             raise Unsupported(
-                f"{name[:80]!r} is not a candidate of the {layout} layout, and two layouts in one election mean two leaders: "
-                f"{_advice(layout, name)}"
+                f"{name[:80]!r} is not a candidate of the {layout} layout, and mixing layouts in one "
+                f"election would allow two leaders: {_advice(layout, name)}"
             )
     for queued in queued_nodes:
         check_sequence(queued.sequence)
@@ -160,16 +160,19 @@ def _advice(layout: QueueLayout, name: str) -> str:
         return "Curator's LeaderLatch cannot share an election; its LeaderSelector can, with ?layout=curator here"
     other = QueueLayout.CURATOR if layout is QueueLayout.KAZOO else QueueLayout.KAZOO
     if read_member(other, name) is not None:
-        return f"give all candidates of this library ?layout={other}, or give the election another name"
-    return "give the election another name; only kazoo's Lock and Election and Curator's mutex and LeaderSelector share one"
+        return f"set ?layout={other} for all of incumbent's candidates, or use another election name"
+    return (
+        "use another election name; only kazoo's Lock and Election, and Curator's mutex and "
+        "LeaderSelector, can share an election"
+    )
 
 
 def check_sequence(sequence: int) -> None:
     """Raises Unsupported near the end of ZooKeeper's counter."""
     if not 0 <= sequence < SEQUENCE_MAX:
         raise Unsupported(
-            f"the group's sequence has come to {sequence}, and ZooKeeper's counter runs over at {1 << 31}: let all "
-            f"candidates leave and delete the group's node; tokens still rise"
+            f"the group's sequence number has reached {sequence}, and ZooKeeper's counter overflows at "
+            f"{1 << 31}; stop all candidates and delete the group's node (tokens will still rise)"
         )
 
 

@@ -111,7 +111,7 @@ async def prune_group(store: ZooKeeperStore, group: str, cells: Mapping[str, int
     failed = failure(result)
     if failed is not None and isinstance(failed[1], NoAuth):
         raise NotAllowed(
-            f"pruning needs the rights create and delete on {paths.root}: grant them to this user"
+            f"pruning needs the create and delete permissions on {paths.root}; grant them to this user"
         )
     if failed is not None and not isinstance(failed[1], NoNode | NodeExists | NotEmpty | BadVersion):
         raise unexpected(failed[1])

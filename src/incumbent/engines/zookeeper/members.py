@@ -233,7 +233,7 @@ def _token_of_first(store: ZooKeeperStore, incarnation: Any, entries: tuple[Entr
 def _token(current: Incarnation, revision: int) -> int:
     if not 0 < revision <= TOKEN_NATIVE_MAX:
         raise Unsupported(
-            f"ZooKeeper's epoch has come to {revision >> 32}, and a token holds 24 bits of it: move to a new ensemble and "
-            f"raise its incarnation"
+            f"ZooKeeper's epoch has reached {revision >> 32}, which does not fit in the 24 bits that a "
+            "token has for it; move to a new ensemble and raise its incarnation"
         )
     return make_token(current.number, revision)

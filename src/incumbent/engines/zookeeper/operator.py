@@ -37,7 +37,7 @@ async def bump(url: str) -> int:
             if not isinstance(failed[1], BadVersion):  # another operator raised it
                 raise unexpected(failed[1])
         raise EngineUnavailable(
-            "other operators raise the incarnation too: check it, and run this again if needed"
+            "another operator is raising the incarnation at the same time; check it, and run this again if needed"
         )
     finally:
         await store.kazoo.close()

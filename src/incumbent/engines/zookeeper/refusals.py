@@ -23,31 +23,43 @@ _REFUSALS: Final[dict[int, tuple[Callable[[str], IncumbentError], str]]] = {
     wire.SESSION_EXPIRED: (SessionGone, "the session has ended"),
     wire.NO_AUTH: (
         NotAllowed,
-        "ZooKeeper's access rules do not admit this user: all candidates need the same one, with the right create on the URL's path",
+        (
+            "ZooKeeper's ACLs deny access to this user; all candidates must use the same user, with the create "
+            "permission on the URL's path"
+        ),
     ),
     wire.INVALID_ACL: (
         NotAllowed,
-        "ZooKeeper lets this user own no nodes: write the user:password of a digest login into the URL",
+        "ZooKeeper does not let this user own nodes; put the user:password of a digest login in the URL",
     ),
     wire.AUTH_FAILED: (
         NotAllowed,
-        "ZooKeeper refuses the login: are digest logins switched off there (zookeeper.DigestAuthenticationProvider)?",
+        (
+            "ZooKeeper rejected the credentials; check that digest authentication is enabled "
+            "(zookeeper.DigestAuthenticationProvider)"
+        ),
     ),
     wire.LOGIN_REQUIRED: (
         NotAllowed,
-        "ZooKeeper demands a login (enforce.auth.enabled): write user:password@ into the URL, and allow the scheme digest there",
+        (
+            "ZooKeeper requires authentication (enforce.auth.enabled); add user:password@ to the URL, and "
+            "allow the digest scheme on the servers"
+        ),
     ),
     wire.EPHEMERAL_ON_LOCAL_SESSION: (
         Unsupported,
-        "ZooKeeper's sessions are local, and no candidate can stand in one: set localSessionsUpgradingEnabled=true on all servers",
+        (
+            "ZooKeeper uses local sessions, which cannot be used for elections; set "
+            "localSessionsUpgradingEnabled=true on all servers"
+        ),
     ),
     wire.UNIMPLEMENTED: (Unsupported, "this ZooKeeper is too old: use 3.5 or newer"),
     wire.QUOTA_EXCEEDED: (
         Overloaded,
-        "a quota of ZooKeeper's is used up: raise it (setquota), or remove nodes below its path",
+        "a ZooKeeper quota is exhausted; raise it (setquota), or remove nodes below its path",
     ),
-    wire.THROTTLED: (Overloaded, "ZooKeeper has too much to do, and did not do this"),
-    wire.NOT_READ_ONLY: (EngineUnavailable, "this server has no quorum behind it"),
+    wire.THROTTLED: (Overloaded, "ZooKeeper is overloaded and throttled the request; retry later"),
+    wire.NOT_READ_ONLY: (EngineUnavailable, "this ZooKeeper server has no quorum"),
 }
 
 
@@ -56,6 +68,6 @@ def refusal(code: int) -> IncumbentError | None:
     if code in ANSWERS:
         return None
     if code not in _REFUSALS:
-        return OutcomeUnknown(f"ZooKeeper's error {code}")
+        return OutcomeUnknown(f"ZooKeeper returned error {code}")
     kind, text = _REFUSALS[code]
     return kind(text)

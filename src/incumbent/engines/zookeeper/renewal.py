@@ -50,8 +50,8 @@ async def attach(
         granted_ms = sample.attached.timeout_ms
         if granted_ms != timeout_ms:
             raise EngineUnavailable(
-                f"{_name(address)} grants {granted_ms} ms and the session needs {timeout_ms} ms: give the server its former "
-                f"min/maxSessionTimeout, or the candidates another ttl"
+                f"{_name(address)} grants a timeout of {granted_ms} ms, but the session needs {timeout_ms} "
+                "ms; restore the server's min/maxSessionTimeout, or change the candidates' ttl"
             )
         try:
             made = await _attach_beside(settings, sample, reference, xids)
@@ -67,8 +67,8 @@ async def attach(
     if made.attached.timeout_ms != timeout_ms:  # the address leads to several servers with different bounds
         made.close()
         raise SessionGone(
-            f"{_name(address)} shortened the session from {timeout_ms} to {made.attached.timeout_ms} ms: give all servers the "
-            f"same min/maxSessionTimeout"
+            f"{_name(address)} shortened the session from {timeout_ms} to {made.attached.timeout_ms} ms; "
+            "use the same min/maxSessionTimeout on all servers"
         )
     return made
 
@@ -123,7 +123,7 @@ async def _attach_instead(
 
 def _full(address: Address) -> EngineUnavailable:
     return EngineUnavailable(
-        f"{_name(address)} takes no further connection from this host: raise its maxClientCnxns"
+        f"{_name(address)} accepts no more connections from this host; raise its maxClientCnxns"
     )
 
 

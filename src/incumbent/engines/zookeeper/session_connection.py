@@ -70,7 +70,7 @@ class SessionConnection:
             for xid, kind in sent:
                 answers.append(await self._answer(xid, kind))
         except (OSError, EOFError, ProtocolViolation) as error:
-            lost = OutcomeUnknown(f"the connection ended before the answer: {error}")
+            lost = OutcomeUnknown(f"the connection was closed before the response arrived: {error}")
             answers += [lost] * (len(sent) - len(answers))
         return answers
 
@@ -83,7 +83,7 @@ class SessionConnection:
             frame = await _frame(self._reader)
         found, answer = wire.answer(frame, kind)
         if found != xid:
-            raise ProtocolViolation(f"an answer to {found}, and {xid} was asked")
+            raise ProtocolViolation(f"expected the response to request {xid}, but got the one to {found}")
         return answer
 
     @property
@@ -141,7 +141,7 @@ async def attach_over(
         attached = wire.attached(await _frame(reader))
     except (OSError, EOFError, ProtocolViolation) as error:
         writer.close()
-        raise EngineUnavailable(f"{address[0]}:{address[1]} does not serve: {error}") from error
+        raise EngineUnavailable(f"{address[0]}:{address[1]} is not serving requests: {error}") from error
     except BaseException:
         writer.close()
         raise
@@ -172,7 +172,7 @@ async def dial(
         )
         keep_alive(writer)
     except OSError as error:  # ssl.SSLError is one
-        raise EngineUnavailable(f"{host}:{port} is not reached: {error}") from error
+        raise EngineUnavailable(f"{host}:{port} cannot be reached: {error}") from error
     return reader, writer
 
 
@@ -191,7 +191,7 @@ async def end_session(settings: ZooKeeperSettings, address: Address, reference: 
         await writer.drain()
         error = await _ended(reader)
     except (OSError, EOFError, ProtocolViolation) as problem:
-        raise OutcomeUnknown(f"the connection ended before the answer: {problem}") from problem
+        raise OutcomeUnknown(f"the connection was closed before the response arrived: {problem}") from problem
     finally:
         writer.close()
     if error == wire.SESSION_EXPIRED:

@@ -120,7 +120,9 @@ class SessionMembers:
                 return await requests.do(*asked)
             except OutcomeUnknown as error:
                 if self._store.now_s() >= deadline_s:
-                    raise EngineUnavailable(f"ZooKeeper was lost before the answer: {error}") from error
+                    raise EngineUnavailable(
+                        f"the connection to ZooKeeper was lost before it responded: {error}"
+                    ) from error
 
     async def leave(self, member: Member) -> bool:
         """Returns True when the member is gone, False when the caller has to look. Raises as `SessionRequests.do`.
@@ -220,7 +222,7 @@ class _Joining:
         try:
             return await self._admit(requests, made, first, seen, deadline_s)
         except (EngineUnavailable, Overloaded) as error:
-            raise OutcomeUnknown("joined, and then ZooKeeper was lost") from error
+            raise OutcomeUnknown("joined the group, but then the connection to ZooKeeper was lost") from error
 
     def _container(self) -> wire.Request:
         return wire.create_container(
@@ -245,7 +247,11 @@ class _Joining:
         deadline_s: float,
     ) -> StandResult | None:
         store, group = self.store, self.group
-        invariant(made.stat is not None, "the answer to a creation holds the node's metadata", path=made.held)
+        invariant(
+            made.stat is not None,
+            "the response to a create request contains the node's metadata",
+            path=made.held,
+        )
         assert made.stat is not None
         member = Member(group, made.held.rpartition("/")[2], made.stat.czxid)
         requests.members.confirm(member, made.held)
@@ -310,7 +316,7 @@ class _Joining:
         try:
             await requests.do(wire.delete(self.store.paths.member(self.group, member.id)))
         except (EngineUnavailable, Overloaded) as error:
-            raise OutcomeUnknown("joined, and then ZooKeeper was lost") from error
+            raise OutcomeUnknown("joined the group, but then the connection to ZooKeeper was lost") from error
         requests.members.forget(member)
 
 
@@ -343,4 +349,7 @@ def _check_number(named: QueueLayout, member: Member) -> None:
     assert queued is not None
     check_sequence(queued.sequence)
     if member.revision > TOKEN_NATIVE_MAX:
-        raise Unsupported(f"ZooKeeper's epoch has come to {member.revision >> 32}: no token can hold it")
+        raise Unsupported(
+            f"ZooKeeper's epoch has reached {member.revision >> 32}, which does not fit in a token; move to "
+            "a new ensemble and raise its incarnation"
+        )

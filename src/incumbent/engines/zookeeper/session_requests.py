@@ -88,7 +88,7 @@ class SessionRequests:
         if self._closed:
             raise EngineUnavailable("this engine is closed")
         if len(self._waiting) >= WAITING_MAX and not anew:
-            raise Overloaded(f"{WAITING_MAX} calls wait for this session")
+            raise Overloaded(f"{WAITING_MAX} calls are already waiting for this session; retry later")
         call = _SessionCall(requests, anew, asyncio.get_running_loop().create_future())
         if anew:
             self._waiting.appendleft(call)
@@ -120,12 +120,12 @@ class SessionRequests:
                 try:
                     await self._ask(batch)
                 except asyncio.CancelledError:
-                    self._fail(batch, OutcomeUnknown("this engine was closed before the answer"))
+                    self._fail(batch, OutcomeUnknown("this engine was closed before the response arrived"))
                     raise
                 except IncumbentError as error:
                     self._fail(batch, error)
                 except Exception as error:
-                    log.exception("a session's requests failed in an unknown way")
+                    log.exception("a session's requests failed unexpectedly")
                     self._fail(batch, OutcomeUnknown(repr(error)))
         finally:
             self._runner = None
@@ -157,7 +157,7 @@ class SessionRequests:
                 answers = iter(await self._connection.ask(*requests))
         except TimeoutError:
             self._hosts.failed(self._connection.address)
-            answers = iter([OutcomeUnknown("the server did not answer in time")] * len(requests))
+            answers = iter([OutcomeUnknown("the server did not respond in time")] * len(requests))
         for call in batch:
             given = list[wire.WireAnswer]()
             for answer in islice(answers, len(call.requests)):
@@ -194,7 +194,7 @@ class SessionRequests:
                 report_retry(error)
             self._hosts.failed(address)
             await asyncio.sleep(PAUSE_S)
-        raise EngineUnavailable(f"no server answered: {trouble}")
+        raise EngineUnavailable(f"no server responded: {trouble}")
 
     def _fail(self, calls: deque[_SessionCall] | list[_SessionCall], error: IncumbentError) -> None:
         for call in calls:

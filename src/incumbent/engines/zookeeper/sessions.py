@@ -62,7 +62,11 @@ class ZooKeeperSessions:
             stored = ZooKeeperReference.from_bytes(found[0])
             reference = msgspec.structs.replace(stored, login=store.settings.login)
             if (reference.ttl, reference.release_delay) != (ttl, release_delay):
-                raise InvalidInput("request_id", "opened a session with another ttl", "use a fresh one")
+                raise InvalidInput(
+                    "request_id",
+                    "was already used for a session with a different ttl",
+                    "use a new request id",
+                )
             try:
                 await self.renew(reference)
             except SessionGone:
@@ -77,7 +81,9 @@ class ZooKeeperSessions:
     ) -> ZooKeeperReference | None:
         store = self._store
         if len(self._requests) >= ATTACHED_MAX:
-            raise Overloaded(f"{ATTACHED_MAX} sessions are open on one engine object: share them")
+            raise Overloaded(
+                f"this engine has reached the limit of {ATTACHED_MAX} open sessions; reuse an existing session"
+            )
         timeout_ms = math.ceil(round((ttl + release_delay) * 1000, 6))
         first = await self._first_connection(timeout_ms, deadline_s)
         granted = first.attached
@@ -86,8 +92,9 @@ class ZooKeeperSessions:
                 await first.ask(wire.Request(wire.CLOSE))
                 raise InvalidInput(
                     "ttl",
-                    f"and release_delay make {timeout_ms} ms, and ZooKeeper grants {granted.timeout_ms} ms",
-                    "stay within its bounds, by default 2 to 20 ticks of 2 s: incumbent doctor shows them",
+                    f"plus release_delay is {timeout_ms} ms, but ZooKeeper grants {granted.timeout_ms} ms",
+                    "stay within the server's limits, by default 2 to 20 ticks of 2 s (`incumbent doctor` "
+                    "shows them)",
                 )
             settings = store.settings
             reference = ZooKeeperReference(
@@ -112,7 +119,7 @@ class ZooKeeperSessions:
                 async with asyncio.timeout(max(0.0, deadline_s - store.now_s())):
                     (answer,) = await first.ask(create)
             except TimeoutError as error:
-                raise OutcomeUnknown("the server did not answer in time") from error
+                raise OutcomeUnknown("the server did not respond in time") from error
             if isinstance(answer, OutcomeUnknown):
                 raise answer
             if answer.error == wire.NODE_EXISTS:
@@ -148,7 +155,7 @@ class ZooKeeperSessions:
                 report_retry(error)
             store.hosts.failed(address)
             if store.now_s() >= deadline_s:
-                raise EngineUnavailable(f"no server answered: {trouble}")
+                raise EngineUnavailable(f"no server responded: {trouble}")
             await asyncio.sleep(RETRY_PAUSE_S)
 
     # --- living ---------------------------------------------------------------------------------------------------
@@ -167,7 +174,9 @@ class ZooKeeperSessions:
             raise SessionGone("the session has ended")
         self._store.history.committed(asked_after, answer.zxid)
         if self._breaks[reference.session] != self._store.history.breaks:
-            raise IncarnationChanged("ZooKeeper was restored or emptied during this session: open another")
+            raise IncarnationChanged(
+                "ZooKeeper was restored or emptied during this session; open a new session"
+            )
 
     async def end(self, reference: ZooKeeperReference) -> bool:
         """Raises EngineUnavailable, OutcomeUnknown, NotAllowed."""
@@ -189,8 +198,8 @@ class ZooKeeperSessions:
             store.hosts.failed(address)
             if store.now_s() >= deadline_s:
                 if unknown is not None:
-                    raise OutcomeUnknown(f"no server answered: {unknown}")
-                raise EngineUnavailable(f"no server was reached: {trouble}")
+                    raise OutcomeUnknown(f"no server responded: {unknown}")
+                raise EngineUnavailable(f"no server could be reached: {trouble}")
             await asyncio.sleep(RETRY_PAUSE_S)
 
     @property

@@ -59,13 +59,13 @@ def parse_text(url: str | EngineUrl) -> ZooKeeperSettings:
     parsed = read_url(url)
     parsed.allow_options(OPTIONS)
     if not parsed.hosts:
-        raise InvalidInput("url", "names no host", f"write {EXAMPLE}")
+        raise InvalidInput("url", "has no host", f"use {EXAMPLE}")
     password = Password.from_url(parsed, parsed.password)
     if (parsed.user is None) != (password.text is None and password.file is None):
         raise InvalidInput(
             "url",
-            "names a user or a password without the other",
-            "write user:password@host or user@host?password_file=FILE",
+            "contains only one of user name and password",
+            "use user:password@host or user@host?password_file=FILE",
         )
     return ZooKeeperSettings(
         tuple((host.name, host.port or PORT) for host in parsed.hosts),
@@ -84,11 +84,13 @@ def _root(path: str) -> str:
         return ROOT
     steps = root.split("/")[1:]
     if any(step in ("", ".", "..") for step in steps) or not root.isprintable():
-        raise InvalidInput("url", f"the path {root[:60]!r} is not a path of ZooKeeper's", f"write {EXAMPLE}")
+        raise InvalidInput("url", f"{root[:60]!r} is not a valid ZooKeeper path", f"use {EXAMPLE}")
     if steps[0] == "zookeeper":
-        raise InvalidInput("url", "/zookeeper is ZooKeeper's own", f"write {EXAMPLE}")
+        raise InvalidInput("url", "the path /zookeeper is reserved by ZooKeeper", f"use {EXAMPLE}")
     if len(root.encode()) > ROOT_BYTES_MAX:
-        raise InvalidInput("url", f"has a path of {len(root)} characters", f"at most {ROOT_BYTES_MAX} bytes")
+        raise InvalidInput(
+            "url", f"has a path of {len(root)} characters", f"use at most {ROOT_BYTES_MAX} bytes"
+        )
     return root
 
 
@@ -97,13 +99,11 @@ def _layout(text: str) -> QueueLayout:
         return QueueLayout(text)
     except ValueError:
         known = " or ".join(QueueLayout)
-        raise InvalidInput("layout", f"{text[:40]!r} is none", f"write {known}") from None
+        raise InvalidInput("layout", f"{text[:40]!r} is not a known layout", f"use {known}") from None
 
 
 def _tls(parsed: EngineUrl) -> ClientTls | None:
     tls = ClientTls.from_options(parsed.options)
     if tls is None and parsed.options.keys() & TLS_FILE_OPTIONS:  # an unset variable must not turn TLS off
-        raise InvalidInput(
-            "tls_ca", "is empty", "name the PEM file with the authority to trust, or write tls=1"
-        )
+        raise InvalidInput("tls_ca", "is empty", "specify the PEM file of the CA to trust, or use tls=1")
     return tls

@@ -150,11 +150,11 @@ class ZooKeeperStore:
         try:
             for result in await self.write(*map(creation, paths), deadline_s=deadline_s):
                 if isinstance(result, NoNode):
-                    raise _NoParent("the nodes of incumbent are being removed")
+                    raise _NoParent("incumbent's nodes are being removed")
                 if isinstance(result, Exception) and not isinstance(result, NodeExists):
                     raise unexpected(result)
         except OutcomeUnknown as error:
-            raise EngineUnavailable(f"nodes could not be made: {error}") from error
+            raise EngineUnavailable(f"could not create nodes: {error}") from error
 
     def incarnation(self, read: Any) -> Incarnation:
         """The incarnation, from what was read of its node. Raises IncarnationChanged."""
@@ -217,4 +217,4 @@ def failure(result: Any) -> tuple[int, Exception] | None:
 def unexpected(error: Exception) -> IncumbentError:
     """The error to raise for an exception of kazoo's that the caller did not expect."""
     refused = refusal(getattr(error, "code", wire.OK))
-    return OutcomeUnknown(f"ZooKeeper answered {error!r}") if refused is None else refused
+    return OutcomeUnknown(f"ZooKeeper returned {error!r}") if refused is None else refused

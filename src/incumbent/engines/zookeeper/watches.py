@@ -98,10 +98,10 @@ async def _read(store: ZooKeeperStore, *ops: Any) -> list[Any]:
         async with store.turn():
             results = await store.read(*ops)
     except EngineUnavailable as error:
-        raise WatchLost(f"the watch cannot go on: {error}") from error
+        raise WatchLost(f"the watch cannot continue: {error}") from error
     for result in results:
         if isinstance(result, Exception) and not isinstance(result, NoNode):
-            raise WatchLost("the watch cannot go on") from unexpected(result)
+            raise WatchLost("the watch cannot continue") from unexpected(result)
     return results
 
 

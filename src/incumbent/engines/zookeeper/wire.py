@@ -91,7 +91,7 @@ def frame_length(head: bytes) -> int:
     """Raises ProtocolViolation."""
     (length,) = _LENGTH.unpack(head)
     if not 0 <= length <= FRAME_BYTES_MAX:
-        raise ProtocolViolation(f"a frame of {length} bytes")
+        raise ProtocolViolation(f"invalid frame length: {length} bytes")
     return int(length)
 
 
@@ -106,7 +106,7 @@ def attached(frame: bytes) -> SessionGrant:
         _, timeout_ms, session = _CONNECTED.unpack_from(frame)
         password = _Reader(frame, _CONNECTED.size).buffer()
     except (struct.error, IndexError) as error:
-        raise ProtocolViolation("the server is not a ZooKeeper") from error
+        raise ProtocolViolation("the server is not ZooKeeper") from error
     return SessionGrant(timeout_ms, session & ((1 << 64) - 1), password)
 
 
@@ -183,7 +183,7 @@ def answer(frame: bytes, kind: int) -> tuple[int, WireAnswer]:
             return xid, WireAnswer(zxid, OK)
         return xid, WireAnswer(zxid, OK, _HELD[kind](reader), reader.stat())
     except (struct.error, IndexError, UnicodeDecodeError) as problem:
-        raise ProtocolViolation(f"an answer of {len(frame)} bytes cannot be read") from problem
+        raise ProtocolViolation(f"a response of {len(frame)} bytes cannot be parsed") from problem
 
 
 class _Reader:

@@ -202,7 +202,9 @@ class Store:
         """Go back to an older revision, as after restoring a backup of etcd. `bump`: then raise the revision by this much, as
         `etcdutl snapshot restore --bump-revision` does."""
         if revision < self.compacted:
-            raise ValueError(f"revision {revision} is forgotten; the oldest kept is {self.compacted}")
+            raise ValueError(
+                f"revision {revision} has been compacted; the oldest available is {self.compacted}"
+            )
         self.leases = self._at(revision)
         self.revision = revision + bump
         self.history = [event for event in self.history if event.revision <= revision]
