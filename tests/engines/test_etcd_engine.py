@@ -212,7 +212,7 @@ async def test_what_lies_deeper_is_no_reason_to_wait_for_who_stands(service: Etc
 async def test_seconds_are_whole_and_enough_or_refused(service: EtcdService, engine: EtcdEngine) -> None:
     """P16: the release delay counts too."""
     for ttl, delay in ((1.5, 0.0), (2.0, 0.25), (0.4, 0.0), (2.0000123, 0.0)):
-        with pytest.raises(InvalidInput, match="whole seconds"):
+        with pytest.raises(InvalidInput, match="^ttl: .*whole"):
             await engine.open_session(ttl, "r" * 32, release_delay=delay)
     session = await engine.open_session(1.7, "s" * 32, release_delay=0.3)
     assert session.ttl == 1.7
@@ -223,10 +223,10 @@ async def test_less_than_this_etcd_gives_is_refused_and_leaves_nothing(tmp_path:
     """P16: at default settings an etcd makes 2 seconds of one, without a word."""
     with serving(tmp_path, 1, "--heartbeat-interval", "100", "--election-timeout", "1000") as service:
         async with engine_on(service.url()) as engine:
-            with pytest.raises(InvalidInput, match="gives 2 s"):
+            with pytest.raises(InvalidInput, match="at least 2 s"):
                 await engine.open_session(1.0, "r" * 32)
             await engine._store.grant(lease_for("s" * 32, 0), 1, timeout=5.0)  # whose answer was lost
-            with pytest.raises(InvalidInput, match="gives 2 s"):
+            with pytest.raises(InvalidInput, match="at least 2 s"):
                 await engine.open_session(1.0, "s" * 32)
             assert service.server.ask("m0", "/v3/lease/leases").get("leases", []) == []
             await engine.open_session(2.0, "r" * 32)

@@ -87,7 +87,7 @@ async def test_the_least_rights_are_enough_and_each_is_needed(tmp_path: Path) ->
         with pytest.raises(NotAllowed):
             await registry.bump(url("enough"))
         for user in (*lacking, "reader"):
-            with pytest.raises(NotAllowed, match="readwrite below '/t/'"):
+            with pytest.raises(NotAllowed, match="readwrite.* below '/t/'"):
                 async with (
                     incumbent.connect(url(user), ttl=2.0, guardian=False) as cluster,
                     cluster.election("e", fenced=True).campaign(),

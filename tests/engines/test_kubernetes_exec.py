@@ -211,7 +211,7 @@ async def test_a_client_certificate_and_cluster_info(plugin: ScriptPlugin, tmp_p
     ("changes", "status", "says"),
     [
         ({"command": "./missing", "installHint": "run\napt install it"}, {}, "run apt install it"),
-        ({"apiVersion": "client.authentication.k8s.io/v1alpha1"}, {}, "unsupported apiVersion"),
+        ({"apiVersion": "client.authentication.k8s.io/v1alpha1"}, {}, "exec.apiVersion"),
         ({"interactiveMode": "Always"}, {}, "interactiveMode"),
         ({"args": "get-token"}, {}, "exec.args"),
         ({"env": {"A": "b"}}, {}, "exec.env"),

@@ -306,7 +306,7 @@ async def test_a_schema_that_was_dropped_and_made_anew(server: Postgres, url: st
     async with opened(url) as engine:
         session, claimed = await lead(engine)
         server.ask(f"DROP SCHEMA {schema} CASCADE")
-        with pytest.raises(IncarnationChanged, match="gone"):
+        with pytest.raises(IncarnationChanged, match="engine bump"):
             await engine.renew(session)
         async with opened(url) as newcomer:
             _, new = await lead(newcomer)

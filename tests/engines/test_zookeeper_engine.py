@@ -167,11 +167,11 @@ async def test_curators_candidates_queue_with_us_in_their_layout(
 @pytest.mark.parametrize(
     ("options", "name", "advice"),
     [
-        ("", "_c_6a1f3d2c-0b53-4d4e-9d3c-111122223333-lock-", "library .layout=curator"),
+        ("", "_c_6a1f3d2c-0b53-4d4e-9d3c-111122223333-lock-", "set .layout=curator"),
         ("", "_c_6a1f3d2c-0b53-4d4e-9d3c-111122223333-latch-", "LeaderSelector can"),
         ("?layout=curator", "_c_6a1f3d2c-0b53-4d4e-9d3c-111122223333-latch-", "LeaderSelector can"),
         ("", "0123456789abcdef0123456789abcdef__rlock__", "another election name; only"),
-        ("?layout=curator", "0123456789abcdef0123456789abcdef__lock__", "library .layout=kazoo"),
+        ("?layout=curator", "0123456789abcdef0123456789abcdef__lock__", "set .layout=kazoo"),
     ],
 )
 async def test_another_layouts_candidate_means_refusal(
