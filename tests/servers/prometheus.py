@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
+import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
@@ -19,6 +21,34 @@ START_S_MAX = 60.0
 
 def program(name: str = "prometheus") -> Path:
     return debian("prometheus") / "usr" / "bin" / name
+
+
+def fired_alerts(
+    rules: Path, scrapes: Sequence[Mapping[str, float]], interval_s: int, directory: Path
+) -> set[str]:
+    """The alerts in `rules` that fire at any time. Each scrape has the values of its series."""
+
+    def values(series: str) -> str:
+        return " ".join(f"{scrape[series]:f}" if series in scrape else "stale" for scrape in scrapes)
+
+    end = f"{interval_s * (len(scrapes) - 1)}s"
+    ever_firing = f'count by (alertname) (count_over_time(ALERTS{{alertstate="firing"}}[{end}]))'
+    test = {
+        "interval": f"{interval_s}s",
+        "input_series": [{"series": series, "values": values(series)} for series in set().union(*scrapes)],
+        "promql_expr_test": [{"expr": ever_firing, "eval_time": end, "exp_samples": []}],
+    }
+    path = directory / "alerts-test.yml"
+    path.write_text(
+        json.dumps({"rule_files": [str(rules)], "evaluation_interval": f"{interval_s}s", "tests": [test]})
+    )
+    done = subprocess.run(
+        [program("promtool"), "test", "rules", path], capture_output=True, text=True, check=False
+    )
+    # promtool has no way to print a result, except as the difference from the expected one.
+    names = set(re.findall(r'\{alertname="(\w+)"\}', (done.stdout + done.stderr).partition("got:")[2]))
+    assert bool(names) == bool(done.returncode), done.stdout + done.stderr
+    return names
 
 
 @contextmanager

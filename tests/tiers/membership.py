@@ -41,6 +41,10 @@ GATE = (
     "engines/test_topologies.py::*_hold[redis-sentinel-lost-write]",
     "engines/test_zookeeper_partitions.py",
     "engines/test_zookeeper_processes.py",
+    "incidents/test_incidents.py::*[local-crash_loop]",
+    "incidents/test_incidents.py::*[local-handovers]",
+    "incidents/test_incidents.py::*[local-hang]",
+    "incidents/test_incidents.py::*[postgresql-outage]",
     "torture/",
     # Compatibility with earlier releases.
     "engines/*[*0.?.0",

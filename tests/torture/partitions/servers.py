@@ -9,6 +9,7 @@ from contextlib import contextmanager
 
 from incumbent.errors import IncumbentError
 from incumbent.voter.client.operator import Operator
+from tests.net.ports import free_addresses
 from tests.servers.ensemble import Ensemble as Servers
 from tests.servers.process import ServerProcess
 from tests.torture.engines import ensembles
@@ -22,7 +23,8 @@ class OwnCluster(Servers):
     """Nodes of `incumbent serve`."""
 
     def __init__(self, directory, spaces):
-        super().__init__({name: (spaces.addresses[name], PORT) for name in MEMBERS})
+        apart = {name: (spaces.addresses[name], PORT) for name in MEMBERS}
+        super().__init__(apart if spaces.separate else free_addresses(*MEMBERS))
         self._directory, self._spaces = directory, spaces
 
     def start(self, name):
