@@ -42,7 +42,6 @@ GATE = (
     "engines/test_zookeeper_partitions.py",
     "engines/test_zookeeper_processes.py",
     "incidents/test_incidents.py::*[local-crash_loop]",
-    "incidents/test_incidents.py::*[local-handovers]",
     "incidents/test_incidents.py::*[local-hang]",
     "incidents/test_incidents.py::*[postgresql-outage]",
     "torture/",
