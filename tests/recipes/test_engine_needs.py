@@ -70,7 +70,7 @@ def test_an_engine_that_forgets_has_to_be_accepted(recipe, caplog):
 
 def test_what_does_not_fit_into_a_cell_is_refused_before_it_is_written():
     small = replace(redis(advisory=True), cell_bytes_max=CELL_BYTES_MIN)
-    with pytest.raises(InvalidInput, match="fewer, or shorter names"):
+    with pytest.raises(InvalidInput, match="^replicas:"):
         made_on(small, lambda c: Partitions(c, "x", node="n" * 64, partitions=1, replicas=REPLICAS_MAX))
     made_on(small, lambda c: Partitions(c, "x", node="broker-1", partitions=1, replicas=REPLICAS_MAX))
     with pytest.raises(InvalidInput, match="address"):

@@ -132,7 +132,7 @@ def test_a_node_says_that_it_waits_for_others(caplog):
     async def story(sim):
         async with Lab(sim).connect() as cluster, partitions_of(cluster, "a").join():
             await asyncio.sleep(9 * TTL_S)
-            assert caplog.text.count("1 of at least 3 nodes have joined") == 1
+            assert caplog.text.count("1 of the 3") == 1
 
     with caplog.at_level("WARNING", "incumbent"):
         simulate(story, seed=11)
@@ -152,7 +152,7 @@ def test_a_machine_that_was_replaced_gets_nothing_when_it_is_switched_on_again(c
                 async with old.join():
                     await asyncio.sleep(8 * TTL_S)
                     assert a.table == old.table == before
-                    assert caplog.text.count("another process called a lives") == 1
+                    assert caplog.text.count("running as a;") == 1
                     assert "nodes have joined" not in caplog.text
                     with pytest.raises(NotOwner):
                         old.check(0, old.table.at(0).epoch)
@@ -385,7 +385,7 @@ def test_a_node_that_never_comes_back_is_given_up():
             cluster = await stack.enter_async_context(lab.connect())
             async with partitions_of(cluster, "d").join():
                 await until(lambda: any("d" in a.table.replicas(partition) for partition in ALL))
-                with pytest.raises(InvalidInput, match="d lives"):
+                with pytest.raises(InvalidInput, match="^node: d is running"):
                     await a.remove("d")
             await until(lambda: a.table.nodes["d"].id == "")
             await a.remove("d")

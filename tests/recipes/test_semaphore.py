@@ -198,7 +198,7 @@ def test_another_number_of_slots_is_refused_whoever_came_first() -> None:
             engine.fail_next("write_cells", OutcomeUnknown("lost"), after_effect=True)
             async with Semaphore(one, "s", 2).hold():
                 pass
-            with pytest.raises(InvalidInput, match="^slots: is 3, and 's' has 2"):
+            with pytest.raises(InvalidInput, match="^slots: is 3.* 2;"):
                 async with Semaphore(two, "s", 3).hold():
                     pass
             assert lab.members(QUEUE) == []

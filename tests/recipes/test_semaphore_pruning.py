@@ -162,7 +162,7 @@ async def test_an_old_object_notices_that_its_name_now_has_another_number(memory
         await use(cluster, "x", 1, 2, 3)
         assert "x" not in await recorded(cluster)
         await use(cluster, "x", slots=5)
-        with pytest.raises(InvalidInput, match="has 5"):
+        with pytest.raises(InvalidInput, match="^slots: .* 5;"):
             async with old.hold():
                 pass
 
@@ -181,4 +181,6 @@ async def test_a_removal_is_repeated_after_an_outage_and_reported_if_rejected(
             assert len(await recorded(cluster)) == 6
         await use(cluster, 6)
         assert len(await recorded(cluster)) == left
-    assert sum("stay in the engine: not now" in message for message in caplog.messages) == warnings
+    assert (
+        sum("not now" in one.getMessage() for one in caplog.records if one.levelname == "WARNING") == warnings
+    )

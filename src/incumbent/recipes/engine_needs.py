@@ -23,17 +23,15 @@ def check_guarantees(recipe: str, guarantees: Guarantees) -> None:
     """Raises Unsupported for an engine that may forget who has the data."""
     if not guarantees.fenced:
         raise Unsupported(
-            f"{recipe}: this engine may forget what it acknowledged, and then data is lost: use another one, or accept that "
-            "(with Redis: accept=advisory in the URL)"
+            f"{recipe}: this engine can lose acknowledged writes, which can cause data loss; "
+            "use another engine, or accept the risk (for Redis, add accept=advisory to the URL)"
         )
     if not guarantees.linearizable:
-        logger.warning("%s: after a failover of this engine acknowledged data may be lost", recipe)
+        logger.warning("%s: acknowledged data may be lost if this engine fails over", recipe)
 
 
 def check_cell(field: str, needed: int, guarantees: Guarantees, fix: str) -> None:
     """Raises InvalidInput when what a recipe may write is larger than the engine's cells."""
     if needed > guarantees.cell_bytes_max:
-        problem = (
-            f"may need {needed} bytes in one cell of the engine, which takes {guarantees.cell_bytes_max}"
-        )
+        problem = f"may need {needed} bytes in one stored value, but the engine's limit is {guarantees.cell_bytes_max}"
         raise InvalidInput(field, problem, fix)

@@ -88,12 +88,14 @@ class IdleSemaphores:
                 if await prune_one(self._context.engine, group, _OPTIONS, now_ms=0) is None:
                     break
         except TRANSIENT as error:
-            logger.info("%s: the unused record was not removed yet: %r", queue, error)
+            logger.info("%s: could not remove the unused semaphore yet: %r", queue, error)
             return False
         except IncumbentError as error:
             if not self._has_warned:
                 self._has_warned = True
-                logger.warning("the records of unused semaphores stay in the engine: %s", error)
+                logger.warning(
+                    "could not remove unused semaphores from the engine; run `incumbent prune`: %s", error
+                )
         self._idle.pop(queue, None)
         return True
 

@@ -95,7 +95,7 @@ class LastingMember:
                 if self._task.cancelled() or self._context.closed:
                     raise EngineUnavailable("this cluster object was closed")
                 self._task.result()
-                raise MemberGone("the block of `join` ended meanwhile")
+                raise MemberGone("the `join()` block ended during this call")
 
     # --- the task -------------------------------------------------------------------------------------------------
 
@@ -167,7 +167,7 @@ class LastingMember:
     # --- what becomes of the session --------------------------------------------------------------------------------
 
     def on_session_over(self, reason: Reason) -> None:
-        logger.info("%s: the session is over: %s", self._group, reason)
+        logger.info("%s: the session ended (%s)", self._group, reason)
         self._wake.set()
 
     def on_renewed(self) -> None: ...

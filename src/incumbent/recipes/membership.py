@@ -115,8 +115,8 @@ class Membership:
         if self._stay is None:
             raise InvalidInput(
                 "metadata",
-                "belongs to a member, and this object has not joined",
-                "call it in the block of `join`",
+                "cannot be set before this member has joined",
+                "call this inside the `join()` block",
             )
         await self._stay.say(value)
 

@@ -100,7 +100,7 @@ class Semaphore:
         history: bool = False,
     ) -> None:
         if not 1 <= slots <= SLOTS_MAX:
-            raise InvalidInput("slots", f"is {slots}", f"1 to {SLOTS_MAX}")
+            raise InvalidInput("slots", f"is {slots}", f"pass a number from 1 to {SLOTS_MAX}")
         make = partial(SlotElections, name=name, slots=slots, holder=holder, fenced=fenced, history=history)
         self._home = home_of(cluster, make, partial(transaction_check, name))
         self._request = HoldRequest(f"semaphore/{name}", slots=slots)
@@ -230,10 +230,10 @@ class SlotElections:
             try:
                 (cell,) = await engine.write_cells(group, [CellWrite(CELL, mine, cell.version)], None)
             except VersionConflict:
-                logger.info("semaphore %s: the number of slots was recorded before", self.name)
+                logger.info("semaphore %s: another process has already stored the number of slots", self.name)
                 cell = await engine.read_cell(group, CELL)
             if cell.value is None:
-                raise EngineUnavailable("the number of slots was removed while it was recorded")  # retried
+                raise EngineUnavailable("the semaphore was pruned while it was being created")  # retried
             return cell
 
         cell = await self._context.ask_in(self._context.lock_turns.claims, ask)
@@ -241,7 +241,7 @@ class SlotElections:
             there = (cell.value or b"nothing").decode(errors="replace")[:40]
             raise InvalidInput(
                 "slots",
-                f"is {len(self._slots)}, and {self.name!r} has {there}",
+                f"is {len(self._slots)}, but {self.name!r} was created with {there}",
                 "use that number, or another name",
             )
         self._agreed_until_ns = now_ns() + round(AGREED_S * NS_PER_S)

@@ -70,7 +70,7 @@ class Policy:
         for field in ("on_time", "missed_within"):
             object.__setattr__(self, field, durations.seconds(field, getattr(self, field)))
         if not 1 <= self.missed_max <= TICKS_MAX:
-            raise InvalidInput("missed_max", f"is {self.missed_max}", f"1 to {TICKS_MAX}")
+            raise InvalidInput("missed_max", f"is {self.missed_max}", f"pass a number from 1 to {TICKS_MAX}")
 
 
 def every(seconds: Duration) -> Ticks:
@@ -89,7 +89,9 @@ def next_after(ticks: Ticks, after: float) -> float:
     """Raises InvalidInput if `ticks` does not return a later time."""
     at = ticks(after)
     if not at > after:
-        raise InvalidInput("at", f"gave {at!r} as the tick after {after!r}", "give a later time, or infinity")
+        raise InvalidInput(
+            "at", f"returned {at!r} as the tick after {after!r}", "return a later time, or infinity"
+        )
     return at
 
 
@@ -105,7 +107,7 @@ def due(ticks: Ticks, last: float, now: float, policy: Policy) -> Tick | None:
     while at <= now:
         if len(found) == TICKS_MAX:
             raise InvalidInput(
-                "missed_within", f"has room for more than {TICKS_MAX} ticks", "give fewer seconds"
+                "missed_within", f"covers more than {TICKS_MAX} ticks", "use a shorter duration"
             )
         found.append(Tick(at, missed=now - at >= policy.on_time))
         at = next_after(ticks, at)

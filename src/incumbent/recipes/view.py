@@ -64,5 +64,5 @@ def decode(value: bytes, epoch: int) -> View:
         return View(epoch, int(content["token"]), tuple(str(node) for node in content["nodes"]))
     except (ValueError, KeyError, TypeError) as error:
         raise InvalidInput(
-            "cell", "does not hold the view of a ring", "use another election name for the ring"
+            "cell", "contains data that is not a hash ring", "use another election name for the ring"
         ) from error

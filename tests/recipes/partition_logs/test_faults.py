@@ -119,7 +119,7 @@ async def test_after_force_the_others_cut_what_the_new_history_lacks(tmp_path, c
             nodes.start("b")
             await fill(client, "second")
             await nodes.in_sync("a", "b", "c")
-        assert re.search(r"partition 0: [1-9]\d* records are dropped", caplog.text)
+        assert re.search(r"partition 0: dropped [1-9]", caplog.text)
         await nodes.until(lambda: set_aside(tmp_path / "a") == [f"lost {number}" for number in range(6)])
         await nodes.stop("c")
         assert await read(client, 0, 2) == ["first 0", "second 0"]

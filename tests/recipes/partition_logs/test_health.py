@@ -132,7 +132,7 @@ async def test_partitions_move_away_and_come_back(tmp_path, caplog, fault):
         with fault(nodes.logs["a"]) as reason:
             await fill(client, "second")
             assert client.table.at(0).leader != "a"
-            assert f"a cannot commit, and hands its partitions over: {reason}" in caplog.text
+            assert any("a cannot commit" in line and reason in line for line in caplog.messages)
             assert not nodes.logs["a"].status().ready
         await nodes.until(lambda: nodes.table().at(0).leader == "a" and nodes.logs["a"].status().ready)
         await assert_lines(client, "first", "second")

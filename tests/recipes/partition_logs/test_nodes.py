@@ -47,18 +47,18 @@ async def test_what_is_wrong_is_said(tmp_path, caplog):
     async with running(tmp_path) as nodes, nodes.client() as client:
         async with asyncio.timeout(40):
             assert await client.partitions() == 6
-            with pytest.raises(InvalidInput, match="give 0 to 5"):
+            with pytest.raises(InvalidInput, match="0 to 5"):
                 await client.ask(6, b"")
             with pytest.raises(InvalidInput, match="one is empty"):
                 await append(client, 0, "")
-            with caplog.at_level(logging.CRITICAL), pytest.raises(OutcomeUnknown, match="program failed"):
+            with caplog.at_level(logging.CRITICAL), pytest.raises(OutcomeUnknown, match="service"):
                 await client.ask(0, b"no json")
         async with PartitionClient("other", nodes.addresses.values()) as stranger:
-            with pytest.raises(InvalidInput, match="is not 'lines'"):
+            with pytest.raises(InvalidInput, match="serves 'lines'"):
                 await append(stranger, 0, "tea")
-            with pytest.raises(InvalidInput, match="is not 'lines'"):
+            with pytest.raises(InvalidInput, match="serves 'lines'"):
                 await stranger.partitions()
-        assert "is not 'lines'" in caplog.text
+        assert "serves 'lines'" in caplog.text
 
 
 @pytest.mark.slow

@@ -61,15 +61,15 @@ def test_a_machine_that_depends_on_its_orders_alone_passes():
 
 def test_the_first_order_that_differs_is_named():
     orders = [b"%d" % number for number in range(30)]
-    with pytest.raises(StateDiverged, match="order 30, b'all 1', gives"):
+    with pytest.raises(StateDiverged, match=" 30, b'all 1',"):
         check_state_machine(Names, [*orders, b"all 1", b"all 2"])
-    with pytest.raises(StateDiverged, match=r"order 2, b'1', gives .* in one process and"):
+    with pytest.raises(StateDiverged, match=" 2, b'1', returns"):
         check_state_machine(Prices, [b"8", b"0", b"1", b"2"])
 
 
 def test_a_state_that_differs_is_found_between_many_orders():
     orders = [b"x"] * 700 + [b"y", b"z", b"u", b"v", b"w"] + [b"x"] * 900
-    with pytest.raises(StateDiverged, match=r"after order 70[0-4], b'[yzuvw]', dump\(\) gives other bytes"):
+    with pytest.raises(StateDiverged, match=r" 70[0-4], b'[yzuvw]', dump\(\)"):
         check_state_machine(Unsorted, orders)
 
 

@@ -289,11 +289,11 @@ async def test_a_second_replica_with_the_name_of_a_living_one_is_refused(is_copy
                 machine=Total(),
             )
             serving = asyncio.create_task(old.serve())
-            await replicas.until(lambda: "follows: each replica needs a name" in caplog.text)
+            await replicas.until(lambda: "unique name" in caplog.text)
             await asyncio.sleep(0.1)
             serving.cancel()
             await asyncio.wait((serving,))
-        assert caplog.text.count("needs a name of its own") == 1
+        assert caplog.text.count("unique name") == 1
         assert replicas.standbys[replicas.active]._known.in_sync == in_sync
 
 
@@ -302,7 +302,7 @@ async def test_one_replica_too_many_is_refused(tmp_path, caplog, monkeypatch):
     async with running(tmp_path, "ab") as replicas, replicas.client() as client:
         await replicas.in_sync("a", "b")
         replicas.start("c")
-        await replicas.until(lambda: "there are 2 replicas already" in caplog.text)
+        await replicas.until(lambda: "limit of 2" in caplog.text)
         assert await client.send(b"1") == (b"1",)
 
 

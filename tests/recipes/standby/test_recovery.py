@@ -66,7 +66,7 @@ async def test_restored_engine_loses_nothing(tmp_path, stale, minimum, every, ca
         await restore_with_stale(replicas, stale)
         for name in set("abc") - {stale}:
             replicas.start(name)
-        await replicas.until(lambda: "are set aside" in caplog.text)
+        await replicas.until(lambda: "aside-N" in caplog.text)
         assert await replicas.send(b"0") == 11
         await replicas.until(lambda: replicas.machines[stale].total == 11)
         assert list(tmp_path.glob("*/aside-*")) == [tmp_path / stale / "aside-1"]

@@ -86,7 +86,7 @@ async def test_successor_alone_does_not_reject_what_may_be_acknowledged(tmp_path
         await replicas.start_in_order("b", Unlucky)
         assert await replicas.send(b"13") == 13
         await replicas.stop("a")
-        await replicas.until(lambda: "start another replica to decide" in caplog.text)
+        await replicas.until(lambda: "start another replica" in caplog.text)
         replicas.start("c")
         with pytest.raises(RuntimeError, match="unlucky"):
             await asyncio.wait_for(replicas.tasks.pop("b"), 20)

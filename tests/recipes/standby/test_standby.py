@@ -143,7 +143,7 @@ async def test_force_begins_a_new_history_that_everybody_hears_of(tmp_path, capl
         with caplog.at_level(logging.WARNING):
             replicas.start(first)  # puts its records aside, and takes the state of the new history
             await replicas.in_sync("a", "b")
-        assert "of another history" in caplog.text
+        assert "aside-N" in caplog.text
         await replicas.until(lambda: replicas.machines[first].total == 2)
         assert list(tmp_path.glob(f"{first}/aside-1/log/*"))
 
@@ -195,7 +195,7 @@ async def test_orders_wait_for_the_minimum_of_replicas(tmp_path, caplog, monkeyp
         await replicas.until(lambda: replicas.active)
         await asyncio.sleep(0.3)
         assert not sent.done()
-        assert caplog.text.count("orders wait: only a is in sync") == 1
+        assert caplog.text.count("only a;") == 1
         replicas.start("b")
         assert await sent == (b"1",)
 

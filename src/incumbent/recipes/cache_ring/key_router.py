@@ -38,7 +38,7 @@ class KeyRouter:
     def __init__(self, addresses: Iterable[str]) -> None:
         self._first = tuple(addresses)
         if not self._first or not all(self._first):
-            raise InvalidInput("addresses", "are missing or empty", "give the address of one node or more")
+            raise InvalidInput("addresses", "are missing or empty", "pass the address of at least one node")
         self.view = SlotView()
         self._turn = 0
 
@@ -70,7 +70,7 @@ class KeyRouter:
                     ask_owner = True
                     continue
             except OSError as error:
-                logger.debug("%s does not answer: %r", address, error)
+                logger.debug("%s did not respond: %r", address, error)
             # The owner may be dead, and the others know already who follows. If they do not, look again a little later.
             ask_owner = not ask_owner
             if ask_owner:
@@ -86,7 +86,7 @@ class KeyRouter:
         """
         if not view:
             raise InvalidInput(
-                "view", "is missing", "raise NotOwner with the view that the node's own NotOwner had"
+                "view", "is missing", "pass on the `view` of the NotOwner error that the node raised"
             )
         found = decode_slots(view)
         if found.version <= self.view.version:

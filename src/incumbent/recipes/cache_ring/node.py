@@ -104,10 +104,10 @@ class CacheRing:
         self, cluster: Cluster, name: str, *, node: str, address: str = "", weight: int = 1, zone: str = ""
     ) -> None:
         if not 1 <= weight <= WEIGHT_MAX:
-            raise InvalidInput("weight", f"is {weight}", f"give 1 to {WEIGHT_MAX}")
+            raise InvalidInput("weight", f"is {weight}", f"pass a number from 1 to {WEIGHT_MAX}")
         check_guarantees(f"cache {name}", cluster.guarantees)
         needed = cache_bytes(len(f"{node}{address}{zone}".encode()))
-        check_cell("address", needed, cluster.guarantees, "give a shorter one, and shorter names")
+        check_cell("address", needed, cluster.guarantees, "use a shorter address and node name")
         self.address = address
         self.view = SlotView()
         """The newest view that this node has seen."""
@@ -162,7 +162,7 @@ class CacheRing:
             InvalidInput: `slot` is not between 0 and 4095.
         """
         if not 0 <= slot < SLOTS:
-            raise InvalidInput("slot", f"is {slot}", f"pass 0 to {SLOTS - 1}")
+            raise InvalidInput("slot", f"is {slot}", f"pass a number from 0 to {SLOTS - 1}")
         return self.view.owners[slot].epoch if self.view.serves(slot, self._here) else None
 
     def refusal(self, key: bytes, *, behind: bool = False) -> NotOwner:
@@ -209,7 +209,12 @@ class CacheRing:
 
     def _report(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
-            logger.error("cache %s: %s follows no view any more: %r", self._election.name, self._node, error)
+            logger.error(
+                "cache %s: %s no longer receives slot assignments; restart it: %r",
+                self._election.name,
+                self._node,
+                error,
+            )
 
     def _value(self) -> bytes:
         return member_value(self._node, msgspec.msgpack.encode(self._said))
@@ -245,7 +250,10 @@ def _nodes(roster: Roster) -> tuple[dict[str, SlotNode], dict[str, int]]:
     seen: dict[str, int] = {}
     for entry in roster.members:
         if len(nodes) == SLOT_NODES_MAX:
-            logger.warning("a cache has more than %d nodes: the newest ones serve nothing", SLOT_NODES_MAX)
+            logger.warning(
+                "a cache has more than %d nodes, so the newest ones get no slots; stop the extra nodes",
+                SLOT_NODES_MAX,
+            )
             break
         name, _, metadata = read_member(entry)
         with suppress(msgspec.MsgspecError):  # a member of another kind

@@ -182,7 +182,9 @@ class _SlotCell(msgspec.Struct, array_like=True):
 def encode_slots(view: SlotView) -> bytes:
     """Raises InvalidInput for too many nodes."""
     if len(view.nodes) > SLOT_NODES_MAX:
-        raise InvalidInput("nodes", f"are {len(view.nodes)}", f"use at most {SLOT_NODES_MAX} for one cache")
+        raise InvalidInput(
+            "nodes", f"there are {len(view.nodes)}", f"use at most {SLOT_NODES_MAX} for one cache"
+        )
     runs: list[tuple[int, SlotOwner]] = []
     for one in view.owners:
         if runs and runs[-1][1] == one:
@@ -202,7 +204,9 @@ def decode_slots(value: bytes) -> SlotView:
         owners = tuple(owner for count, owner in found.runs for _ in range(count))
     except (zlib.error, ValueError) as error:
         raise InvalidInput(
-            "name", f"its cell holds no slots ({error})", "use another name for the cache"
+            "name",
+            f"the data stored under this name is not a cache's slot table ({error})",
+            "use another name for the cache",
         ) from error
     return SlotView(version=found.version, nodes=found.nodes, owners=owners)
 

@@ -46,7 +46,9 @@ def put_aside(directory: Path, *, keep_identity: bool = True) -> Path:
             unfinished.rename(aside)
             fsync_directory(directory)
     except OSError as error:
-        raise StorageFailed(f"setting the journal in {directory} aside failed: {error}") from error
+        raise StorageFailed(
+            f"could not move the journal in {directory} aside: {error}; check the disk and permissions"
+        ) from error
     return aside
 
 

@@ -35,7 +35,7 @@ class LogFollower:
         """Append the next records. The leader sends them only after it compared the whole log, and a connection keeps the order."""
         if records.epoch != self.epoch or records.base != self.log.end:
             raise ProtocolViolation(
-                f"records from {records.base} on do not fit a log that ends at {self.log.end}"
+                f"received records from offset {records.base}, but the log ends at {self.log.end}"
             )
         self.log.append(records.written, records.payloads)
         self.matched = self.log.end
@@ -47,7 +47,7 @@ class LogFollower:
         end = min(self.log.start if floor is None else floor[1], cut.end)
         if end < self.committed:
             raise StateDiverged(
-                f"the leader of epoch {self.epoch} lacks committed records: {end} of {self.committed} are the same"
+                f"the leader of epoch {self.epoch} lacks committed records: it has only {end} of {self.committed}"
             )
         self.log.cut(end)
         self.stored = min(self.stored, end)

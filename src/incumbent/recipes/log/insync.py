@@ -97,10 +97,12 @@ def decode_set(value: bytes, kind: type[S] = InSyncSet) -> S:  # type: ignore[as
         found = msgspec.json.decode(value, type=kind)
     except msgspec.MsgspecError as error:
         raise InvalidInput(
-            "name", f"its cell does not hold an in-sync set ({error})", "use another name"
+            "name", f"the data stored under this name is not an in-sync set ({error})", "use another name"
         ) from error
     if found.format != FORMAT:
         raise InvalidInput(
-            "name", f"its in-sync set has format {found.format}", "use the release that wrote it"
+            "name",
+            f"the stored in-sync set has the unknown format {found.format}",
+            "use the release that wrote it",
         )
     return found

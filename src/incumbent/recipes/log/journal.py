@@ -60,11 +60,12 @@ class Journal:
         *,
         beside: Callable[..., Coroutine[Any, Any, Any]] = in_thread,
         on_close: Callable[[], None] = lambda: None,
+        where: str = "the journal",  # for errors
     ) -> None:
         """Blocking. Raises StorageCorrupt, StorageFailed."""
         self._storage, self._disk, self.beside, self._on_close = storage, disk, beside, on_close
         saved = storage.load()
-        head = JournalHead() if saved.hard_state is None else _decode(saved.hard_state)
+        head = JournalHead() if saved.hard_state is None else _decode(saved.hard_state, where)
         snapshot = saved.snapshot
         self.log = EpochLog(0, 0) if snapshot is None else EpochLog(int(snapshot.index), int(snapshot.term))
         for index in sorted(saved.entries):
@@ -192,7 +193,12 @@ def _opened(directory: Path, name: str, node: str) -> Journal:
     identity = open_identity(directory, ClusterName(f"standby/{name}"), node)
     storage = RaftLog(directory, identity.disk)
     try:
-        return Journal(storage, DaemonExecutor(1, "incumbent-journal"), on_close=identity.close)
+        return Journal(
+            storage,
+            DaemonExecutor(1, "incumbent-journal"),
+            on_close=identity.close,
+            where=f"the journal in {directory}",
+        )
     except BaseException:
         storage.close()
         identity.close()
@@ -208,10 +214,10 @@ async def to_its_end(work: Coroutine[None, None, None]) -> None:
         await asyncio.wait((task,))
 
 
-def _decode(head: bytes) -> JournalHead:
+def _decode(head: bytes, where: str) -> JournalHead:
     try:
         return msgspec.msgpack.decode(head, type=JournalHead)
     except msgspec.MsgspecError as error:
         raise StorageFailed(
-            f"the journal's head cannot be read ({error}): use the release that wrote it"
+            f"the header of {where} cannot be read ({error}): use the release that wrote it"
         ) from error

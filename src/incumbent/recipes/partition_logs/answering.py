@@ -97,7 +97,9 @@ class PartitionRequests:
             return
         count = self._partitions.table.rules.partitions
         if not 0 <= request.partition < count:
-            stream.send(BodyRefused(request.id, "partition", "is not there", f"give 0 to {count - 1}"))
+            stream.send(
+                BodyRefused(request.id, "partition", "does not exist", f"pass a number from 0 to {count - 1}")
+            )
             return
         state = self._partitions.table.at(request.partition)
         is_early = request.epoch > state.epoch or (request.epoch, self._node) == (state.epoch, state.leader)
@@ -137,7 +139,7 @@ class PartitionRequests:
         except InvalidInput as error:
             answer = BodyRefused(request.id, error.field, error.problem, error.fix)
         except Exception as error:
-            logger.exception("partition %d: the program that answers requests failed", led.number)
+            logger.exception("partition %d: the service failed to handle a request", led.number)
             answer = AnswerFailed(request.id, repr(error)[:200])
             if self._journal.read_error is not None:  # this node stops, and the next leader can respond
                 answer = AskAgain(request.id)

@@ -59,7 +59,9 @@ class PartitionClient:
         try:
             return self._call(lambda: self._inner.ask(partition, request), timeout)
         except TimeoutError as error:
-            raise OutcomeUnknown(f"partition {partition} did not respond in time") from error
+            raise OutcomeUnknown(
+                f"partition {partition} did not respond in time; the request may still be applied"
+            ) from error
 
     def _call(self, work: Callable[[], Awaitable[T]], timeout: Duration | None) -> T:
         portal, timeout_s = self._portal, None if timeout is None else seconds("timeout", timeout)

@@ -104,7 +104,11 @@ class PartitionClient:
         self._connecting.clear()
         for asked in self._asked.values():
             if not asked.answer.done():
-                asked.answer.set_exception(OutcomeUnknown("the client was closed before the answer came"))
+                asked.answer.set_exception(
+                    OutcomeUnknown(
+                        "the client was closed before the response arrived; the request may have been applied"
+                    )
+                )
 
     async def partitions(self) -> int:
         """Return the number of partitions, waiting until a node has reported it.
@@ -235,11 +239,11 @@ class PartitionClient:
                     )
             case AnswerFailed(number, problem):
                 if (answer := self._answer_to(number)) is not None:
-                    answer.set_exception(OutcomeUnknown(f"the leader's program failed: {problem}"))
+                    answer.set_exception(OutcomeUnknown(f"the service on the leader failed: {problem}"))
             case Unwelcome(problem):
                 self._failures.rejected(target, "name", problem)
             case _:
-                raise ProtocolViolation(f"{type(frame).__name__} is not for a client")
+                raise ProtocolViolation(f"a client received an unexpected {type(frame).__name__} message")
 
     def _answer_to(self, number: int) -> asyncio.Future[bytes] | None:
         asked = self._asked.get(number)

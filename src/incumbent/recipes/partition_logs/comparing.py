@@ -99,7 +99,8 @@ class CheckedPartitions(Partitions):
             self._planned_version = wanted.version
             if wanted.voided > table.voided:
                 logger.warning(
-                    "%s: the engine and the disks disagree; nobody leads until the copies are compared",
+                    "%s: the engine and the disks disagree, so writes are blocked until the copies are compared; "
+                    "start all nodes",
                     self._election.name,
                 )
         return wanted

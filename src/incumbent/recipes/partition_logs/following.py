@@ -95,7 +95,11 @@ class FollowedPartitions:
         try:
             follower = LogFollower(local.log, epoch=epoch, stored=local.stored, committed=committed)
         except StaleToken as error:  # the table is older than the log, after the engine was restored
-            logger.warning("partition %d is not followed: %s", number, error)
+            logger.warning(
+                "partition %d cannot be replicated; if the engine was restored, run `incumbent engine bump`: %s",
+                number,
+                error,
+            )
             return
         self._followers[number] = follower
         stream.send(LogFrame(number, follower.position))
@@ -117,7 +121,9 @@ class FollowedPartitions:
                 elif isinstance(message, LogStart):
                     self._move_start(number, follower, message)
                 else:
-                    raise ProtocolViolation(f"{type(message).__name__} is not for a follower")
+                    raise ProtocolViolation(
+                        f"a follower received an unexpected {type(message).__name__} message"
+                    )
             case TableNews(encoded):
                 self._partitions.hear(decode_partitions(encoded))
             case OutlinesWanted():
@@ -128,7 +134,7 @@ class FollowedPartitions:
             case Unwelcome(problem):
                 stream.refusal = problem
             case _:
-                raise ProtocolViolation(f"{type(frame).__name__} is not for a follower")
+                raise ProtocolViolation(f"a follower received an unexpected {type(frame).__name__} message")
 
     def _take_records(
         self, stream: NodeStream, number: int, follower: LogFollower, records: LogRecords
@@ -162,7 +168,7 @@ class FollowedPartitions:
         local.sets_aside |= is_doubtful
         local.committed, follower.stored = min(local.committed, local.log.end), local.stored
         dropped = end - local.log.end
-        logger.info("partition %d: %d records are dropped that its leader does not have", number, dropped)
+        logger.info("partition %d: dropped %d records that the leader does not have", number, dropped)
         self._changed(number)
         stream.send(LogFrame(number, follower.position))
 
@@ -188,7 +194,9 @@ class FollowedPartitions:
     def _dispute(self, number: int, follower: LogFollower) -> None:
         leader, _ = self._leaders[number]
         logger.error(
-            "partition %d: its leader %s lacks committed records, and is not followed", number, leader
+            "partition %d: the leader %s lacks committed records; the nodes will compare their copies",
+            number,
+            leader,
         )
         del self._followers[number]
         self._partitions.dispute(follower.epoch)

@@ -65,7 +65,7 @@ class NodeHealth:
         problems = self._disk_problem(now), self._connection_problem(now), self._commit_problem(now)
         problem = next(filter(None, problems), "")
         if problem and not self.problem:
-            logger.warning("%s cannot commit, and hands its partitions over: %s", self._node, problem)
+            logger.warning("%s cannot commit and is handing over its partitions: %s", self._node, problem)
             self.problem = problem
         elif self.problem and not problem and self._has_recovered(now):
             logger.info("%s can lead again", self._node)
@@ -82,7 +82,11 @@ class NodeHealth:
     def _connection_problem(self, now: float) -> str:
         if not len(self._led.followers) < self._needed() <= len(self._others()):
             self._connected_at = now
-        return "the other nodes do not reach it" if now - self._connected_at > self._patience_s else ""
+        return (
+            "the other nodes cannot connect to it; check its address and the network"
+            if now - self._connected_at > self._patience_s
+            else ""
+        )
 
     def _commit_problem(self, now: float) -> str:
         silent = set[str]()

@@ -255,14 +255,18 @@ class SharedJournal:
     def _read_head(self, saved: bytes | None) -> DiskHead:
         if saved is None:
             return DiskHead(_new_id())
-        found: DiskHead | tuple[str, tuple[str, ...]] = _decode(saved, DiskHead | tuple[str, tuple[str, ...]])
+        found: DiskHead | tuple[str, tuple[str, ...]] = self._decode(
+            saved, DiskHead | tuple[str, tuple[str, ...]]
+        )
         if isinstance(found, tuple):
             self._archive_replayed()
             epochs = (epoch for one in self._archive.outlines().values() for epoch, _ in one.epochs)
             newest = max(epochs, default=0)
             return DiskHead(*found, TableStamp("", newest), is_complete=newest > 0)
         if found.format != FORMAT:
-            raise StorageFailed(f"the journal has format {found.format}: use the release that wrote it")
+            raise StorageFailed(
+                f"the journal in {self._archive.path.parent} has the unknown format {found.format}: use the release that wrote it"
+            )
         return found
 
     def _replay(self, entry: LogEntry) -> None:
@@ -270,11 +274,18 @@ class SharedJournal:
             raise StorageCorrupt(f"{self._archive.path} lacks records that the journal no longer has")
         self._writes = entry.index
         if entry.index > self._archive.index:
-            parts: list[StoredPart] = _decode(entry.data or b"", list[StoredPart])
+            parts: list[StoredPart] = self._decode(entry.data or b"", list[StoredPart])
             self._pending += parts
             self._pending_bytes += sum(map(_memory_of, parts))
             if self._pending_bytes >= CHECKPOINT_BYTES:
                 self._archive_replayed()
+
+    def _decode(self, data: bytes, kind: Any) -> Any:
+        try:
+            return msgspec.msgpack.decode(data, type=kind)
+        except msgspec.MsgspecError as error:
+            problem = f"the journal in {self._archive.path.parent} cannot be read ({error})"
+            raise StorageFailed(f"{problem}: use the release that wrote it") from error
 
     def _archive_replayed(self) -> None:
         if self._writes > self._archive.index:
@@ -295,13 +306,6 @@ class SharedJournal:
 
 def _memory_of(part: StoredPart) -> int:
     return PART_OVERHEAD_BYTES + RECORD_OVERHEAD_BYTES * len(part.payloads) + sum(map(len, part.payloads))
-
-
-def _decode(data: bytes, kind: Any) -> Any:
-    try:
-        return msgspec.msgpack.decode(data, type=kind)
-    except msgspec.MsgspecError as error:
-        raise StorageFailed(f"the journal cannot be read ({error}): use the release that wrote it") from error
 
 
 def _new_id() -> str:

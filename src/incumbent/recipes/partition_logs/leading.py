@@ -90,7 +90,8 @@ class LedPartitions:
         local = self._journal[number]
         if state.epoch <= local.log.newest:
             logger.error(
-                "partition %d cannot be led in epoch %d: there are records of %d. Was the engine restored?",
+                "partition %d: cannot lead in epoch %d, because the log has records from epoch %d; "
+                "if the engine was restored, run `incumbent engine bump`",
                 number, state.epoch, local.log.newest,
             )  # fmt: skip
             return

@@ -84,7 +84,9 @@ class LedPartition:
         sizes = tuple(map(len, records))
         if sizes and not 0 < min(sizes) <= max(sizes) <= PARTITION_RECORD_BYTES_MAX:
             raise InvalidInput(
-                "records", "one is empty or too large", f"give 1 to {PARTITION_RECORD_BYTES_MAX} bytes"
+                "records",
+                "one is empty or too large",
+                f"pass 1 to {PARTITION_RECORD_BYTES_MAX} bytes per record",
             )
         self._check()
         first = self.end
@@ -200,7 +202,9 @@ class LedPartition:
             raise self._unknown()
 
     def _unknown(self) -> OutcomeUnknown:
-        return OutcomeUnknown(f"partition {self.number}: epoch {self.epoch} is over")
+        return OutcomeUnknown(
+            f"partition {self.number}: this node no longer leads epoch {self.epoch}; retry on the current leader"
+        )
 
 
 class PartitionService(Protocol):

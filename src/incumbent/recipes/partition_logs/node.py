@@ -125,7 +125,7 @@ class PartitionLogs:
         self._retention_bytes = retention_bytes
         self._retention_s = None if retention_age is None else seconds("retention_age", retention_age)
         if partitions > PARTITION_LOGS_MAX:
-            raise InvalidInput("partitions", f"is {partitions}", f"give at most {PARTITION_LOGS_MAX}")
+            raise InvalidInput("partitions", f"is {partitions}", f"pass at most {PARTITION_LOGS_MAX}")
         PartitionRules(partitions=partitions, replicas=replicas, minimum=minimum).check()
         self._address = listen_address(listen, is_secured=insecure or tls is not None)
         address = advertised_address(address, listen)
@@ -243,10 +243,10 @@ class PartitionLogs:
     def status(self) -> PartitionNodeStatus:
         """Return the node's readiness and gauges. This does no I/O. Call it on the node's event loop."""
         if self._health is None or not self._partitions.is_named:
-            return PartitionNodeStatus(problem="it has not joined, or has lost its lease")
+            return PartitionNodeStatus(problem="this node has not joined, or has lost its lease")
         table = self._partitions.table
         out_of_sync = table.lagging(self._node, self._journal.head.disk)
-        problem = f"it is not in sync in {out_of_sync} partitions" if out_of_sync else ""
+        problem = f"this node is not in sync in {out_of_sync} partitions" if out_of_sync else ""
         if not table.groups:
             problem = f"fewer than {table.rules.replicas} nodes have joined"
         lags = (
@@ -271,7 +271,10 @@ class PartitionLogs:
         new replica, and does not lead before it has everything."""
         cell = await self._registered_process()
         if cell.value is not None and cell.value.decode() not in self._journal.head.processes:
-            logger.warning("%s: this disk lacks records that it had: it is a new replica", self._node)
+            logger.warning(
+                "%s: the data directory is empty or out of date, so this node will copy from the leaders",
+                self._node,
+            )
             await self._journal.lost_records()
         return cell
 
@@ -288,8 +291,12 @@ class PartitionLogs:
             await context_of(self._cluster).ask(partial(engine.write_cells, group, [write], None))
         except VersionConflict:  # also when a lost answer was a success
             if (await self._registered_process()).value != process:
-                problem = f"another process called {self._node} was here meanwhile, and may have more records"
-                raise InvalidInput("node", problem, "start this one again") from None
+                problem = (
+                    f"another process started as {self._node} at the same time, and may have newer records"
+                )
+                raise InvalidInput(
+                    "node", problem, "make sure that only one process uses this name, then restart it"
+                ) from None
 
     def _end(self) -> None:
         self._requests.cancel()
@@ -369,7 +376,10 @@ class PartitionLogs:
             case NodeFollows(version, name) | ClientAsks(version, name):
                 problem = self._security.not_a_node(stream) if isinstance(frame, NodeFollows) else ""
                 if version != VERSION or name != self._name:
-                    problem = f"{name!r}, version {version}, is not {self._name!r}, {VERSION}"
+                    problem = (
+                        f"this node serves {self._name!r} with protocol version {VERSION}, "
+                        f"not {name!r} with version {version}"
+                    )
                 if problem:
                     stream.send(Unwelcome(problem))
                     stream.close()
@@ -385,7 +395,7 @@ class PartitionLogs:
             case OutlinesFound() if stream.follower:
                 self._partitions.take_outlines(stream.follower.id, frame)
             case _:
-                raise ProtocolViolation(f"{type(frame).__name__} is out of place")
+                raise ProtocolViolation(f"received an unexpected {type(frame).__name__} message")
 
     def _closed(self, stream: NodeStream) -> None:
         self._listener.ended(stream)

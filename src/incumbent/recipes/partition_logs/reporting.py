@@ -104,7 +104,7 @@ class FollowerReports:
         for number in numbers:
             self._led.asked[number] = changed
             self._led.led[number].leader.intends(changed(self._led.led[number].leader.known))
-        logger.info("%s is %s in %d partitions", name, "in sync" if in_sync else "too slow", len(numbers))
+        logger.info("%s is %s in %d partitions", name, "in sync" if in_sync else "out of sync", len(numbers))
         table = self._partitions.table
         await self._partitions.report(follower, in_sync=in_sync, epoch=table.version, partitions=numbers)
         for number in numbers:

@@ -18,15 +18,15 @@ class PartitionNodeStatus:
 
     problem: str
     """Why the node is not ready, or an empty string if it is."""
-    led: int = _gauge("partitions that it leads")
+    led: int = _gauge("Partitions that this node leads")
     """The number of partitions that this node leads."""
-    out_of_sync: int = _gauge("its partitions in which it is not in sync")
+    out_of_sync: int = _gauge("Partitions in which this node is out of sync")
     """The number of its partitions in which it is not in sync."""
-    blocked: int = _gauge("partitions of all nodes that accept no writes")
+    blocked: int = _gauge("Partitions on all nodes that cannot accept writes")
     """The number of partitions, on all nodes, that can't accept writes."""
-    under_replicated: int = _gauge("partitions of all nodes with a replica that is not in sync")
+    under_replicated: int = _gauge("Partitions on all nodes that have an out-of-sync replica")
     """The number of partitions, on all nodes, that have an out-of-sync replica."""
-    lag_records: int = _gauge("committed records that its slowest follower has not acknowledged")
+    lag_records: int = _gauge("Committed records that the slowest follower has not acknowledged")
     """The number of committed records that its slowest follower has not acknowledged."""
 
     @property

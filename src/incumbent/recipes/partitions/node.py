@@ -110,11 +110,11 @@ class Partitions:
         rules.check()
         for field, text in (("node", node), ("address", address), ("disk", disk)):
             if len(text.encode()) > NAME_BYTES_MAX:
-                raise InvalidInput(field, f"has {len(text.encode())} bytes", f"give at most {NAME_BYTES_MAX}")
+                raise InvalidInput(field, f"has {len(text.encode())} bytes", f"use at most {NAME_BYTES_MAX}")
         guarantees = cluster.guarantees
         check_guarantees(f"partitions {name}", guarantees)
         needed = partitions_bytes(replicas, max(len(node.encode()), len(disk.encode())))
-        check_cell("replicas", needed, guarantees, "give fewer, or shorter names of nodes and disks")
+        check_cell("replicas", needed, guarantees, "use fewer replicas, or shorter node names and disk IDs")
         self.table = PartitionTable(rules=rules)
         """The newest partition table that this node has seen."""
         self.coordinates = False
@@ -273,7 +273,7 @@ class Partitions:
             self._said = msgspec.structs.replace(self._said, removes=left)
         await self._say()
         if node in self.table.nodes:
-            raise InvalidInput("node", f"{node} lives", "stop it first")
+            raise InvalidInput("node", f"{node} is running", "stop it first")
 
     def hear(self, table: PartitionTable) -> None:
         """Accept a table that you received directly from the coordinator's node, ahead of the engine.
@@ -293,7 +293,10 @@ class Partitions:
     def _log_failure(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             logger.error(
-                "%s: a task of %s failed; restart the node: %r", self._election.name, self._node, error
+                "%s: a background task of %s failed; restart the node: %r",
+                self._election.name,
+                self._node,
+                error,
             )
 
     def _is_named(self) -> bool:
@@ -314,7 +317,7 @@ class Partitions:
     async def _until(self, done: Callable[[], bool]) -> None:
         while not done():
             if self._member is None:
-                raise MemberGone("the block of `join` ended meanwhile")
+                raise MemberGone("the `join()` block ended during this call")
             await self._news(self._changed)
 
     async def _news(self, changed: asyncio.Event) -> None:
@@ -325,7 +328,7 @@ class Partitions:
 
     async def _say(self) -> None:
         if self._member is None:
-            raise MemberGone("call this in the block of `join`")
+            raise MemberGone("call this inside the `join()` block")
         await self._member.say(self._value())
 
     def _value(self) -> bytes:
@@ -392,12 +395,12 @@ class Partitions:
         while not why or why != before:
             await asyncio.sleep(self._context.ttl)
             before, why = why, self._why_idle()
-        logger.warning("%s: %s leads nothing: %s", self._election.name, self._node, why)
+        logger.warning("%s: %s leads no partitions: %s", self._election.name, self._node, why)
 
     def _why_idle(self) -> str:
         known = self.table.nodes.get(self._node)
         if known is not None and self.id not in ("", known.id):
-            return f"another process called {self._node} lives; give each node a name of its own"
+            return f"another process is running as {self._node}; use a unique name for each node"
         if self.table.version and not self.table.groups:
             return self.table.why_blocked([name for name, one in self.table.nodes.items() if one.id])
         return ""
@@ -409,10 +412,14 @@ class Partitions:
         for field in ours.__struct_fields__:
             theirs = getattr(table.rules, field)
             if getattr(ours, field) != theirs:
-                raise InvalidInput(field, f"is {getattr(ours, field)}", f"give {theirs} like the other nodes")
+                raise InvalidInput(
+                    field, f"is {getattr(ours, field)}", f"pass {theirs}, as the other nodes do"
+                )
         if self._node not in table.nodes and len(table.nodes) >= PARTITION_NODES_MAX:
             raise InvalidInput(
-                "node", f"is one more than {PARTITION_NODES_MAX}", "give it the name of a former node"
+                "node",
+                f"would exceed the limit of {PARTITION_NODES_MAX} nodes",
+                "remove a former node, or reuse its name",
             )
 
     async def _follow(self) -> None:

@@ -53,7 +53,9 @@ def reported_partitions(
     if partitions is None:
         return tuple(range(count)), ()
     if not all(partition in every for partition in partitions):
-        raise InvalidInput("partitions", "are not all there", f"give 0 to {every[-1]}")
+        raise InvalidInput(
+            "partitions", "includes one that does not exist", f"pass numbers from 0 to {every[-1]}"
+        )
     by_group = dict[int, set[int]]()
     for partition in partitions if count else ():
         by_group.setdefault(partition % count, set()).add(partition)
@@ -66,8 +68,8 @@ def reported_partitions(
     if len(single) > EXCEPTIONS_MAX:
         raise InvalidInput(
             "partitions",
-            f"differ from the others of their groups in {len(single)}",
-            f"report {EXCEPTIONS_MAX} at once",
+            f"{len(single)} would differ from the rest of their groups",
+            f"report at most {EXCEPTIONS_MAX} at a time",
         )
     return tuple(groups), tuple(single)
 
@@ -98,7 +100,7 @@ def check_removal(table: PartitionTable, node: str) -> None:
     """Raises InvalidInput if too few nodes would remain."""
     nodes, replicas = table.nodes, table.rules.replicas
     if node in nodes and len(nodes) <= replicas:
-        problem = f"{node} is one of {len(nodes)}, and each partition has {replicas} copies"
+        problem = f"removing {node} would leave {len(nodes) - 1} nodes, but each partition needs {replicas}"
         raise InvalidInput("node", problem, "start another node first")
 
 

@@ -48,7 +48,7 @@ class PartitionRules(msgspec.Struct, frozen=True, kw_only=True):
             ("minimum", self.replicas),
         ):
             if not 1 <= getattr(self, field) <= most:
-                raise InvalidInput(field, f"is {getattr(self, field)}", f"give 1 to {most}")
+                raise InvalidInput(field, f"is {getattr(self, field)}", f"pass a number from 1 to {most}")
 
 
 class PartitionNode(msgspec.Struct, frozen=True, array_like=True):
@@ -169,7 +169,7 @@ class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
     def why_blocked(self, up: Collection[str]) -> str:
         """Explain why writes are blocked and how to fix it, given the names of the running nodes."""
         if not self.groups:
-            return f"{len(up)} of at least {self.rules.replicas} nodes have joined; start the others"
+            return f"{len(up)} of the {self.rules.replicas} required nodes have joined; start the others"
         if self.problem and up:
             return self.problem
         if down := sorted(name for name in self.nodes if name not in up):
@@ -177,7 +177,9 @@ class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
         elif all(state.leader for state in self.states()):
             remedy = "if they do not catch up, check their disks and connections"
         else:
-            remedy = "none is complete; to accept the loss of records, restart one with unclean=True"
+            remedy = (
+                "no replica has all records; to accept the loss of records, restart one with unclean=True"
+            )
         return f"fewer than {self.rules.minimum} replicas are in sync: {remedy}"
 
     def lagging(self, node: str, disk: str) -> int:
@@ -273,7 +275,9 @@ def decode_partitions(value: bytes) -> PartitionTable:
         if found.format != _FORMAT:
             raise ValueError(f"format {found.format}")
     except (zlib.error, ValueError) as error:
-        raise InvalidInput("name", f"its cell holds no partitions ({error})", "use another name") from error
+        raise InvalidInput(
+            "name", f"the data stored under this name is not a partition table ({error})", "use another name"
+        ) from error
     return found
 
 

@@ -139,8 +139,8 @@ class ActiveReplica:
         elif self._enough_s is not None and now - self._enough_s > ALONE_S:
             self._enough_s = None
             logger.warning(
-                "orders wait: only %s is in sync, and %d replicas have to store each; start the others",
-                " and ".join(sorted(known.in_sync)), known.minimum,
+                "writes are blocked: a commit needs %d replicas in sync, but has only %s; start the others",
+                known.minimum, " and ".join(sorted(known.in_sync)),
             )  # fmt: skip
 
     def end(self) -> None:
@@ -156,11 +156,11 @@ class ActiveReplica:
         """Why this replica may not follow; "" if it may."""
         if joins.node not in self._followers:
             full = len(self._followers) + 1 >= REPLICAS_MAX
-            return f"there are {REPLICAS_MAX} replicas already" if full else ""
+            return f"the limit of {REPLICAS_MAX} replicas is reached; stop one first" if full else ""
         if self._leader.process_of(joins.node) == joins.process:
             return ""
         # The two would push each other out for ever.
-        return f"another process called {joins.node!r} follows: each replica needs a name of its own"
+        return f"another process is running as {joins.node!r}; use a unique name for each replica"
 
     def follower_joined(self, stream: FrameStream, joins: ReplicaJoins) -> None:
         former = self._followers.get(joins.node)
@@ -218,7 +218,7 @@ class ActiveReplica:
                     self._pump(node)
                     return
         except IncumbentError as error:
-            logger.warning("%s cannot be sent a snapshot: %s", node, error)
+            logger.warning("could not send a snapshot to %s: %s", node, error)
             stream.close()  # it will ask again
 
     async def _send_snapshot(self, stream: FrameStream) -> int:

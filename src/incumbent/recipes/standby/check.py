@@ -55,7 +55,9 @@ def check_state_machine(make: Callable[[], StateMachine], orders: Sequence[bytes
     """
     name = f"{make.__module__}:{make.__qualname__}"
     if make.__module__ == "__main__" or "<" in name:
-        raise InvalidInput("make", f"{name} cannot be imported by another process", "put it into a module")
+        raise InvalidInput(
+            "make", f"{name} cannot be imported by another process", "define it at the top level of a module"
+        )
     same, differs = 0, len(orders)
     while True:
         step = max(1, (differs - same) // DUMPS)
@@ -66,14 +68,18 @@ def check_state_machine(make: Callable[[], StateMachine], orders: Sequence[bytes
         for number, (order, ours, theirs) in enumerate(zip(orders, one.outputs, two.outputs, strict=True)):
             if ours != theirs:
                 raise StateDiverged(
-                    f"order {number}, {order!r}, gives {ours} in one process and {theirs} in another"
+                    f"command {number}, {order!r}, returns {ours} in one process and {theirs} in another"
                 )
         found = [at for at, ours, theirs in zip(dumps, one.dumps, two.dumps, strict=True) if ours != theirs]
         if not found:
             return
         if found[0] - same <= 1 or found[0] == dumps[0]:
-            what = f"after order {found[0] - 1}, {orders[found[0] - 1]!r}," if found[0] else "without orders"
-            raise StateDiverged(f"{what} dump() gives other bytes in another process")
+            what = (
+                f"after command {found[0] - 1}, {orders[found[0] - 1]!r},"
+                if found[0]
+                else "before the first command,"
+            )
+            raise StateDiverged(f"{what} dump() returns different bytes in two processes")
         same, differs = dumps[dumps.index(found[0]) - 1], found[0]
 
 
@@ -89,7 +95,9 @@ def _run(seed: str, run: _Run) -> _Ran:
     if ended.returncode:
         lines = ended.stderr.decode(errors="replace").splitlines() or [f"exit code {ended.returncode}"]
         raise InvalidInput(
-            "make", f"its machine ends with {lines[-1]!r}", "correct the machine, or the orders"
+            "make",
+            f"the state machine failed with {lines[-1]!r}",
+            "correct the state machine or the commands",
         )
     return msgspec.msgpack.decode(ended.stdout, type=_Ran)
 

@@ -66,7 +66,7 @@ class StandbyResponse(NamedTuple):
 
 class ActiveFinder:
     """Connections to all replicas. `on_active` is called with the connection of each new active replica,
-    and `on_error` repeatedly while the replicas reject this client."""
+    and `on_error` repeatedly while the replicas rejected this client."""
 
     def __init__(
         self,
@@ -109,7 +109,7 @@ class ActiveFinder:
                 self._failures.rejected(address, "tls", str(error))
             except OSError as error:
                 self._failures.unreachable(address)
-                logger.debug("no replica answers at %s:%d: %s", *address, error)
+                logger.debug("no replica responded at %s:%d: %s", *address, error)
             finally:
                 stream.close()
                 if self.stream is stream:
@@ -184,7 +184,7 @@ class StandbyClient:
         self._name = name
         self._addresses = tuple(address_of("addresses", address) for address in addresses)
         if not self._addresses:
-            raise InvalidInput("addresses", "are missing", "give the address of each replica")
+            raise InvalidInput("addresses", "are missing", "pass the address of each replica")
         self._host = host or StandbyHost(tls, node_names)
         self._room = asyncio.Semaphore(ANSWERS_KEPT_MAX)  # for orders without an answer, cancelled ones too
         self._finder: ActiveFinder | None = None  # None outside of the block
@@ -260,7 +260,7 @@ class StandbyClient:
         await self._room.acquire()
         if self._finder is None:
             self._room.release()
-            raise EngineUnavailable("this client is not open: use it inside of its `async with` block")
+            raise EngineUnavailable("this client is not open: use it inside its `async with` block")
         self._last += 1
         answer: asyncio.Future[OrderAnswer] = asyncio.get_running_loop().create_future()
         self._waiting[self._last] = (order, answer)
@@ -309,7 +309,9 @@ class StandbyClient:
                     history = frame.history
                     continue
                 if frame.gone and frame.first > expected:
-                    raise Compacted(f"the outputs from {expected} to {frame.first - 1} are not kept any more")
+                    raise Compacted(
+                        f"the outputs from {expected} to {frame.first - 1} are no longer stored; rebuild your view from the current state"
+                    )
                 for number, data in enumerate(frame.outputs, frame.first):
                     if number == expected:
                         expected += 1
@@ -325,7 +327,7 @@ class StandbyClient:
 
     def _on_active(self, stream: FrameStream, leads: ReplicaLeads) -> None:
         if self._history not in (0, leads.history):
-            self._give_up("a replica was forced to lead, and may lack this order")
+            self._give_up("a replica was forced to lead, and may not have it")
             self._begin_session()
         self._history = leads.history
         if self._opened:
@@ -339,7 +341,7 @@ class StandbyClient:
             for _, waiting in self._waiting.values():
                 if not waiting.done():
                     waiting.set_exception(error)
-        self._give_up(f"the replicas reject this client: {error.problem}")
+        self._give_up(f"the replicas rejected this client: {error.problem}")
         self._begin_session()
 
     def _on_frame(self, frame: StandbyFrame) -> None:
@@ -354,7 +356,7 @@ class StandbyClient:
                 self._send_again()
             return
         if answer.status is OrderStatus.UNKNOWN_SESSION:
-            self._give_up("its session ended: there are too many clients")
+            self._give_up("this client's session was evicted because there are too many clients")
             self._begin_session()
             if self._stream is not None:
                 self._stream.send(SessionOpens(self._session))
@@ -371,10 +373,14 @@ class StandbyClient:
             waiting.set_result(answer)
         elif answer.rejection:
             problem = f"the state machine raised {answer.rejection}"
-            waiting.set_exception(InvalidInput("order", problem, "nothing was changed: correct the order"))
+            waiting.set_exception(
+                InvalidInput(
+                    "order", problem, "nothing was changed, so correct the command and send it again"
+                )
+            )
         else:
             waiting.set_exception(
-                OutcomeUnknown("the order was processed, and its answer is not kept any more")
+                OutcomeUnknown("the command was processed, but its response is no longer stored")
             )
 
     def _send_again(self) -> None:
@@ -393,7 +399,7 @@ class StandbyClient:
     def _give_up(self, why: str) -> None:
         for _, waiting in self._waiting.values():
             if not waiting.done():
-                waiting.set_exception(OutcomeUnknown(f"the order may have been applied or not: {why}"))
+                waiting.set_exception(OutcomeUnknown(f"the command may or may not have been applied: {why}"))
             self._room.release()
         self._waiting.clear()
         self._unsent.clear()

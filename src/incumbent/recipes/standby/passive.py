@@ -112,7 +112,7 @@ class PassiveReplica:
             case JoinRefused():
                 raise FollowerRefused(frame.problem, lasts=not frame.retry)
             case _:
-                raise ProtocolViolation(f"{type(frame).__name__} is not for a follower")
+                raise ProtocolViolation(f"a follower received an unexpected {type(frame).__name__} message")
 
     def _stored(self, end: int) -> None:
         self._follower.stored = end

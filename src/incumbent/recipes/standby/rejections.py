@@ -74,8 +74,8 @@ class OrderRejections:
         elif not self._has_warned:
             self._has_warned = True
             logger.warning(
-                "commands wait: record %d raised here, but a former leader may have applied it; "
-                "start another replica to decide", offset,
+                "writes are blocked: record %d raised an exception here, but a former leader may have applied it; "
+                "start another replica to confirm the failure", offset,
             )  # fmt: skip
 
     def _was_only_leader_since(self, offset: int) -> bool:

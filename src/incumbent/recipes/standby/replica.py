@@ -147,7 +147,9 @@ class ReplicaState:
         except Exception as error:
             result = call(*arguments)
             self._uses_thread = False
-            logger.warning("dump() and load() will block the event loop: in a thread they raise %r", error)
+            logger.warning(
+                "dump() and load() will block the event loop, because they raised %r in a thread", error
+            )
             return result
 
     def changed(self) -> None:
@@ -216,7 +218,7 @@ class ReplicaState:
         if record[0] != RecordKind.ORDER or isinstance(error, InvariantViolated):
             self.fail(error)
             return
-        logger.warning("the state machine raised at record %d", self.applied, exc_info=error)
+        logger.warning("the state machine raised an exception at record %d", self.applied, exc_info=error)
         self.raised = RaisedOrder(self.applied, error)
 
     def _read_decisions(self) -> None:
@@ -257,7 +259,7 @@ class ReplicaState:
 
     def fail(self, error: Exception) -> None:
         """Stop this replica: `run` raises the error."""
-        logger.error("the state machine stops at record %d: %r", self.applied, error)
+        logger.error("the state machine stopped at record %d: %r", self.applied, error)
         self._failure = error
         self._due.set()
 
@@ -274,7 +276,9 @@ class ReplicaState:
         self._must_dump = False
         took = loop.time() - began
         if took > DUMP_S_LONG:
-            logger.warning("dump() of the state machine took %.0f ms, while commands waited", took * 1000)
+            logger.warning(
+                "dump() of the state machine took %.0f ms, and delayed responses for that long", took * 1000
+            )
         self._snapshot = (self.applied, self.log.epoch_at(self.applied - 1), state)
         self._snapshot_due.set()
         _keep(self._digests, self.applied, crc)
@@ -292,8 +296,8 @@ class ReplicaState:
             return
         self.fail(
             StateDiverged(
-                f"after {end} records dump() of the state machine differs from the leader's: apply() or dump() depends on more than "
-                "the orders. This replica starts over when it is started again"
+                f"after {end} records, the state machine's dump() differs from the leader's. Make apply() and "
+                "dump() deterministic, then restart this replica; it will copy the leader's state"
             )
         )
 

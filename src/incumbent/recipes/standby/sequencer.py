@@ -171,8 +171,8 @@ class Sequencer:
     def _use_rules(self, version: int) -> None:
         if version > self.rules_known:
             raise Unsupported(
-                f"the other replicas apply the orders from here on by version {version} of the state machine's rules, and this code has "
-                f"{self.rules_known}: start this replica with the new code"
+                f"the other replicas use version {version} of the state machine's rules, but this code has "
+                f"version {self.rules_known}: start this replica with the new code"
             )
         self.rules_version = version
         use_rules(self._machine, version)
@@ -295,7 +295,7 @@ def rules_known_to(machine: StateMachine) -> int:
     """The newest version of its rules that the machine's code has. Raises InvalidInput."""
     known: int = getattr(machine, "rules_version", 1)
     if known > 1 and not hasattr(machine, "use_rules"):
-        raise InvalidInput("machine", f"has rules_version {known} and no use_rules", "add that method")
+        raise InvalidInput("machine", f"has rules_version {known} but no use_rules()", "add that method")
     return known
 
 
@@ -313,6 +313,6 @@ def outputs_of(machine: StateMachine, order: bytes, at_ms: int) -> tuple[bytes, 
             raise InvalidInput("apply", f"returned {outputs!r:.100}", "return a list of bytes")
         size += len(output)
     if size > ORDER_OUTPUTS_BYTES_MAX:
-        most = f"return at most {ORDER_OUTPUTS_BYTES_MAX}, and the rest for later orders"
-        raise InvalidInput("apply", f"returned {size} bytes of outputs for one order", most)
+        most = f"return at most {ORDER_OUTPUTS_BYTES_MAX}, and split larger results across commands"
+        raise InvalidInput("apply", f"returned {size} bytes of outputs for one command", most)
     return outputs

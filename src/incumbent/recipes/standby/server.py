@@ -71,7 +71,7 @@ class ReplicaServer:
             # This replica was written into the cell, and begins in a moment.
             waiting = self._early.setdefault(stream, [])
             if len(waiting) == EARLY_FRAMES_MAX:
-                raise ProtocolViolation("a follower has to wait for an answer")
+                raise ProtocolViolation("a follower sent a message before it was accepted")
             waiting.append(frame)
             return
         match frame:
@@ -88,7 +88,10 @@ class ReplicaServer:
                     or frame.history != self._cell().history
                 ):
                     stream.send(
-                        JoinRefused(problem or "this replica does not lead that epoch", retry=not problem)
+                        JoinRefused(
+                            problem or "this replica is not the leader of the requested epoch",
+                            retry=not problem,
+                        )
                     )
                     stream.close()
                     return
@@ -110,7 +113,7 @@ class ReplicaServer:
             case SessionOpens() | SessionCloses() | Orders() | Subscribes() if stream in self._clients:
                 self._serve_client(stream, frame)
             case _:
-                raise ProtocolViolation(f"{type(frame).__name__} is out of place")
+                raise ProtocolViolation(f"received an unexpected {type(frame).__name__} message")
 
     def _serve_client(
         self, stream: FrameStream, frame: SessionOpens | SessionCloses | Orders | Subscribes
@@ -131,7 +134,7 @@ class ReplicaServer:
 
     def _refusal(self, version: int, name: str) -> str:
         if version != VERSION:
-            return f"version {version} is spoken there, {VERSION} here: use one release everywhere"
+            return f"protocol version {version} is not supported, only {VERSION}: use the same release everywhere"
         return "" if name == self._name else f"this is a replica of {self._name!r}, not of {name!r}"
 
     def _leads(self) -> ReplicaLeads:

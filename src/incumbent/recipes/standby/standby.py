@@ -126,7 +126,7 @@ class Standby:
         self.address = listen_address(listen, is_secured=insecure or tls is not None)
         if minimum < 1 or snapshot_every < 1:
             field = "minimum" if minimum < 1 else "snapshot_every"
-            raise InvalidInput(field, "is below 1", "give a positive number")
+            raise InvalidInput(field, "is below 1", "pass a positive number")
         check_guarantees(f"standby {name}", cluster.guarantees)
         self._advertised = advertised_address(address, listen)
         self._directory = Path(directory)
@@ -214,7 +214,7 @@ class Standby:
                     raise
                 except _UnusableJournal as reason:
                     logger.warning(
-                        "standby %s: %s has %d records %s: they are set aside in %s, and the leader's are copied",
+                        "standby %s: %s has %d records %s; moving them to %s and copying from the leader",
                         self.name, self.node, journal.log.end, reason, self._directory / "aside-N",
                     )  # fmt: skip
                 finally:
@@ -392,7 +392,7 @@ class Standby:
             leader = await self._election.leader()
             if isinstance(leader, Leader) and leader.candidate != self.node:
                 raise InvalidInput(
-                    "force", f"{leader.candidate} is active", "stop it first, or do without force"
+                    "force", f"{leader.candidate} is active", "stop it first, or remove force=True"
                 )
             wanted = self._or_new(decode_cell(cell.value)).forced(self.node, self._state.journal.head)
             if await self._write_unelected(wanted, cell.version):
@@ -401,7 +401,8 @@ class Standby:
         await self._state.journal.begin_history(wanted.history, wanted.lineage)
         self._tell()
         logger.warning(
-            "standby %s: %s was forced to lead with %d records: orders that were acknowledged may be lost; history %d begins",
+            "standby %s: %s was forced to lead with %d records, so acknowledged commands may be lost "
+            "(history %d begins); remove force=True before its next start",
             self.name, self.node, self._state.log.end, wanted.history,
         )  # fmt: skip
 
@@ -414,7 +415,7 @@ class Standby:
             async with self._election.campaign() as term:
                 await self._serve_as_active(term)
         except LeadershipLost as lost:
-            logger.info("standby %s: %s is not active any more: %s", self.name, self.node, lost.reason)
+            logger.info("standby %s: %s is no longer active (%s)", self.name, self.node, lost.reason)
 
     async def _serve_as_active(self, term: Term) -> None:
         self._elected = True
@@ -551,7 +552,7 @@ class Standby:
         ):  # higher: this process began a history, and has not read the cell since
             return
         if self._state.log.end:
-            raise _UnusableJournal("of another history")
+            raise _UnusableJournal("from before a replica was forced to lead")
         await journal.begin_history(history)
         self._tell()  # it may lead now, if nothing was acknowledged yet
 
