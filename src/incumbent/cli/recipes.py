@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any, NamedTuple
 
@@ -11,6 +12,7 @@ from incumbent.errors import InvalidInput
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Election
 from incumbent.leadership.results import Outcome, ResultCode
+from incumbent.leadership.rules.names import is_called
 from incumbent.recipes.cache_ring.node import SLOTS_CELL
 from incumbent.recipes.cache_ring.slots import decode_slots
 from incumbent.recipes.partitions.admin import read_overview, remove_node
@@ -37,17 +39,17 @@ async def recipe_status(election: Election) -> RecipeStatus:
 
 
 async def until_drained(election: Election, outcome: Outcome, node: str, timeout_s: float) -> Outcome:
-    """Return `outcome` once the node leads no partition."""
+    """Return `outcome` once the node, or every node of that host, leads no partition."""
     try:
         async with asyncio.timeout(timeout_s):
             while (found := await read_overview(_context(election), election.name)) and any(  # noqa: ASYNC110
-                one.leader == node for one in found.sets
+                is_called(one.leader, node) for one in found.sets
             ):
                 await asyncio.sleep(DRAINED_POLL_S)
     except TimeoutError:
         return Outcome(code=ResultCode.NOT_YET, candidate=node)
-    if found and node not in found.nodes:  # allowed, because it may join later
-        logger.warning("%s has no node %s; its nodes are: %s", election.name, node, ", ".join(found.nodes))
+    if found and not any(is_called(name, node) for name in found.nodes):  # allowed: it may join later
+        _warn_of_unknown(election, node, found.nodes)
     return outcome
 
 
@@ -66,9 +68,25 @@ async def _remove(election: Election, node: str) -> bool:
     from incumbent.recipes.standby.status import read_standby_status, remove_replica  # see `_standby`
 
     context = _context(election)
-    if await read_standby_status(context.engine, election.name):
-        return await remove_replica(context.engine, election.name, node)
-    return await remove_node(context, election.name, node)
+    if standby := await read_standby_status(context.engine, election.name):
+        existed = await remove_replica(context.engine, election.name, node)
+        nodes = sorted({*standby.in_sync, *standby.missing})
+    else:
+        existed = await remove_node(context, election.name, node)
+        overview = None if existed else await read_overview(context, election.name)
+        nodes = list(overview.nodes) if overview else []
+    if not existed:
+        if on_host := [name for name in nodes if is_called(name, node)]:
+            raise InvalidInput("node", f"{node} is a host", f"remove its nodes by name: {', '.join(on_host)}")
+        _warn_of_unknown(election, node, nodes)
+    return existed
+
+
+def _warn_of_unknown(election: Election, node: str, nodes: Iterable[str]) -> None:
+    logger.warning(
+        "%s has no node %s, so no node was affected; use one of these names: %s",
+        election.name, node, ", ".join(nodes),
+    )  # fmt: skip
 
 
 async def _partitions(election: Election) -> RecipeStatus | None:

@@ -79,9 +79,26 @@ async def test_node_is_drained_and_removed(tmp_path, shell, caplog):
         assert "drained" not in (await shell("status"))[1]
         await shell("drain", "typo")
         assert "lines has no node typo" in caplog.text
-        assert "nothing to change" in (await shell("remove", "a"))[1]
+        assert json.loads((await shell("remove", "a", "--json"))[1])["code"] == "already"
+        assert "lines has no node a" in caplog.text
         await nodes.in_sync("b", "c", "d")
         await assert_lines(client, "first")
+
+
+async def test_a_host_name_drains_its_node_and_does_not_remove_it(tmp_path, shell, caplog):
+    node = "web-12-0123abcd"
+    async with running(tmp_path, "ab") as nodes:
+        nodes.addresses[node] = nodes.addresses["c"]
+        nodes.start(node)
+        await nodes.in_sync("a", "b", node)
+        await nodes.until(lambda: nodes.table().leads(node))
+        assert (await shell("drain", "web"))[0] == 0
+        sets = json.loads((await shell("status", "--json"))[1])["partitions"]["sets"]
+        assert {one["leader"] for one in sets} <= {"a", "b"}
+        assert "has no node" not in caplog.text
+        code, text = await shell("remove", "web")
+        assert code != 0
+        assert node in text
 
 
 async def test_status_shows_the_slots_of_a_cache(tmp_path, shell):

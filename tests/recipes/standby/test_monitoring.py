@@ -49,7 +49,7 @@ async def test_losing_the_spare_replica_is_degraded(tmp_path, command, names, mi
 
 
 @pytest.mark.slow
-async def test_a_replica_is_missing_until_it_is_removed(tmp_path, command):
+async def test_a_replica_is_missing_until_it_is_removed(tmp_path, command, caplog):
     async with steady(tmp_path, "", minimum=1) as replicas:
         await replicas.start_in_order("abc")
         await status_with(command, in_sync="abc")
@@ -58,6 +58,8 @@ async def test_a_replica_is_missing_until_it_is_removed(tmp_path, command):
         assert not (await status_with(command, in_sync="ab", missing="c"))["degraded"]
         await replicas.stop("b")
         assert (await status_with(command, in_sync="a", missing="bc"))["degraded"]
+        await command("remove", "some-host")
+        assert "has no node some-host" in caplog.text
         for name in "bc":
             assert (await command("remove", name))[0] == 0
         assert not (await status_with(command, in_sync="a"))["degraded"]

@@ -372,7 +372,7 @@ class Partitions:
                 self._context, name, lambda: engine.read_cell(name, control.CONTROL_CELL)
             )
             if cell is not None:
-                self._set_drained("operator", drains=self._node in control.read(cell).drained)
+                self._set_drained("operator", drains=control.is_drained(self._node, control.read(cell)))
 
     async def _report_blocked_writes(self) -> None:
         """Log each reason once, when it has lasted for a TTL."""
