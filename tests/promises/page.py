@@ -13,7 +13,7 @@ PAGE: Final = ROOT / "docs" / "internals" / "promises.md"
 HEAD: Final = """\
 # Promises
 
-Each promise has tests, and a fault planted in the source makes one of them fail. `python -m tests.promises --evidence P30` prints both.
+Each promise has tests, and a mutant (a deliberate bug in the source) that makes one of them fail. `python -m tests.promises --evidence P30` prints both.
 
 This page is generated: `python -m tests.promises --rewrite`.
 """
