@@ -89,7 +89,7 @@ class Voter:
             )
             _check_log_is_there(config, identity)
             clock = BoottimeClock()
-            notes = Notes(config.node, clock)
+            notes = Notes(config.node, clock, config.protocol)
             storage = RaftLog(config.data_dir, identity.disk)
             opening = stack.enter_context(ExitStack())
             opening.callback(storage.close)
@@ -227,15 +227,15 @@ def _warn_of_open_doors(config: VoterConfig) -> None:
     host = config.listen_address[0]
     if not is_loopback(host):
         logger.warning(
-            "node=%s listens on %s without TLS: everyone who reaches it can change every election, and everyone on the way can read "
-            "secrets",
+            "node=%s listens on %s without TLS: anyone who can reach it can change any election, and secrets are sent "
+            "unencrypted; set tls_certificate, tls_key and tls_ca",
             config.node,
             host,
         )
     if config.allow:
         # Without certificates a client can claim to be a node, and nodes may do everything.
         logger.warning(
-            "node=%s has [[allow]] rules and no TLS: they stop mistakes, and no client that pretends to be a node; give tls_certificate, "
+            "node=%s has [[allow]] rules but no TLS, so a client can bypass them by posing as a node; set tls_certificate, "
             "tls_key and tls_ca",
             config.node,
         )
@@ -251,8 +251,8 @@ def _check_same_voters(config: VoterConfig, identity: Identity, saved: Saved) ->
     if formed != set(config.peers) and not changed:
         raise InvalidInput(
             "peers",
-            f"are {', '.join(sorted(config.peers))}, and the cluster was formed with {', '.join(sorted(formed))}",
-            "name the same voters",
+            f"lists {', '.join(sorted(config.peers))}, but the cluster was formed with {', '.join(sorted(formed))}",
+            "list the original voters, and use `incumbent cluster` to change them",
         )
 
 
@@ -260,7 +260,7 @@ def _check_log_is_there(config: VoterConfig, identity: Identity) -> None:
     """The log is created before the cluster is formed. A formed voter without a log has lost its vote, and could vote twice in one term."""
     if identity.membership is not None and not log_exists(config.data_dir):
         raise StorageCorrupt(
-            f"{config.data_dir / DIRECTORY} is missing, and with it this node's vote; {ADVICE}"
+            f"{config.data_dir / DIRECTORY} is missing, so this node has lost its log and its vote; {ADVICE}"
         )
 
 
@@ -288,4 +288,9 @@ class DigestReporter:
         try:
             await client.submit(report, timeout=DIGEST_TIMEOUT_S)
         except IncumbentError as error:
-            logger.info("node=%s did not report its digest at %d: %s", report.voter, report.index, error)
+            logger.info(
+                "node=%s could not report its digest at index %d, and will report the next one: %s",
+                report.voter,
+                report.index,
+                error,
+            )

@@ -20,87 +20,147 @@ class ExplainedCode(StrEnum):
 
 
 class NoteCode(ExplainedCode):
-    CAMPAIGN_TIMEOUT = "campaign_timeout", "no leader was heard for an election timeout: pre-vote"
-    CAMPAIGN_HINT = "campaign_hint", "the leader's process closed its connection: pre-vote at once"
+    CAMPAIGN_TIMEOUT = (
+        "campaign_timeout",
+        "no leader was in contact for an election timeout, so this node starts a pre-vote",
+    )
+    CAMPAIGN_HINT = (
+        "campaign_hint",
+        "the leader's connection closed, so this node starts a pre-vote immediately",
+    )
     CAMPAIGN_HANDED_OVER = (
         "campaign_handed_over",
-        "the leader asks me to take over: campaign without a pre-vote",
+        "the leader is handing over to this node, which campaigns without a pre-vote",
     )
     CAMPAIGN_WAITS_FOR_DISK = (
         "campaign_waits_for_disk",
-        "the disk has not answered for an election timeout: no campaign",
+        "this node cannot campaign, because a write has stalled for an election timeout; check the disk",
     )
-    LEADER_FORGOTTEN = "leader_forgotten", "a hint says that the leader's process is dead"
-    PRE_VOTE_GRANTED = "pre_vote_granted", "would vote for this candidate; nothing was promised"
+    LEADER_FORGOTTEN = "leader_forgotten", "the leader's process seems to have died"
+    PRE_VOTE_GRANTED = (
+        "pre_vote_granted",
+        "this node would vote for the candidate, but has not committed to it",
+    )
     PRE_VOTE_PARKED = (
         "pre_vote_parked",
-        "a leader is heard: refused after a moment, unless a hint says that its process is dead",
+        "the leader still seems alive, so the request is held briefly, and rejected unless the leader's connection closes",
     )
     PRE_VOTE_REFUSED_STICKY = (
         "pre_vote_refused_sticky",
-        "a leader was heard within the minimum election timeout",
+        "rejected a pre-vote, because the current leader was still active within the election timeout",
     )
-    PRE_VOTE_REFUSED_LOG = "pre_vote_refused_log", "the candidate's log is behind mine"
-    PRE_VOTE_REFUSED_TERM = "pre_vote_refused_term", "the candidate asks for a term that is not above mine"
-    PRE_VOTE_WON = "pre_vote_won", "a quorum would vote for me: campaign for real"
-    VOTE_GRANTED = "vote_granted", "voted; leaves once the vote is durable"
-    VOTE_REFUSED_STICKY = "vote_refused_sticky", "a leader was heard within the minimum election timeout"
-    VOTE_REFUSED_TAKEN = "vote_refused_taken", "voted for another in this term"
-    VOTE_REFUSED_LOG = "vote_refused_log", "the candidate's log is behind mine"
-    VOTE_LOST = "vote_lost", "a quorum refused: wait for the next timeout"
-    BECAME_LEADER = "became_leader", "a quorum voted for me"
-    SERVING = "serving", "the term's own no-op is applied here"
-    HIGHER_TERM = "higher_term", "a message of a higher term: follow"
-    LEADER_HEARD = "leader_heard", "the leader of this term made itself known: follow"
+    PRE_VOTE_REFUSED_LOG = (
+        "pre_vote_refused_log",
+        "rejected a pre-vote, because the candidate's log is behind this node's",
+    )
+    PRE_VOTE_REFUSED_TERM = (
+        "pre_vote_refused_term",
+        "rejected a pre-vote, because the candidate's term is not higher than this node's",
+    )
+    PRE_VOTE_WON = "pre_vote_won", "a quorum would vote for this node, so it starts an election"
+    VOTE_GRANTED = "vote_granted", "voted for the candidate; the reply is sent once the vote is on disk"
+    VOTE_REFUSED_STICKY = (
+        "vote_refused_sticky",
+        "rejected a vote request, because the current leader was still active within the election timeout",
+    )
+    VOTE_REFUSED_TAKEN = (
+        "vote_refused_taken",
+        "rejected a vote request, because this node has already voted for another in this term",
+    )
+    VOTE_REFUSED_LOG = (
+        "vote_refused_log",
+        "rejected a vote request, because the candidate's log is behind this node's",
+    )
+    VOTE_LOST = "vote_lost", "this node lost the election, and tries again after the next timeout"
+    BECAME_LEADER = "became_leader", "this node was elected leader by a quorum"
+    SERVING = "serving", "the new leader has applied its first entry and now serves requests"
+    HIGHER_TERM = "higher_term", "received a message with a higher term, so this node becomes a follower"
+    LEADER_HEARD = "leader_heard", "this node now follows the leader of this term"
     LEADER_DOUBTED = (
         "leader_doubted",
-        "a message of a leader came right after a hint of its death: it may be older than the hint",
+        "a message arrived just after the leader seemed to die, so it may be out of date",
     )
-    DISK_STALLED = "disk_stalled", "the own disk did not answer for an election timeout: step down"
-    REMOVED = "removed", "the membership without me is committed: step down"
-    MEMBERSHIP_ENTERED = "membership_entered", "a membership is in the log, and in force"
-    MEMBERSHIP_LEFT = "membership_left", "the change is committed: the joint membership is left"
+    DISK_STALLED = (
+        "disk_stalled",
+        "this node steps down, because a write has stalled for an election timeout; check the disk",
+    )
+    REMOVED = "removed", "this node steps down, because its removal from the voters is committed"
+    MEMBERSHIP_ENTERED = "membership_entered", "a new membership was added to the log and is now in effect"
+    MEMBERSHIP_LEFT = "membership_left", "the membership change is committed, so the joint membership ends"
     MEMBERSHIP_RESTORED = (
         "membership_restored",
-        "a membership was truncated: the one before is in force again",
+        "an uncommitted membership was discarded, so the previous one applies again",
     )
-    MEMBERSHIP_REFUSED = "membership_refused", "this change is not possible now; the facts say why"
-    TRANSFER_STARTED = "transfer_started", "no proposals until the target has everything and takes over"
-    TRANSFER_SENT = "transfer_sent", "the target has everything: it is asked to campaign"
-    TRANSFER_ABORTED = "transfer_aborted", "the target did not take over in time: proposals resume"
-    TRANSFER_DONE = "transfer_done", "the target leads"
-    TRANSFER_REFUSED = "transfer_refused", "not possible now; the facts say why"
-    PREEMPTED = "preempted", "a voter of higher priority has caught up: leadership is handed to it"
-    SNAPSHOT_TAKEN = "snapshot_taken", "a snapshot replaces the entries up to here"
-    SNAPSHOT_REFUSED = "snapshot_refused", "older than the one before, or not applied yet: ignored"
-    SNAPSHOT_SENT = "snapshot_sent", "a follower lacks entries that are deleted here: it gets the snapshot"
+    MEMBERSHIP_REFUSED = (
+        "membership_refused",
+        "rejected a membership change; the other fields give the reason",
+    )
+    TRANSFER_STARTED = (
+        "transfer_started",
+        "a leadership transfer has started; writes pause until the target has caught up and taken over",
+    )
+    TRANSFER_SENT = "transfer_sent", "the target of the transfer has caught up and was told to campaign"
+    TRANSFER_ABORTED = (
+        "transfer_aborted",
+        "the target of the transfer did not take over in time, so writes resume; check that node's log",
+    )
+    TRANSFER_DONE = "transfer_done", "the target of the transfer is now the leader"
+    TRANSFER_REFUSED = "transfer_refused", "rejected a leadership transfer; the other fields give the reason"
+    PREEMPTED = (
+        "preempted",
+        "a voter with a higher priority has caught up, so leadership is transferred to it",
+    )
+    SNAPSHOT_TAKEN = "snapshot_taken", "took a snapshot, which replaces the log entries up to its index"
+    SNAPSHOT_REFUSED = (
+        "snapshot_refused",
+        "ignored a snapshot that is older than the previous one, or ahead of the applied entries",
+    )
+    SNAPSHOT_SENT = (
+        "snapshot_sent",
+        "sending a snapshot to a follower that needs entries that this node has compacted",
+    )
     SNAPSHOT_CHUNK_BAD = (
         "snapshot_chunk_bad",
-        "a piece or the whole does not match its checksum, or is too large",
+        "rejected snapshot data that is too large or has a wrong checksum; if this repeats, check the leader's disk and the network",
     )
     SNAPSHOT_KEPT_SUFFIX = (
         "snapshot_kept_suffix",
-        "the log agrees with the snapshot: only the commit index moves",
+        "the log already matches the received snapshot, so only the commit index advances",
     )
-    SNAPSHOT_INSTALLED = "snapshot_installed", "the snapshot replaces the log"
-    SNAPSHOT_DISCARDED = "snapshot_discarded", "an unfinished older snapshot is dropped"
-    QUORUM_LOST = "quorum_lost", "no quorum answered within an election timeout: step down"
+    SNAPSHOT_INSTALLED = "snapshot_installed", "installed a received snapshot in place of the log"
+    SNAPSHOT_DISCARDED = "snapshot_discarded", "discarded an older, incomplete snapshot"
+    QUORUM_LOST = (
+        "quorum_lost",
+        "this node steps down, because no quorum responded within an election timeout; check the other voters and the network",
+    )
     LOWER_TERM_ANSWERED = (
         "lower_term_answered",
-        "a leader of a lower term is told mine, so that it steps down",
+        "sent the current term to an outdated leader, so that it steps down",
     )
-    APPEND_CONFLICT = "append_conflict", "own entries contradict the leader's: truncated"
-    APPEND_REFUSED = "append_refused", "the log does not reach or does not match the leader's"
-    REFUSAL_STALE = "refusal_stale", "a refusal of an append that was overtaken: ignored"
+    APPEND_CONFLICT = "append_conflict", "removed log entries that conflict with the leader's"
+    APPEND_REFUSED = (
+        "append_refused",
+        "rejected entries, because this node's log is behind the leader's or differs from it",
+    )
+    REFUSAL_STALE = "refusal_stale", "ignored a follower's rejection that is out of date"
     FOLLOWER_LOST_ENTRIES = (
         "follower_lost_entries",
-        "a follower refuses entries that it had acknowledged: its disk lost them",
+        "a follower has lost entries that it had acknowledged, so they are sent again; check its disk",
     )
-    COMMIT_WAITS_FOR_OWN_TERM = "commit_waits_for_own_term", "a quorum holds it, but it is of an older term"
-    PROPOSAL_REFUSED = "proposal_refused", "not the leader, or too many uncommitted entries"
-    READ_REFUSED = "read_refused", "not the leader, or too many reads waiting"
-    READ_WAITS = "read_waits", "the leader has not committed an entry of its own term yet"
+    COMMIT_WAITS_FOR_OWN_TERM = (
+        "commit_waits_for_own_term",
+        "an entry from an earlier term is on a quorum, but is committed only with one from this term",
+    )
+    PROPOSAL_REFUSED = (
+        "proposal_refused",
+        "rejected a write, because this node is not the leader or has too many uncommitted entries",
+    )
+    READ_REFUSED = (
+        "read_refused",
+        "rejected a read, because this node is not the leader or too many reads are waiting",
+    )
+    READ_WAITS = "read_waits", "a read is waiting until the leader has committed an entry in its own term"
     OWN_APPEND_OVERTAKEN = (
         "own_append_overtaken",
-        "entries that became durable were deleted meanwhile: they do not count",
+        "entries were removed while they were being written to disk, so that write is ignored",
     )

@@ -12,42 +12,51 @@ from incumbent.consensus.leader_log.notes import ExplainedCode, NoteCode
 
 
 class PaxosNote(ExplainedCode):
-    ASK_GRANTED = "ask_granted", "would promise this candidate a ballot; nothing was promised"
+    ASK_GRANTED = "ask_granted", "this node would promise the candidate a ballot, but has not committed to it"
     ASK_PARKED = (
         "ask_parked",
-        "a leader is heard: refused after a moment, unless a hint says that its process is dead",
+        "the leader still seems alive, so the request is held briefly, and rejected unless the leader's connection closes",
     )
-    ASK_REFUSED_STICKY = "ask_refused_sticky", "a leader was heard within the minimum election timeout"
+    ASK_REFUSED_STICKY = (
+        "ask_refused_sticky",
+        "rejected a pre-vote, because the current leader was still active within the election timeout",
+    )
     ASK_REFUSED_BEHIND = (
         "ask_refused_behind",
-        "the candidate lacks chosen values that only a snapshot holds: it gets the snapshot",
+        "the candidate is missing chosen values that are only in a snapshot, so it is sent the snapshot",
     )
-    ASK_WON = "ask_won", "a quorum would promise me a ballot: draw one"
-    PROMISED = "promised", "accepts nothing below this ballot; the answer leaves once that is durable"
+    ASK_WON = "ask_won", "a quorum would promise this node a ballot, so it starts one"
+    PROMISED = "promised", "promised to accept no lower ballot; the reply is sent once the promise is on disk"
     PROMISE_REFUSED_TAKEN = (
         "promise_refused_taken",
-        "this ballot, or a higher one, is promised to another proposer",
+        "rejected a ballot, because it or a higher one is promised to another proposer",
     )
     PROMISE_REFUSED_STICKY = (
         "promise_refused_sticky",
-        "a leader was heard within the minimum election timeout: no answer",
+        "ignored a ballot, because the current leader was still active within the election timeout",
     )
     PROMISE_REFUSED_BEHIND = (
         "promise_refused_behind",
-        "the candidate must learn from a snapshot first: nothing was promised",
+        "rejected a ballot, because the candidate must first catch up from a snapshot",
     )
-    PROMISES_LOST = "promises_lost", "a quorum refused: wait for the next timeout"
-    LEFT_OUT = "left_out", "a chosen membership is without me: the others choose a leader"
-    VALUES_FOUND = "values_found", "what the promises of a quorum say about the slots that are not chosen yet"
-    HIGHER_BALLOT = "higher_ballot", "a higher ballot is in use: follow, or ask for an own one"
+    PROMISES_LOST = (
+        "promises_lost",
+        "a quorum rejected the ballot; this node tries again after the next timeout",
+    )
+    LEFT_OUT = "left_out", "this node is not in a chosen membership, so the other nodes elect a leader"
+    VALUES_FOUND = (
+        "values_found",
+        "collected the values that a quorum has accepted for slots that are not yet chosen",
+    )
+    HIGHER_BALLOT = "higher_ballot", "a higher ballot is in use, so this node follows it or starts a new one"
     LOWER_BALLOT_REFUSED = (
         "lower_ballot_refused",
-        "a leader with a lower ballot than the promised one is told so",
+        "rejected a leader whose ballot is lower than the promised one",
     )
-    GAP_FOUND = "gap_found", "an acceptor lacks values in front of others: they are sent again"
+    GAP_FOUND = "gap_found", "an acceptor is missing earlier values, so they are sent again"
     VALUE_WITHOUT_EFFECT = (
         "value_without_effect",
-        "a chosen value does not act, because another one than its proposer knew is in front of it",
+        "a chosen value is skipped, because the value before it is not the one that its proposer expected",
     )
 
 

@@ -12,29 +12,47 @@ from incumbent.consensus.leader_log.notes import ExplainedCode, NoteCode
 
 
 class ZabNote(ExplainedCode):
-    SUPPORT_GRANTED = "support_granted", "would follow this candidate; nothing was promised"
+    SUPPORT_GRANTED = "support_granted", "this node would follow the candidate, but has not committed to it"
     SUPPORT_PARKED = (
         "support_parked",
-        "a leader is heard: refused after a moment, unless a hint says that its process is dead",
+        "the leader still seems alive, so the request is held briefly, and rejected unless the leader's connection closes",
     )
     SUPPORT_REFUSED_STICKY = (
         "support_refused_sticky",
-        "a leader was heard within the minimum election timeout",
+        "rejected a candidate, because the current leader was still active within the election timeout",
     )
-    SUPPORT_REFUSED_HISTORY = "support_refused_history", "the candidate's history is behind mine"
-    SUPPORT_WON = "support_won", "a quorum would follow me: discover a new epoch"
-    EPOCH_ACCEPTED = "epoch_accepted", "accepted the epoch; the answer leaves once that is durable"
-    EPOCH_REFUSED_STICKY = "epoch_refused_sticky", "a leader was heard within the minimum election timeout"
-    EPOCH_REFUSED_TAKEN = "epoch_refused_taken", "accepted this epoch from another leader"
-    EPOCH_REFUSED_LOWER = "epoch_refused_lower", "the sender of a lower epoch is told mine"
-    HISTORY_NEWER = "history_newer", "a voter accepted my epoch, but its history is newer: it does not count"
-    FOLLOWER_JOINED = "follower_joined", "a follower gets what it lacks of my history, then NEWLEADER"
-    HISTORY_CONFLICT = "history_conflict", "own entries contradict the leader's history: truncated"
-    HISTORY_MISMATCH = "history_mismatch", "the history does not reach or does not match the leader's"
-    EPOCH_CURRENT = "epoch_current", "the history with which the epoch begins is here"
+    SUPPORT_REFUSED_HISTORY = (
+        "support_refused_history",
+        "rejected a candidate, because its history is behind this node's",
+    )
+    SUPPORT_WON = "support_won", "a quorum would follow this node, so it proposes a new epoch"
+    EPOCH_ACCEPTED = "epoch_accepted", "accepted the epoch; the reply is sent once that is on disk"
+    EPOCH_REFUSED_STICKY = (
+        "epoch_refused_sticky",
+        "rejected an epoch, because the current leader was still active within the election timeout",
+    )
+    EPOCH_REFUSED_TAKEN = (
+        "epoch_refused_taken",
+        "rejected an epoch that this node has already accepted from another leader",
+    )
+    EPOCH_REFUSED_LOWER = "epoch_refused_lower", "rejected a lower epoch, and replied with the current one"
+    HISTORY_NEWER = (
+        "history_newer",
+        "a voter accepted the epoch, but is not counted, because its history is newer than this node's",
+    )
+    FOLLOWER_JOINED = (
+        "follower_joined",
+        "sending a follower the history that it is missing, and then NEWLEADER",
+    )
+    HISTORY_CONFLICT = "history_conflict", "removed entries that conflict with the leader's history"
+    HISTORY_MISMATCH = (
+        "history_mismatch",
+        "rejected entries, because this node's history is behind the leader's or differs from it",
+    )
+    EPOCH_CURRENT = "epoch_current", "this node now has the initial history of the epoch"
     COMMIT_WAITS_FOR_NEWLEADER = (
         "commit_waits_for_newleader",
-        "a quorum holds it, but not yet the beginning of my epoch",
+        "an entry is on a quorum, but is committed only once a quorum has the start of this epoch",
     )
 
 

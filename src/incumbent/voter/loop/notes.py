@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Iterable
-from typing import Final
+from typing import Any, Final
 
 from incumbent.consensus.api import Note
+from incumbent.consensus.protocols import protocol_named
+from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.ports import Clock
 from incumbent.text import get_logger
 
@@ -15,12 +17,24 @@ logger: Final = get_logger("incumbent")
 NOTES_KEPT_MAX: Final = 256
 NOTES_LOGGED_PER_SECOND_MAX: Final = 20
 _SECOND_NS: Final = 1_000_000_000
+NETWORK_MEANINGS: Final = {
+    "network_connected": "connected to the peer",
+    "network_unreachable": "cannot reach the peer; check that it is running and that its address is correct",
+    "network_lost": "the peer's connection closed unexpectedly; check whether it is still running",
+    "network_refused_here": "rejected a connection with the peer; compare the settings of both nodes",
+    "network_refused_there": "the peer rejected this node's connection; compare the settings of both nodes",
+    "network_refused_stranger": "rejected a connection during its handshake; if the host is yours, check its settings",
+    "network_cannot_accept": "cannot accept new connections; check the limit on open files",
+}
+"""The transport's notes. Those of a protocol carry their own meanings."""
 
 
 class Notes:
     """The notes of one voter, the newest last. All are counted. If the log leaves some out, it says how many."""
 
-    def __init__(self, node: str, clock: Clock) -> None:
+    def __init__(self, node: str, clock: Clock, protocol: str = DEFAULT_PROTOCOL) -> None:
+        codes: Any = protocol_named(protocol).notes
+        self._meanings = NETWORK_MEANINGS | {code.value: getattr(code, "meaning", "") for code in codes}
         self.counts: Counter[str] = Counter()
         self._node = node
         self._clock = clock
@@ -42,13 +56,19 @@ class Notes:
         second = self._clock.now_ns() // _SECOND_NS
         if second != self._second:
             if self._left_out:
-                logger.info("node=%s notes_left_out=%d", self._node, self._left_out)
+                logger.info(
+                    'node=%s notes_left_out=%d msg="some notes were not logged, to limit the rate"',
+                    self._node,
+                    self._left_out,
+                )
             self._second, self._logged, self._left_out = second, 0, 0
         if self._logged >= NOTES_LOGGED_PER_SECOND_MAX:
             self._left_out += 1
             return
         self._logged += 1
-        logger.info("node=%s note=%s%s", self._node, note.code, _Facts(note))
+        meaning = self._meanings.get(note.code)
+        sentence = f' msg="{meaning}"' if meaning else ""
+        logger.info("node=%s note=%s%s%s", self._node, note.code, _Facts(note), sentence)
 
 
 class _Facts:
