@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from incumbent.cli.settings import settings
+from incumbent.cli.settings import read_rules, settings
 from incumbent.errors import InvalidInput
 from incumbent.node.limits import Limits
 from incumbent.voter.config import check_config
@@ -51,3 +51,47 @@ def test_what_is_not_said_is_as_by_default() -> None:
 def test_a_limit_that_is_none_is_refused_by_its_name(value: str) -> None:
     with pytest.raises(InvalidInput, match="history_bytes"):
         settings(None, {}, {**NODE, "history_bytes": value})
+
+
+@pytest.mark.parametrize(
+    ("line", "field", "fact"),
+    [
+        ("heartbeat = 5", "heartbeat", ""),
+        ("sessions_max = 0", "sessions_max", ""),
+        ("cluster = 5", "cluster", ""),
+        ("http = 7480", "http", ""),
+        ("peers = 3", "peers", ""),
+        ("peers = [3]", "peers", ""),
+        ("peers = ['b=127.0.0.1:7400']", "peers", "'a'"),
+        ("protocol = 'rafts'", "protocol", "rafts"),
+        ("heartbeat_ms = 900", "timing", "900 ms"),
+        ("[[allow]]\nelection = 'e'", "allow", "rule 1"),
+        ("\npriority = \n", "config", "line 2"),
+    ],
+)
+def test_an_error_in_the_file_names_it_and_the_key_or_line(
+    tmp_path: Path, line: str, field: str, fact: str
+) -> None:
+    file = tmp_path / "node.toml"
+    file.write_text(line)
+    with pytest.raises(InvalidInput) as caught:
+        settings(str(file), {}, NODE)
+    assert caught.value.field == field
+    assert str(file) in caught.value.problem
+    assert fact in caught.value.problem
+
+
+@pytest.mark.parametrize("flags", [{"sessions_max": "0"}, {"heartbeat_ms": "900"}])
+def test_an_error_in_a_flag_is_not_blamed_on_the_file(tmp_path: Path, flags: dict[str, str]) -> None:
+    file = tmp_path / "node.toml"
+    file.write_text("sessions_max = 10\nheartbeat_ms = 50")
+    with pytest.raises(InvalidInput) as caught:
+        settings(str(file), {}, NODE | flags)
+    assert "node.toml" not in str(caught.value)
+
+
+def test_an_error_in_a_rule_names_the_file_and_the_rule(tmp_path: Path) -> None:
+    file = tmp_path / "rules.toml"
+    file.write_text("[[allow]]\noperator = true\nnames = ['a']\n[[allow]]\nelection = 'e'\nname = ['a']")
+    with pytest.raises(InvalidInput, match=r"rule 2: 'name'.*rules\.toml"):
+        read_rules(str(file))

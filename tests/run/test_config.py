@@ -36,23 +36,31 @@ def test_a_table_is_a_command_line(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "field"),
     [
-        ("[elections.x]\ncommand = 'p'", r"elections\.x\.command: is no list of texts"),
-        (
-            "[elections.x]\ncommand = ['p']\nrestrat = true",
-            r"elections\.x\.restrat: is no option; there are .*restart",
-        ),
-        ("[elections.x]\ncommand = ['p']\nrestart = 1", r"elections\.x\.restart: is 1; write true or false"),
-        ("[elections.x]\ncommand = ['p']\nttl = 1\ngrace = 1", "--grace: 1 s do not fit"),
-        ("[elections.x]\ncommand = ['p']\npriority = 'high'", "--priority"),
-        ("[election.x]\ncommand = ['p']", "has other content"),
-        ("url = ", "cannot be read"),
+        ("[elections.x]\ncommand = 'p'", "elections.x.command"),
+        ("[elections.x]\ncommand = ['p']\nrestrat = true", "elections.x.restrat"),
+        ("[elections.x]\ncommand = ['p']\nrestart = 1", "elections.x.restart"),
+        ("[elections.x]\ncommand = ['p']\nttl = 1\ngrace = 1", "elections.x: --grace"),
+        ("[elections.x]\ncommand = ['p']\npriority = 'high'", "elections.x: --priority"),
+        ("[elections]\ncommand = ['p']", "elections.command"),
+        ("[election.x]\ncommand = ['p']", "election"),
+        ("ttl = 10\n[elections.x]\ncommand = ['p']", "ttl"),
+        ("url = 5\n[elections.x]\ncommand = ['p']", "url"),
+        ("url = 'local:///a'", "elections"),
     ],
 )
-def test_a_mistake_is_named(tmp_path: Path, text: str, says: str) -> None:
-    with pytest.raises(InvalidInput, match=says):
-        read_entries(saved(tmp_path, text))
+def test_a_mistake_names_the_file_and_the_key(tmp_path: Path, text: str, field: str) -> None:
+    file = saved(tmp_path, text)
+    with pytest.raises(InvalidInput) as caught:
+        read_entries(file)
+    assert caught.value.field == field
+    assert file in caught.value.problem
+
+
+def test_a_syntax_error_names_the_file_and_the_line(tmp_path: Path) -> None:
+    with pytest.raises(InvalidInput, match=r"run\.toml.*line 2"):
+        read_entries(saved(tmp_path, "\nurl = \n"))
 
 
 @pytest.mark.slow
@@ -110,7 +118,7 @@ def loaded(tmp_path, table, *options, running=None):
     [
         ("url = 'ectd://localhost'", "x: url: .*not a known engine"),
         ("url = 'local:///a?typo=1'", "x: .*typo"),
-        ("url = 5", "x.url: is not a string"),
+        ("url = 5", "x.url: "),
         ("http = 'eighty'", "x: --http"),
         ("ttl = 0.0001", "x: ttl"),
         ("candidate = ''", "x: --candidate"),
@@ -125,8 +133,9 @@ def loaded(tmp_path, table, *options, running=None):
     ],
 )
 def test_mistakes_are_found_before_anything_starts(tmp_path, table, message):
-    with pytest.raises(InvalidInput, match=f"^elections.{message}"):
+    with pytest.raises(InvalidInput, match=f"^elections.{message}") as caught:
         loaded(tmp_path, table)
+    assert caught.value.problem.count(str(tmp_path / "run.toml")) == 1
 
 
 def test_port_in_use_is_rejected_unless_a_running_election_holds_it(tmp_path):

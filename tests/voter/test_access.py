@@ -190,18 +190,18 @@ def test_rules_are_read_from_the_file(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("table", "words"),
     [
-        ({"names": ["a"]}, "neither election nor operator"),
-        ({"election": "e", "operator": True, "names": ["a"]}, "or both"),
-        ({"election": "", "names": ["a"]}, "not a text"),
-        ({"election": "e"}, "admits no client"),
-        ({"election": "e", "names": "a"}, "list of texts"),
-        ({"election": "e", "name": ["a"]}, "is not a setting"),
-        ({"election": "e", "secret_file": "/nowhere/at/all"}, "cannot be read"),
+        ({"names": ["a"]}, "election and operator"),
+        ({"election": "e", "operator": True, "names": ["a"]}, "election and operator"),
+        ({"election": "", "names": ["a"]}, "election must"),
+        ({"election": "e"}, "secret_file"),
+        ({"election": "e", "names": "a"}, "names must"),
+        ({"election": "e", "name": ["a"]}, "'name'"),
+        ({"election": "e", "secret_file": "/nowhere/at/all"}, "/nowhere/at/all"),
     ],
 )
 def test_a_wrong_rule_is_named(table: dict[str, object], words: str) -> None:
-    with pytest.raises(InvalidInput, match=words):
-        parse_rules([table])
+    with pytest.raises(InvalidInput, match=f"rule 2: .*{words}"):
+        parse_rules([{"operator": True, "names": ["a"]}, table])
 
 
 def test_a_short_secret_is_refused(tmp_path: Path) -> None:
@@ -226,7 +226,7 @@ async def test_rules_without_tls_are_told_at_every_start(
         one = make(tmp_path, "a")
         await one.start()
         await one.stop()
-        assert ("rules and no TLS" in caplog.text) is told
+        assert ("[[allow]] rules" in caplog.text) is told
 
 
 @pytest.mark.slow
@@ -260,7 +260,7 @@ async def test_by_certificate_over_real_sockets(tmp_path: Path, close_later: Clo
             if admitted:
                 await operator.everyone()
             else:
-                with pytest.raises(incumbent.errors.IncumbentError, match="no rule admits"):
+                with pytest.raises(incumbent.errors.NotAllowed):
                     await operator.everyone()
         await stranger.close()
         await app.close()

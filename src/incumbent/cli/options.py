@@ -49,7 +49,7 @@ def find_url(given: str | None) -> str:
                 "URL", f"the file {url[1:]} cannot be read", "specify a file that contains a URL"
             ) from error
     if not url:
-        raise InvalidInput("URL", "is missing", f"give one, @FILE, or set {URL_VARIABLE}")
+        raise InvalidInput("URL", "is missing", f"pass a URL or @FILE, or set {URL_VARIABLE}")
     return url
 
 
@@ -59,17 +59,21 @@ def url_reader(given: str | None) -> Callable[[], str] | None:
     return (lambda: find_url(url)) if url.startswith("@") and Path(url[1:]).is_file() else None
 
 
-def _text(_: str, value: Any) -> Any:
+def _text(field: str, value: Any) -> Any:
+    if not isinstance(value, str):
+        raise InvalidInput(field, f"{value!r:.20} is not a string", "put the value in quotes")
     return value
 
 
 def _address(field: str, value: Any) -> Any:
-    return parse_address(field, value)
+    return parse_address(field, _text(field, value))
 
 
 def _peers(field: str, value: Any) -> Any:
     items = value.split(",") if isinstance(value, str) else value
-    return dict(parse_named(field, item) for item in items if item)
+    if not isinstance(items, list):
+        raise InvalidInput(field, "must be a list of strings", 'write peers = ["name=host:port", …]')
+    return dict(parse_named(field, _text(field, item)) for item in items if item)
 
 
 def _milliseconds(field: str, value: Any) -> Any:
@@ -87,7 +91,9 @@ def _bytes(field: str, value: Any) -> Any:
 def _number(field: str, value: Any, most: int) -> int:
     text = str(value)
     if isinstance(value, bool) or not (text.isascii() and text.isdigit() and 0 < int(text) <= most):
-        raise InvalidInput(field, f"{text[:20]!r} is not a whole number from 1 to {most}", "correct it")
+        raise InvalidInput(
+            field, f"{text[:20]!r} is not a whole number from 1 to {most}", "use a number in that range"
+        )
     return int(text)
 
 

@@ -26,6 +26,7 @@ from incumbent.run.options import EXIT_OWN_ERROR, RunOptions
 from incumbent.run.refusal import STARTS_ELSEWHERE, can_isolate, refusal
 from incumbent.run.run_all import Entries, Supervisors
 from incumbent.run.token_file import TokenFile
+from incumbent.run.toml_file import errors_in
 from incumbent.run.url_source import UrlSource
 from incumbent.text import get_logger, one_line
 
@@ -61,7 +62,10 @@ def _run_one(arguments: argparse.Namespace) -> int:
         return code
     program = Path(options.command[0]).name
     if program in STARTS_ELSEWHERE:
-        logger.warning("what %s starts may outlive this host's leadership", program)
+        logger.warning(
+            "processes started by %s may outlive this host's leadership; run the program directly if you can",
+            program,
+        )
     if arguments.health_start is not None and options.health is None:
         logger.warning("--health-start has no effect without --health")
     with closing(TokenFile(options.token_file)) as token_file:
@@ -82,10 +86,10 @@ def load_config(arguments: argparse.Namespace, running: Entries) -> Entries:
     held = {address[1] for entry in running.values() if (address := _http(entry.arguments.http))}
     addresses: dict[tuple[str, int], str] = {}
     for name, entry in entries.items():
-        with errors_of(name):
+        with errors_in(arguments.config), errors_of(name):
             options = _validated(entry.url, entry.arguments)
             if refused := refusal(options.command[0]):
-                raise InvalidInput("command", refused[1], "correct the file")
+                raise InvalidInput("command", refused[1], "check the program's path and permissions")
             TokenFile(options.token_file).close()
             if options.http is not None and options.http[1]:
                 if (other := addresses.setdefault(options.http, name)) != name:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from incumbent.cli.options import DEFAULT_CLUSTER, ENVIRONMENT_PREFIX, OPTIONS, TLS_OPTIONS
 from incumbent.errors import InvalidInput
@@ -14,8 +14,8 @@ from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.net.address import Address
 from incumbent.net.tls import TlsFiles
 from incumbent.node.limits import limits_from
-from incumbent.system.textfile import read_text
-from incumbent.voter.config import VoterConfig, timing
+from incumbent.run.toml_file import errors_in, read_toml
+from incumbent.voter.config import VoterConfig, check_config, timing
 from incumbent.voter.transport.access import AccessRule, parse_rules
 
 
@@ -26,18 +26,29 @@ class ServeSettings:
 
 
 def settings(file: str | None, environment: Mapping[str, str], flags: Mapping[str, Any]) -> ServeSettings:
-    """Combine the three sources, and check every value. Raises InvalidInput, naming the field."""
-    said = _of_file(file)
+    """Combine the three sources, and check every value. Raises InvalidInput, naming the key and its file."""
+    in_file = {} if file is None else _of_file(file)
+    overrides: dict[str, Any] = {}
     for option in OPTIONS:
         from_environment = environment.get(ENVIRONMENT_PREFIX + option.key.upper())
         if from_environment is not None:
-            said[option.key] = from_environment
+            overrides[option.key] = from_environment
         if flags.get(option.key) is not None:
-            said[option.key] = flags[option.key]
+            overrides[option.key] = flags[option.key]
+    elsewhere = set(overrides)
+    if not {"heartbeat_ms", "election_ms"} & (in_file.keys() - elsewhere):
+        elsewhere.add("timing")  # the field of an error about both
+    with nullcontext() if file is None else errors_in(file, unless=elsewhere):
+        return _checked(in_file | overrides)
+
+
+def _checked(said: Mapping[str, Any]) -> ServeSettings:
     for required in ("node", "data_dir"):
         if not said.get(required):
             raise InvalidInput(
-                required, "is missing", f"give --{required.replace('_', '-')} or write it in the file"
+                required,
+                "is missing",
+                f"pass --{required.replace('_', '-')} or set it in the configuration file",
             )
     values = {o.key: o.read(o.key, said[o.key]) for o in OPTIONS if o.key in said}
     voter = VoterConfig(
@@ -59,28 +70,21 @@ def settings(file: str | None, environment: Mapping[str, str], flags: Mapping[st
         allow=parse_rules(said.get("allow", [])),
         insecure=values.get("insecure", False),
     )
+    check_config(voter)
     return ServeSettings(voter, values.get("http"))
 
 
 def read_rules(file: str) -> tuple[AccessRule, ...]:
     """The ``[[allow]]`` tables of a configuration file. Raises InvalidInput."""
-    return parse_rules(_of_file(file).get("allow", []))
+    content = _of_file(file)
+    with errors_in(file):
+        return parse_rules(content.get("allow", []))
 
 
-CONFIG_BYTES_MAX: Final = 1024 * 1024
-
-
-def _of_file(file: str | None) -> dict[str, Any]:
-    if file is None:
-        return {}
-    try:
-        content = tomllib.loads(read_text("config", file, bytes_max=CONFIG_BYTES_MAX))
-    except ValueError as error:
-        raise InvalidInput("config", f"{file} cannot be read: {error}", "give a TOML file") from error
+def _of_file(file: str) -> dict[str, Any]:
+    content = read_toml("config", file)
     known = {option.key for option in OPTIONS} | {"allow"}
     for key in content:
         if key not in known:
-            raise InvalidInput(
-                key, f"is not a setting, but appears in {file}", f"use one of {', '.join(sorted(known))}"
-            )
+            raise InvalidInput(key, f"is not a setting (in {file})", f"use one of {', '.join(sorted(known))}")
     return content

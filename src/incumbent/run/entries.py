@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import argparse
 import shlex
-import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,9 +19,8 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 from incumbent.errors import InvalidInput
 from incumbent.run.options import RunOptions, add_arguments
-from incumbent.system.textfile import read_text
+from incumbent.run.toml_file import errors_in, read_toml
 
-BYTES_MAX: Final = 1024 * 1024
 ELECTIONS_MAX: Final = 256
 """Each election has processes of its own."""
 
@@ -39,39 +37,41 @@ class ElectionEntry(NamedTuple):
 
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
-        raise InvalidInput("--config", message, "correct the file")
+        flag, _, problem = message.removeprefix("argument ").partition(": ")
+        raise InvalidInput(flag, problem, "see `incumbent run --help` for the allowed values")
 
 
 def read_entries(file: str, defaults: argparse.Namespace | None = None) -> dict[str, ElectionEntry]:
     """Return the entries by election. Options in `defaults` apply where a table does not set them.
 
-    Raises InvalidInput, which names the election and the key.
+    Raises InvalidInput, which names the file, and the key or the line.
     """
-    try:
-        content = tomllib.loads(read_text("--config", file, bytes_max=BYTES_MAX))
-    except ValueError as error:
-        raise InvalidInput("--config", f"{file} cannot be read: {error}", "give a TOML file") from error
+    content = read_toml("--config", file)
+    with errors_in(file):
+        return _entries(content, defaults)
+
+
+def _entries(content: dict[str, Any], defaults: argparse.Namespace | None) -> dict[str, ElectionEntry]:
     url, elections = content.pop("url", None), content.pop("elections", {})
-    if (
-        content
-        or not (url is None or isinstance(url, str))
-        or not isinstance(elections, dict)
-        or not elections
-    ):
+    if content:
         raise InvalidInput(
-            "--config", f"{file} has other content", "write url = … and [elections.NAME] tables"
+            next(iter(content)),
+            "is not allowed at the top level",
+            "only url and [elections.NAME] tables are; put each option in its election's table",
         )
+    if not isinstance(url, str | None):
+        raise InvalidInput("url", "must be a string", 'write url = "etcd://10.0.0.1"')
+    if not isinstance(elections, dict) or not elections:
+        raise InvalidInput("elections", "must contain at least one table", "add an [elections.NAME] table")
     if len(elections) > ELECTIONS_MAX:
-        raise InvalidInput(
-            "--config", f"{file} has {len(elections)} elections", f"write at most {ELECTIONS_MAX}"
-        )
+        raise InvalidInput("elections", f"has {len(elections)} tables", f"use at most {ELECTIONS_MAX}")
     entries = {name: _entry(name, table, url, defaults) for name, table in elections.items()}
     token_files: dict[Path, str] = {}
     for name, entry in entries.items():
         path = entry.arguments.token_file
         if path and (other := token_files.setdefault(Path(path).resolve(), name)) != name:
             raise InvalidInput(
-                f"elections.{name}.token_file", f"is also used by {other}", "give each election its own"
+                f"elections.{name}.token_file", f"is also used by {other}", "give each election its own file"
             )
     return entries
 
@@ -89,10 +89,14 @@ def _entry(name: str, table: Any, url: str | None, defaults: argparse.Namespace 
     field = f"elections.{name}"
     if name.startswith("-"):
         raise InvalidInput(field, "looks like an option", "use a name that begins with another character")
-    command = table.get("command") if isinstance(table, dict) else None
+    if not isinstance(table, dict):
+        raise InvalidInput(field, "must be a table", "put the command and options under [elections.NAME]")
+    command = table.get("command")
     if not isinstance(command, list) or not command or not all(isinstance(word, str) for word in command):
         raise InvalidInput(
-            f"{field}.command", "is no list of texts", 'write command = ["./program", "argument"]'
+            f"{field}.command",
+            "must be a non-empty list of strings",
+            'write command = ["./program", "argument"]',
         )
     parser = _Parser(add_help=False)
     add_arguments(parser)
@@ -104,17 +108,17 @@ def _entry(name: str, table: Any, url: str | None, defaults: argparse.Namespace 
             continue
         if key not in flags or key == "config":
             known = ", ".join(sorted({*flags, "url"} - {"config"}))
-            raise InvalidInput(f"{field}.{key}", "is no option", f"there are {known}")
+            raise InvalidInput(f"{field}.{key}", "is not an option", f"use one of {known}")
         flag = flags[key].option_strings[0]
         if flags[key].nargs == 0:
             if not isinstance(value, bool):
-                raise InvalidInput(f"{field}.{key}", f"is {value!r}", "write true or false")
+                raise InvalidInput(f"{field}.{key}", f"cannot be {value!r}", "write true or false")
             options += [flag] if value else []
         else:
             options.append(f"{flag}={_text(field, key, value)}")
     url, words = table.get("url", url), (*options, name, "--", *command)
     if not isinstance(url, str | None):
-        raise InvalidInput(f"{field}.url", "is not a string", 'write url = "etcd://10.0.0.1"')
+        raise InvalidInput(f"{field}.url", "must be a string", 'write url = "etcd://10.0.0.1"')
     if any("\0" in word for word in (*words, url or "")):
         raise InvalidInput(field, "contains a NUL character", "remove it")
     with errors_of(name):
@@ -129,7 +133,9 @@ def _text(field: str, key: str, value: Any) -> str:
         if isinstance(value, list) and value and all(isinstance(word, str) for word in value):
             return shlex.join(value)
         if not isinstance(value, str):
-            raise InvalidInput(f"{field}.{key}", f"is {value!r}", "write a string or a list of strings")
+            raise InvalidInput(
+                f"{field}.{key}", f"cannot be {value!r}", "write a string or a list of strings"
+            )
     if isinstance(value, bool) or not isinstance(value, str | int | float):
-        raise InvalidInput(f"{field}.{key}", f"is {value!r}", "write a string or a number")
+        raise InvalidInput(f"{field}.{key}", f"cannot be {value!r}", "write a string or a number")
     return str(value)

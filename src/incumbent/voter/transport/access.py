@@ -163,8 +163,14 @@ def parse_rules(tables: object) -> tuple[AccessRule, ...]:
         or len(tables) > RULES_MAX
         or not all(isinstance(t, dict) for t in tables)
     ):
-        raise InvalidInput("allow", "is not a list of tables", f"write up to {RULES_MAX} tables [[allow]]")
-    return tuple(_rule(table) for table in tables)
+        raise InvalidInput("allow", "must be a list of tables", f"write up to {RULES_MAX} [[allow]] tables")
+    rules = []
+    for number, table in enumerate(tables, start=1):
+        try:
+            rules.append(_rule(table))
+        except InvalidInput as error:
+            raise InvalidInput(error.field, f"rule {number}: {error.problem}", error.fix) from error
+    return tuple(rules)
 
 
 def read_secret(file: str | Path) -> str:
@@ -174,13 +180,13 @@ def read_secret(file: str | Path) -> str:
         logger.warning("other users of this host may read the secret in %s; run: chmod 600 %s", file, file)
     if not secret.isascii():
         raise InvalidInput(
-            "secret_file", f"{file} holds letters beyond ASCII", "use the output of `openssl rand -hex 32`"
+            "secret_file", f"{file} contains non-ASCII characters", "use the output of `openssl rand -hex 32`"
         )
     if not SECRET_CHARACTERS_MIN <= len(secret) <= SECRET_CHARACTERS_MAX:
         raise InvalidInput(
             "secret_file",
-            f"{file} holds {len(secret)} characters",
-            f"use {SECRET_CHARACTERS_MIN} to {SECRET_CHARACTERS_MAX} random ones",
+            f"{file} contains {len(secret)} characters",
+            f"use {SECRET_CHARACTERS_MIN} to {SECRET_CHARACTERS_MAX} random characters",
         )
     return secret
 
@@ -190,8 +196,8 @@ def warn_of_open_secret(hosts: Iterable[str], fix: str) -> None:
     beyond = sorted({host for host in hosts if not is_loopback(host)})
     if beyond:
         logger.warning(
-            "the secret in secret_file goes to %s without TLS, so everyone on the way can read it: give tls_certificate, tls_key and "
-            "tls_ca, or say that it is meant with %s",
+            "the secret in secret_file is sent to %s without TLS, so it can be intercepted; set tls_certificate, tls_key and "
+            "tls_ca, or accept the risk with %s",
             ", ".join(beyond),
             fix,
         )
@@ -203,24 +209,26 @@ def _rule(table: dict[str, object]) -> AccessRule:
         raise InvalidInput(
             "allow",
             f"{min(unknown)[:80]!r} is not a setting of a rule",
-            "say election or operator, names, secret_file",
+            "use election, operator, names or secret_file",
         )
     election, operator, names = table.get("election"), table.get("operator", False), table.get("names", [])
     if not isinstance(operator, bool) or operator is (election is not None):
         raise InvalidInput(
             "allow",
-            "a rule has neither election nor operator, or both",
-            'say election = "…" or operator = true',
+            "exactly one of election and operator must be set",
+            'write election = "…" or operator = true',
         )
     if election is not None and not (isinstance(election, str) and election):
         raise InvalidInput(
-            "allow", "an election is not a text", 'write a pattern, as in election = "orders/*"'
+            "allow", "election must be a non-empty string", 'write a pattern, as in election = "orders/*"'
         )
     if not isinstance(names, list) or not all(isinstance(name, str) and name for name in names):
-        raise InvalidInput("allow", "the names are not a list of texts", 'write names = ["app-1"]')
+        raise InvalidInput("allow", "names must be a list of strings", 'write names = ["app-1"]')
     file = table.get("secret_file")
     if not names and not file:
-        raise InvalidInput("allow", "a rule admits no client", "give it names or a secret_file")
+        raise InvalidInput(
+            "allow", "neither names nor secret_file is set", "set one of them, or the rule allows no client"
+        )
     secret = None if file is None else read_secret(str(file))
     return AccessRule(election, frozenset(name.lower() for name in names), secret)
 
