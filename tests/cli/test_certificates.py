@@ -54,7 +54,7 @@ def test_the_first_cluster_has_tls(tmp_path: Path) -> None:
             os.killpg(shell.pid, signal.SIGKILL)
     printed = (tmp_path / "out").read_text()
     assert code == 0, (tmp_path / "err").read_text()
-    assert "nobody leads\nno candidate stands\nleading with token " in printed
+    assert "leading with token " in printed.splitlines()[-1]
 
 
 def test_the_files_are_the_owners_alone_and_a_renewal_keeps_the_key(
@@ -88,11 +88,11 @@ def test_the_files_are_the_owners_alone_and_a_renewal_keeps_the_key(
 @pytest.mark.parametrize(
     ("more", "words"),
     [
-        ([], "voter: is missing"),
+        ([], "incumbent: voter: "),
         (["--client", "x\nsubjectAltName=DNS:a.incumbent.incumbent"], "is not a name"),
         (["--client", "a.incumbent.incumbent"], "is the name of a voter"),
-        (["--client", "a", "--voter", "a"], "two certificates have one name"),
-        (["--client", "ca"], "two certificates have one name"),
+        (["--client", "a", "--voter", "a"], "same name"),
+        (["--client", "ca"], "same name"),
     ],
 )
 def test_a_wrong_name_is_refused_before_anything_is_made(

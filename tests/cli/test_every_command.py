@@ -106,7 +106,7 @@ def test_the_timeout_bounds_connecting(capsys: pytest.CaptureFixture[str], verb:
     )
     assert time.monotonic() - began < 5
     assert "not reached within 0.5 s" in line
-    assert f"{host}:{port} was not reached: " in line
+    assert f"{host}:{port} " in line
 
 
 def test_files_that_are_not_there(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.mark.linux
 async def test_without_pidfd_the_ttl_alone_protects(monkeypatch: pytest.MonkeyPatch) -> None:
     remove_pidfd(monkeypatch)
-    with pytest.raises(Unsupported, match="only the TTL protects"):
+    with pytest.raises(Unsupported, match="TTL"):
         await Guardian.start()
 
 
@@ -44,7 +44,7 @@ async def test_without_a_python_the_ttl_alone_protects(
     monkeypatch.setattr(sys, "executable", executable)
     monkeypatch.setattr(sys, "prefix", "/nowhere")
     monkeypatch.setattr(sys, "base_prefix", "/nowhere")
-    with pytest.raises(Unsupported, match="only the TTL protects"):
+    with pytest.raises(Unsupported, match="TTL"):
         await Guardian.start()
 
 
@@ -159,8 +159,8 @@ async def test_helpers_that_die_young_are_given_up(
     assert guardian.helper_pid is None
     levels = [record.levelno for record in caplog.records]
     assert levels == [logging.WARNING, logging.WARNING, logging.ERROR]
-    assert "only the TTL protects" in caplog.text
-    with pytest.raises(Unsupported, match="only the TTL protects"):
+    assert "TTL" in caplog.text
+    with pytest.raises(Unsupported, match="TTL"):
         await guardian.watch("recorder", Order(tmp_path / "late").ref, 0.0)
     await guardian.close()
 

@@ -78,7 +78,7 @@ def test_two_of_three_disks_are_wiped_and_nothing_is_lost(tmp_path: Path) -> Non
         until(lambda: all(cluster.try_to("status", of=name).returncode == 0 for name in "abc"))
         refused = cluster.try_to("init", *cluster.named("a", "b", "c"), of=None)
         assert refused.returncode == 2
-        assert "another membership" in refused.stderr
+        assert "different members" in refused.stderr
         assert not any(report.get("serving") for report in cluster.status().values())
         cluster.kill("b")
         shutil.rmtree(tmp_path / "b")

@@ -37,7 +37,7 @@ async def test_a_node_that_was_just_wiped_is_asked_and_not_believed() -> None:
     assert (await asks(GONE, WIPED)._anyone())["node"] == "a"  # better than nobody: `init` may be next
     with pytest.raises(EngineUnavailable, match="no leader is known"):
         await asks(WIPED, CUT_OFF)._leader_address()
-    with pytest.raises(EngineUnavailable, match="in no cluster yet"):
+    with pytest.raises(EngineUnavailable, match="cluster init"):
         await asks(WIPED)._leader_address()
     with pytest.raises(EngineUnavailable, match="gone"):
         await asks(GONE)._anyone()

@@ -291,19 +291,19 @@ def config(tmp_path: Path, **changes: object) -> VoterConfig:
         ({"cluster": "a b"}, "cluster", "use ASCII letters"),
         ({"node": "a.b"}, "node", "use ASCII letters"),
         ({"node": "x" * 65}, "node", "at most 64"),
-        ({"node": "d"}, "peers", "do not name this node, 'd'"),
+        ({"node": "d"}, "peers", "'d'"),
         ({"peers": {}}, "listen", "there are no peers"),
-        ({"peers": {c: ("127.0.0.1", 7000 + n) for n, c in enumerate("abcdefgh")}}, "peers", "are 8 voters"),
-        ({"peers": {"a": ("127.0.0.1", 7001), "b": ("127.0.0.1", 7001)}}, "peers", "one address"),
+        ({"peers": {c: ("127.0.0.1", 7000 + n) for n, c in enumerate("abcdefgh")}}, "peers", "8 voters"),
+        ({"peers": {"a": ("127.0.0.1", 7001), "b": ("127.0.0.1", 7001)}}, "peers", "same address"),
         ({"peers": {"a": ("127.0.0.1", 0)}}, "peers", "is not an address"),
         ({"peers": {"a": ("", 7001)}}, "peers", "is not an address"),
         ({"listen": ("127.0.0.1", 65536)}, "listen", "is not an address"),
-        ({"listen": ("0.0.0.0", 7001)}, "listen", "is not loopback"),
-        ({"listen": ("::", 7001)}, "listen", "[::]:7001 is not loopback"),
-        ({"listen": ("example.org", 7001)}, "listen", "is not loopback"),
-        ({"timing": Timing(heartbeat_ns=0)}, "timing", "heartbeat 0 ns"),
-        ({"timing": Timing(heartbeat_ns=200_000_000)}, "timing", "at least twice the heartbeat"),
-        ({"timing": Timing(election_timeout_max_ns=300_000_000)}, "timing", "greatest larger than the least"),
+        ({"listen": ("0.0.0.0", 7001)}, "listen", "loopback"),
+        ({"listen": ("::", 7001)}, "listen", "[::]:7001"),
+        ({"listen": ("example.org", 7001)}, "listen", "loopback"),
+        ({"timing": Timing(heartbeat_ns=0)}, "timing", "of 0 ms"),
+        ({"timing": Timing(heartbeat_ns=200_000_000)}, "timing", "200 ms"),
+        ({"timing": Timing(election_timeout_max_ns=300_000_000)}, "timing", "300 to 300 ms"),
     ],
 )
 async def test_a_wrong_value_is_named_before_anything_is_written(
@@ -390,7 +390,7 @@ async def test_a_voter_that_lost_its_log_does_not_start(tmp_path: Path) -> None:
     await one.start()
     await one.stop()
     path_of(tmp_path / "a" / "log", 1).unlink()
-    with pytest.raises(StorageCorrupt, match="and with it this node's vote"):
+    with pytest.raises(StorageCorrupt, match="lost its log"):
         await one.start()
 
 

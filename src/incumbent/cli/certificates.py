@@ -51,7 +51,7 @@ def certificates(arguments: argparse.Namespace) -> int:
             signed_by = ("-CA", f"{ca}.pem", "-CAkey", f"{ca}.key")
             _make_certificate(directory / file, name, "member", arguments.days, *signed_by)
     except OSError as error:
-        raise InvalidInput("DIRECTORY", str(error), "name a directory that you may write to") from error
+        raise InvalidInput("DIRECTORY", str(error), "use a writable directory") from error
     expires = f"{datetime.now(UTC) + timedelta(days=arguments.days):%Y-%m-%d}"
     if arguments.json:
         made = {
@@ -71,7 +71,9 @@ def certificates(arguments: argparse.Namespace) -> int:
 def _names(cluster: str, voters: Sequence[str], clients: Sequence[str]) -> dict[str, str]:
     """The DNS name for each pair of files. Raises InvalidInput."""
     if not voters and not clients:
-        raise InvalidInput("voter", "is missing, and so is client", "give --voter NAME or --client NAME")
+        raise InvalidInput(
+            "voter", "at least one voter or client is required", "pass --voter NAME or --client NAME"
+        )
     said = [
         ("cluster", cluster),
         *(("voter", name) for name in voters),
@@ -88,7 +90,7 @@ def _names(cluster: str, voters: Sequence[str], clients: Sequence[str]) -> dict[
     files = [AUTHORITY, *voters, *clients]
     if len(set(files)) < len(files):
         raise InvalidInput(
-            "client", "two certificates have one name", "use each name once, and not the name ca"
+            "client", "two certificates have the same name", "use each name once, and not the name ca"
         )
     return {voter: voter_name(voter, cluster) for voter in voters} | {client: client for client in clients}
 

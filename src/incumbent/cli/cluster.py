@@ -262,7 +262,7 @@ def _row(name: str, report: NodeReport, most: int) -> tuple[str, ...]:
         return (name, "-", "unreachable", "-", "-", "-", "-", "-", report["unreachable"])
     host, port = report["addresses"].get(name, ("?", 0))
     if "role" not in report:
-        return (name, "-", "waits for its cluster", "-", "-", "-", "-", report["version"], f"{host}:{port}")
+        return (name, "-", "waiting for cluster", "-", "-", "-", "-", report["version"], f"{host}:{port}")
     leader = name_of(NodeId(report["leader"])) if report["leader"] else "none"
     return (
         name,

@@ -37,12 +37,12 @@ def demo(arguments: argparse.Namespace) -> int:
     Raises InvalidInput before anything is started.
     """
     if arguments.listen is not None and not arguments.web:
-        raise InvalidInput("--listen", "is for --web only", "add --web, or leave it out")
+        raise InvalidInput("--listen", "requires --web", "add --web, or remove --listen")
     if arguments.system != ELECTIONS:
         return _example(arguments)
     if arguments.url is not None:
         raise InvalidInput(
-            "--url", "is not for elections", "leave it out: that demo starts its own three nodes"
+            "--url", "does not apply to the elections demo", "remove it; that demo starts its own three nodes"
         )
     if arguments.web:
         return _web(arguments)
@@ -69,9 +69,11 @@ def _web(arguments: argparse.Namespace) -> int:
 
     listen = listen_address(arguments.listen or "0")
     if arguments.json:
-        raise InvalidInput("--json", "is not for --web", "leave it out")
+        raise InvalidInput("--json", "cannot be combined with --web", "remove one of them")
     if not is_loopback(listen[0]):
-        raise InvalidInput("--listen", "is not loopback", "the demo runs only on this machine")
+        raise InvalidInput(
+            "--listen", "is not a loopback address", "use 127.0.0.1; the demo runs only on this machine"
+        )
 
     async def show(directory: Path) -> None:
         async with running(directory, SilentView(), WEB_TTL_S) as (nodes, _):
@@ -89,7 +91,7 @@ def _web(arguments: argparse.Namespace) -> int:
 def _example(arguments: argparse.Namespace) -> int:
     for flag in ("json", "keep", "web"):
         if getattr(arguments, flag):
-            raise InvalidInput(f"--{flag}", "is for elections only", "leave it out")
+            raise InvalidInput(f"--{flag}", "applies only to the elections demo", "remove it")
     if arguments.url is not None:
         run_interruptibly(_reach(arguments.url))  # processes that cannot reach it would only be waited for
     given = {flag: getattr(arguments, flag) for flag in ("rounds", "url", "seed")}
@@ -107,9 +109,9 @@ def _new_directory(path: Path) -> Path:
     try:
         path.mkdir(parents=True, exist_ok=True)
         if any(path.iterdir()):
-            raise InvalidInput("--keep", f"{path} is not empty", "name a new directory")
+            raise InvalidInput("--keep", f"{path} is not empty", "specify a new directory")
     except OSError as error:
-        raise InvalidInput("--keep", f"{path}: {error.strerror}", "name a new directory") from error
+        raise InvalidInput("--keep", f"{path}: {error.strerror}", "specify a new directory") from error
     return path
 
 

@@ -67,7 +67,7 @@ class Membership:
     def faults(self) -> str | None:
         """Why this is not a valid membership; None when it is."""
         if not self.voters - self.witnesses:
-            return "no member could lead: name a voter that is not a witness"
+            return "no member could lead: at least one voter must not be a witness"
         if len(self.everyone | self.witnesses) > MEMBERS_MAX:
             return f"{len(self.everyone | self.witnesses)} members; the limit is {MEMBERS_MAX}"
         if self.voting & self.learners:

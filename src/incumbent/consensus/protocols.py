@@ -24,5 +24,5 @@ def protocol_named(name: str) -> ConsensusProtocol:
     """Raises InvalidInput if there is no such protocol."""
     module = PROTOCOLS.get(name)
     if module is None:
-        raise InvalidInput("protocol", f"{name!r} is unknown", f"give one of {', '.join(PROTOCOLS)}")
+        raise InvalidInput("protocol", f"{name!r} is unknown", f"use one of {', '.join(PROTOCOLS)}")
     return cast("ConsensusProtocol", import_module(module).PROTOCOL)

@@ -79,7 +79,7 @@ class HelperProcess:
             return cls(spawn_module("incumbent.guardian", pass_fds=hello.descriptors))
         except OSError as error:
             raise Unsupported(
-                f"no guardian process could be started: {error}; only the TTL protects"
+                f"no guardian process could be started: {error}; failover after a crash waits for the TTL"
             ) from error
 
     async def greet(self, hello: GuardianHello, link: socket.socket | None = None) -> HelperProcess:
@@ -97,7 +97,7 @@ class HelperProcess:
         except TimeoutError as error:
             self.kill()
             raise Unsupported(
-                f"the guardian process did not answer within {START_TIMEOUT_S} s; only the TTL protects"
+                f"the guardian process did not answer within {START_TIMEOUT_S} s; failover after a crash waits for the TTL"
             ) from error
         except BaseException:
             self.kill()
@@ -136,7 +136,7 @@ class HelperProcess:
                         self._leave_running(self._process)
                         break
         except (TimeoutError, ProtocolViolation) as error:
-            logger.warning("guardian process %d did not end by itself (%s): killed", self.pid, error)
+            logger.warning("guardian process %d did not exit (%s), so it was killed", self.pid, error)
         finally:
             self.kill()  # killing it does not end sessions either
 
@@ -168,11 +168,15 @@ class HelperProcess:
                 self.pid = self.pid or pid
                 return
             case CannotGuard(why):
-                raise Unsupported(f"the guardian cannot watch this process: {why}; only the TTL protects")
+                raise Unsupported(
+                    f"the guardian cannot watch this process: {why}; failover after a crash waits for the TTL"
+                )
             case None:
-                raise Unsupported("the guardian process ended during its start; only the TTL protects")
+                raise Unsupported(
+                    "the guardian process ended during its start; failover after a crash waits for the TTL"
+                )
             case _:
-                raise ProtocolViolation(f"unexpected first reply of the guardian: {reply!r}")
+                raise ProtocolViolation(f"unexpected first reply from the guardian: {reply!r}")
 
 
 def spawn_module(module: str, *arguments: str, pass_fds: tuple[int, ...] = ()) -> subprocess.Popen[bytes]:

@@ -145,7 +145,12 @@ class SessionEnder:
             return
         except Exception as error:
             self._replies.write(
-                SessionRefused(watch.id, "scheme", f"{watch.scheme} has no ender: {error!r}", "repair it")
+                SessionRefused(
+                    watch.id,
+                    "scheme",
+                    f"the guardian cannot end sessions of {watch.scheme}: {error!r}",
+                    "check that the engine is installed correctly",
+                )
             )
             return
         preparing = asyncio.create_task(self._prepare(watch, one))
@@ -164,7 +169,7 @@ class SessionEnder:
         try:
             await one.prepare(watch.ref)
         except Exception as error:
-            text = f"not prepared to end a session of {watch.scheme}://: {type(error).__name__}: {error}"
+            text = f"could not prepare to end a session of {watch.scheme}://: {type(error).__name__}: {error}"
             self._replies.write(GuardianLogLine(logging.WARNING, text))
 
     async def _end(self, watched: _Watched) -> bool:
@@ -238,9 +243,7 @@ async def _guard_process(
         replies.write(CannotGuard(str(error)))
         return 1
     except ProcessLookupError:
-        replies.write(
-            CannotGuard(f"process {hello.pid} is gone, and it is not known whose its sessions were")
-        )
+        replies.write(CannotGuard(f"process {hello.pid} exited before the guardian could watch it"))
         return 1
     sessions = SessionEnder(replies, hello.end_timeout_s)
     proofs = None if hello.proofs_fd < 0 else ProofReader(hello.proofs_fd, hello.cgroups, hello.living)

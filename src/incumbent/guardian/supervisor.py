@@ -80,14 +80,14 @@ class Guardian:
 
         `end_timeout`, in seconds, limits how long the helper tries to end sessions. With `trees`, sessions end only when these
         process trees are dead, too. Raises Unsupported if the kernel cannot report a death, or no process can
-        be started. Then only the TTL protects.
+        be started. Then failover after a crash waits for the TTL.
         """
         if not (0 < end_timeout < math.inf):
             raise InvalidInput(
-                "end_timeout", f"{end_timeout!r} is not a positive number", "give seconds, above 0"
+                "end_timeout", f"{end_timeout!r} is not a positive number", "pass a number of seconds above 0"
             )
         if reason := why_no_guardian():
-            raise Unsupported(f"{reason}; only the TTL protects")
+            raise Unsupported(f"{reason}; failover after a crash waits for the TTL")
         hello = GuardianHello(os.getpid(), process_start_ticks(os.getpid()) or 0, end_timeout)
         hello = _with_trees(hello, trees)
         return cls(hello, await HelperProcess.start(hello), trees)
@@ -107,7 +107,9 @@ class Guardian:
         check_release_delay(release_delay)
         self._check_usable()
         if len(self._watches) >= SESSIONS_MAX and ref not in self._watches:
-            raise Overloaded(f"{SESSIONS_MAX} sessions of this process are guarded already")
+            raise Overloaded(
+                f"{SESSIONS_MAX} sessions of this process are already guarded, which is the limit"
+            )
         self._last_id += 1
         watch = WatchSession(self._last_id, scheme, ref, release_delay)
         answer = self._answers[watch.id] = asyncio.get_running_loop().create_future()
@@ -169,7 +171,11 @@ class Guardian:
                     why = f"was not replaced: {error}"
                     restarts += 1
             else:
-                logger.error("guardian process %d %s; from now on only the TTL protects", helper.pid, why)
+                logger.error(
+                    "guardian process %d %s; from now on, failover after a crash waits for the TTL",
+                    helper.pid,
+                    why,
+                )
                 return
             self._helper = helper
             for watch in self._watches.values():
@@ -179,10 +185,11 @@ class Guardian:
         """The task that replaces helpers has ended, so the guardian does not work any more."""
         if not keeper.cancelled() and (error := keeper.exception()) is not None:
             logger.error(
-                "the guardian could not be replaced; from now on only the TTL protects", exc_info=error
+                "the guardian could not be replaced; from now on, failover after a crash waits for the TTL",
+                exc_info=error,
             )
         self._given_up = True
-        self._fail_answers("the guardian is over")
+        self._fail_answers("the guardian has stopped")
 
     async def _listen(self, helper: HelperProcess) -> str:
         """Read replies until the helper ends. Returns the reason."""
@@ -202,7 +209,7 @@ class Guardian:
             case GuardianLogLine(level, text):
                 logger.log(level, "guardian: %s", text)
             case _:
-                raise ProtocolViolation(f"unexpected reply of the guardian: {reply!r}")
+                raise ProtocolViolation(f"unexpected reply from the guardian: {reply!r}")
 
     def _answer(self, id: int, error: IncumbentError | None) -> None:  # noqa: A002  - the watch's id
         answer = self._answers.get(id)
@@ -215,13 +222,13 @@ class Guardian:
 
     def _fail_answers(self, why: str) -> None:
         for id in self._answers:  # noqa: A001
-            self._answer(id, Unsupported(f"{why}; only the TTL protects"))
+            self._answer(id, Unsupported(f"{why}; failover after a crash waits for the TTL"))
 
     def _check_usable(self) -> None:
         if self._is_forked():
             raise Unsupported(f"this guardian belongs to process {self._pid}; start a new one after a fork")
         if self._closing or self._given_up:
-            raise Unsupported("the guardian is closed; only the TTL protects")
+            raise Unsupported("the guardian is closed; failover after a crash waits for the TTL")
 
     def _is_forked(self) -> bool:
         return os.getpid() != self._pid

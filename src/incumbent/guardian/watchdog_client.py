@@ -97,7 +97,7 @@ class WatchdogClient:
             self._loop.remove_reader(_fd(process.stdout))
             if self._deadlines:
                 logger.error(
-                    "a leader's body still runs: watchdog process %d stays until the body has ended",
+                    "a leader's work is still running, so watchdog process %d stays until it has ended",
                     process.pid,
                 )
                 process.returncode = 0  # pretend that it was waited for: it may outlive this process
@@ -179,7 +179,9 @@ class WatchdogClient:
         try:
             os.write(_fd(process.stdin), ORDER.pack(key, deadline_ns))
         except OSError as error:
-            logger.error("watchdog process %d does not read its orders (%s): killed", process.pid, error)
+            logger.error(
+                "watchdog process %d is not reading its commands (%s), so it was killed", process.pid, error
+            )
             process.kill()  # before it acts on the old deadline
             self._process = None
             with suppress(RuntimeError):  # the event loop is closed, so there will be no other watchdog

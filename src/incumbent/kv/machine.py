@@ -354,7 +354,7 @@ class Machine:
         """
         if after < self.compacted:
             raise Compacted(
-                f"changes up to revision {self.compacted} are compacted; asked for those after {after}"
+                f"changes up to revision {self.compacted} are compacted, but those after {after} were requested"
             )
         found: list[Change] = []
         for change in reversed(self._history):
@@ -412,8 +412,8 @@ class Machine:
         """Raises Unsupported, and changes nothing, if this release cannot read commands of that level."""
         if level > LEVEL:
             raise Unsupported(
-                f"the cluster's log may hold commands of level {level}, and this release reads up to {LEVEL}: "
-                "every member had said that it reads them, so do not go back: upgrade this node"
+                f"the cluster's log may hold commands of level {level}, but this release supports only level {LEVEL}; "
+                "the cluster cannot be downgraded, so upgrade this node"
             )
         self.level = max(self.level, level)
 

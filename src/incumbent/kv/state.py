@@ -117,7 +117,7 @@ def load(chunks: Iterable[bytes]) -> LoadedMachine | None:
         return None
     head = _heads.decode(first)
     if head.format != FORMAT:
-        raise msgspec.DecodeError(f"the state has format {head.format}, and this release reads {FORMAT}")
+        raise msgspec.DecodeError(f"the state has format {head.format}, but this release reads {FORMAT}")
     loaded = LoadedMachine(head.revision, level=head.level)
     while len(loaded.leases) < head.leases:
         for lease in _leases.decode(_next(blocks)):
@@ -139,13 +139,13 @@ def load(chunks: Iterable[bytes]) -> LoadedMachine | None:
                 loaded.member_bytes += stored_size(value.key, value.value)
                 _keys_of(loaded.keys, value.lease)[value.key] = None
     if next(blocks, None) is not None or len(loaded.sorted) != head.values:
-        raise msgspec.DecodeError("the state holds more than its header says")
+        raise msgspec.DecodeError("the state contains more data than its header declares")
     return loaded
 
 
 def _keys_of(keys: Mapping[LeaseId, dict[bytes, None]], lease: LeaseId) -> dict[bytes, None]:
     if lease not in keys:
-        raise msgspec.DecodeError(f"a key names lease {lease}, which is missing")
+        raise msgspec.DecodeError(f"a key refers to lease {lease}, which is missing")
     return keys[lease]
 
 

@@ -129,14 +129,14 @@ def platform_findings() -> list[Finding]:
     """What this process lacks, whichever engine it uses."""
     no_proof = capabilities.why_no_proof_of_death()
     warning, info = Severity.WARNING, Severity.INFO
-    after_ttl = "the successor of a dead leader waits for the TTL"
+    after_ttl = "failover after a crash waits for the TTL"
     probes = (
-        (warning, "clock-stands-in-suspend", "after a suspend only fencing tokens protect", capabilities.why_no_sleep_time()),
+        (warning, "clock-stands-in-suspend", "a leader can outlive its lease after a suspend, so use fencing tokens", capabilities.why_no_sleep_time()),
         (warning, "no-proof-of-death", after_ttl, no_proof),
         (warning, "no-guardian", f"except on local://, {after_ttl}", "" if no_proof else capabilities.why_no_guardian()),
-        (info, "no-watchdog", "on_stuck='kill' is refused", capabilities.why_no_watchdog()),
-        (info, "no-run", "`incumbent run` is refused", capabilities.why_no_run()),
-        (info, "no-resume", "resume= is refused", capabilities.why_no_resume()),
+        (info, "no-watchdog", "on_stuck='kill' is not available", capabilities.why_no_watchdog()),
+        (info, "no-run", "`incumbent run` is not available", capabilities.why_no_run()),
+        (info, "no-resume", "resume= is not available", capabilities.why_no_resume()),
     )  # fmt: skip
     return [
         Finding(severity, code, f"{effect}: {reason}") for severity, code, effect, reason in probes if reason
@@ -181,7 +181,7 @@ async def _some_ttl(engine: Engine) -> float:
         if (await _probe(engine, ttl)).granted_s is not None:
             return ttl
     raise InvalidInput(
-        "url", "names an engine that grants no TTL of 5 to 60 s", "correct the server's settings"
+        "url", "the engine rejected every TTL that was tried, from 5 to 60 s", "correct the server's settings"
     )
 
 
@@ -237,33 +237,43 @@ def findings_of(guarantees: Guarantees, measured: Measured) -> list[Finding]:
             found.append(Finding(Severity.FAULT, "ttl-changed", words))
     refused = [f"{probe.asked_s:g}" for probe in measured.ttls if probe.granted_s is None]
     if refused:
-        found.append(Finding(Severity.INFO, "ttl-refused", f"TTLs of {', '.join(refused)} s are refused"))
+        found.append(
+            Finding(
+                Severity.INFO,
+                "ttl-refused",
+                f"TTLs of {', '.join(refused)} s are rejected by the engine; use another TTL",
+            )
+        )
     slowest_s = measured.slowest_s
     if slowest_s > SLOW_S:
-        words = f"an answer took {slowest_s:.1f} s: leaders need TTLs of {SLOW_TIMES * slowest_s:.0f} s and more here"
+        words = f"a response took {slowest_s:.1f} s; use a TTL of at least {SLOW_TIMES * slowest_s:.0f} s"
         found.append(Finding(Severity.WARNING, "slow-answers", words))
     weak = (
         (
             "linearizable",
             "not-linearizable",
-            "two candidates may be first for a moment; only fencing tokens protect",
+            "two candidates may briefly both be elected; protect your writes with fencing tokens",
         ),
         (
             "fenced",
             "not-fenced",
-            "a token may be given twice after a failover of the server, and a fence cannot detect that",
+            "the same token may be issued twice after a server failover, which a fence cannot detect; use another engine if you rely on tokens",
         ),
-        ("survives_partition", "splits", "both sides of a partition may elect"),
+        (
+            "survives_partition",
+            "splits",
+            "both sides of a network partition may elect a leader; use another engine if that must never happen",
+        ),
         (
             "survives_clock_step",
             "wall-clock",
-            "a step of the server's wall clock may end or prolong sessions",
+            "a jump in the server's wall clock may end or prolong sessions; let its time service adjust the clock gradually",
         ),
     )
     found += [
         Finding(Severity.WARNING, code, words) for name, code, words in weak if not getattr(guarantees, name)
     ]
     if not guarantees.survives_failover:
-        words = "writes that it confirmed are lost with its server"
+        words = "confirmed writes can be lost if the server is lost; use a replicated engine if they must survive that"
         found.append(Finding(Severity.INFO, "no-failover", words))
     return found

@@ -24,7 +24,8 @@ async def stand_by(launcher: Launcher, script: str, grace_s: float) -> None:
         tree.start(0)
         end = await asyncio.shield(tree.dead)
         logger.warning(
-            "the standby command ended with exit code %d; it starts again with the next wait", end.code
+            "the standby command ended with exit code %d; it is restarted the next time that this host waits for leadership",
+            end.code,
         )
         await asyncio.Event().wait()
     finally:

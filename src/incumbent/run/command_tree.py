@@ -106,7 +106,7 @@ class CommandTree:
             raise
         if not tree._isolates:
             tree.close()
-            raise Unsupported("--isolate needs the right to make namespaces: run it as root")
+            raise Unsupported("--isolate needs permission to create namespaces; run it as root")
         if tree.watchdog_gone:
             tree.close()
             raise Unsupported("the watchdog process exited during its start, so this host cannot lead")
@@ -209,11 +209,11 @@ class CommandTree:
                     self._end()
             case TreeReport.LEFT if not self._plan.repeated:
                 name, grace_s = self._plan.name, self._plan.stop_grace_ns / NS_PER_S
-                logger.warning("%s left process %d behind, which has %g s to end", name, value, grace_s)
+                logger.warning("%s left process %d running, which has %g s to exit", name, value, grace_s)
             case TreeReport.UNDEAD:
                 logger.error(
-                    "process %d lives on after SIGKILL: it waits in the kernel, or belongs to another user. "
-                    "Until it is dead this process does not end, and only the fencing token protects",
+                    "process %d survived SIGKILL: it is blocked in the kernel, or belongs to another user. "
+                    "This supervisor cannot exit until it is gone, and only fencing tokens can stop its writes",
                     value,
                 )
             case TreeReport.DEAD:

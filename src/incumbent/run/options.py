@@ -146,7 +146,9 @@ class RunOptions:
     def of(cls, url: str, given: argparse.Namespace, http: tuple[str, int] | None = None) -> RunOptions:
         """Raises InvalidInput."""
         if not given.election:
-            raise InvalidInput("ELECTION", "is missing", "as in: incumbent run URL ELECTION -- COMMAND")
+            raise InvalidInput(
+                "ELECTION", "is missing", "pass it as in: incumbent run URL ELECTION -- COMMAND"
+            )
         if not given.program:
             raise InvalidInput(
                 "COMMAND", "is missing", "write it after --, as in: incumbent run URL ELECTION -- COMMAND"
@@ -164,8 +166,8 @@ class RunOptions:
         if grace > ttl / GRACE_PARTS:
             raise InvalidInput(
                 "--grace",
-                f"{grace:g} s do not fit into a TTL of {ttl:g} s",
-                f"give at most {ttl / GRACE_PARTS:g}, or --ttl {grace * GRACE_PARTS:g}",
+                f"{grace:g} s is too long for a TTL of {ttl:g} s",
+                f"use at most {ttl / GRACE_PARTS:g}, or --ttl {grace * GRACE_PARTS:g}",
             )
         return cls(
             url=url,

@@ -28,12 +28,12 @@ def refusal(command: str) -> tuple[int, str] | None:
     if path is None:
         directories = [""] if "/" in command else os.environ.get("PATH", os.defpath).split(os.pathsep)
         if any((Path(directory) / command).exists() for directory in directories):
-            return EXIT_CANNOT_EXECUTE, f"{command} is no program that this user may execute"
+            return EXIT_CANNOT_EXECUTE, f"{command} is not executable by this user"
         return EXIT_NOT_FOUND, f"{command} was not found"
     status = Path(path).stat()
     if status.st_mode & stat.S_ISUID and os.geteuid() not in (0, status.st_uid) and not can_use_cgroups():
         return (
             EXIT_OWN_ERROR,
-            f"{command} runs as another user, who cannot be made to end: `sudo incumbent run …` can",
+            f"{command} runs as another user, so it could not be stopped; use `sudo incumbent run …`",
         )
     return None

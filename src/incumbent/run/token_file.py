@@ -27,8 +27,8 @@ class TokenFile:
         except OSError as error:  # as in a container whose disk is read-only
             raise InvalidInput(
                 "--token-file",
-                f"is needed: {error.strerror}",
-                "name a file that can be written, or set TMPDIR",
+                f"is required, because no temporary directory could be created: {error.strerror}",
+                "specify a writable file, or set TMPDIR",
             ) from error
         self.path = Path(given or "").absolute() if self.own is None else self.own / "token"
         try:  # fail now, not weeks later when this host has to take over

@@ -79,7 +79,7 @@ def _write(option: str, path: str, picture: str) -> None:
     try:
         Path(path).write_text(picture, encoding="utf-8")
     except OSError as error:
-        raise InvalidInput(option, f"{path}: {error.strerror}", "name a file that can be written") from error
+        raise InvalidInput(option, f"{path}: {error.strerror}", "specify a writable file") from error
 
 
 def _replay(config: RunConfig) -> int:

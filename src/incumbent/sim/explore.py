@@ -55,10 +55,10 @@ def _parser() -> argparse.ArgumentParser:
         type=int,
         default=STATES_DEFAULT,
         metavar="N",
-        help=f"stop after this many worlds ({STATES_DEFAULT:,})",
+        help=f"stop after this many states ({STATES_DEFAULT:,})",
     )
     parser.add_argument("--depths", action="store_true", help="print the progress after each depth on stderr")
-    parser.add_argument("--way", type=_numbers, metavar="N,N,…", help="repeat only this way, and print it")
+    parser.add_argument("--way", type=_numbers, metavar="N,N,…", help="replay only this path, and print it")
     return parser
 
 
@@ -73,7 +73,7 @@ def _told(found: ExplorationResult) -> str:
         f"{found.states / max(found.seconds, 1e-3):.0f} states/s: "
     )
     if found.violation is not None:
-        return f"{parts}broken; again with the same bounds and --way {','.join(map(str, found.way))}"
+        return f"{parts}violation found; replay it with the same bounds and --way {','.join(map(str, found.way))}"
     return parts + ("to its end" if found.ended else f"stopped at {found.states}")
 
 

@@ -82,7 +82,7 @@ class ClusterFormation:
             if decision.why != why:
                 why = decision.why
                 logger.info(
-                    "node=%s waits to form cluster %s: %s", self._config.node, self._config.cluster, why
+                    "node=%s is waiting to form cluster %s: %s", self._config.node, self._config.cluster, why
                 )
             await self._heard.wait()
         membership = decision.membership
@@ -171,16 +171,20 @@ class ClusterFormation:
             )
         if self._identity.membership not in (None, membership) or self._ordered not in (None, membership):
             raise IdentityMismatch(
-                f"node {self._config.node} is in a cluster with another membership already"
+                f"node {self._config.node} already belongs to a cluster with different members"
             )
         if me not in membership.voters:
-            raise InvalidInput("voters", f"do not name {me}", "inspect the nodes, then initialize anew")
+            raise InvalidInput(
+                "voters", f"do not include {me}", "check the nodes, then run `incumbent cluster init` again"
+            )
         if membership.witnesses and not protocol_named(self._config.protocol).witnesses:
             raise InvalidInput(
-                "witness", f"cannot exist: {self._config.protocol} needs data on every voter", "leave it out"
+                "witness",
+                f"is not supported: {self._config.protocol} needs data on every voter",
+                "remove the option",
             )
         if (faults := membership.faults()) is not None:
-            raise InvalidInput("voters", faults, "name other voters")
+            raise InvalidInput("voters", faults, "correct the list of voters")
         self._ordered = membership
         self._heard.set()
 

@@ -92,26 +92,30 @@ def check_config(config: VoterConfig) -> None:
     _check_name("node", config.node)
     protocol_named(config.protocol)
     if len(config.peers) > VOTERS_MAX:
-        raise InvalidInput("peers", f"are {len(config.peers)} voters", f"name 1 to {VOTERS_MAX}, best 3 or 5")
+        raise InvalidInput(
+            "peers", f"lists {len(config.peers)} voters", f"list 1 to {VOTERS_MAX}, preferably 3 or 5"
+        )
     if not config.peers and config.listen is None:
-        raise InvalidInput("listen", "is missing, and there are no peers", "give host:port to listen on")
+        raise InvalidInput(
+            "listen", "is missing, and there are no peers", "set it to the host:port to listen on"
+        )
     if config.peers and config.node not in config.peers:
         raise InvalidInput(
-            "peers", f"do not name this node, {config.node!r}", "name every voter, this one too"
+            "peers", f"does not include this node, {config.node!r}", "list every voter, including this one"
         )
     for name, address in config.peers.items():
         _check_name("peers", name)
         _check_address("peers", address)
     if len(set(config.peers.values())) != len(config.peers):
-        raise InvalidInput("peers", "two voters have one address", "give each its own")
+        raise InvalidInput("peers", "two voters have the same address", "use a different address for each")
     _check_address("listen", config.listen_address)
     if config.advertise is not None:
         _check_address("advertise", config.advertise)
     if config.tls is None and not config.insecure and not is_loopback(config.listen_address[0]):
         raise InvalidInput(
             "listen",
-            f"{show_address(config.listen_address)} is not loopback, and there is no TLS",
-            "give tls_certificate, tls_key and tls_ca, listen on 127.0.0.1, or set insecure if you trust every host of the network",
+            f"{show_address(config.listen_address)} is not a loopback address, and TLS is not configured",
+            "set tls_certificate, tls_key and tls_ca, listen on 127.0.0.1, or set insecure if you trust every host on the network",
         )
     _check_timing(config.timing)
 
@@ -147,7 +151,9 @@ def _check_address(what: str, address: Address) -> None:
     host, port = address
     if not host or not 1 <= port <= PORT_MAX:
         raise InvalidInput(
-            what, f"{show_address(address)} is not an address", f"give host:port, port 1 to {PORT_MAX}"
+            what,
+            f"{show_address(address)} is not an address",
+            f"use host:port, with a port from 1 to {PORT_MAX}",
         )
 
 
@@ -156,13 +162,13 @@ def _check_timing(timing: Timing) -> None:
     if not 0 < least <= timing.election_timeout_min_ns < timing.election_timeout_max_ns:
         raise InvalidInput(
             "timing",
-            f"heartbeat {timing.heartbeat_ns} ns, election timeout {timing.election_timeout_min_ns} to "
-            f"{timing.election_timeout_max_ns} ns",
-            "make the least election timeout at least twice the heartbeat, and the greatest larger than the least",
+            f"a heartbeat of {timing.heartbeat_ns / 1e6:g} ms does not suit an election timeout of "
+            f"{timing.election_timeout_min_ns / 1e6:g} to {timing.election_timeout_max_ns / 1e6:g} ms",
+            "make the shortest timeout (election_ms) at least twice heartbeat_ms, and shorter than the longest",
         )
     if 0 < timing.adaptive_max_ns <= timing.election_timeout_min_ns:
         raise InvalidInput(
             "election_ms_max",
-            f"{timing.adaptive_max_ns} ns is not above the least election timeout",
-            "make it larger, or leave it out: the timeouts do not grow then",
+            f"{timing.adaptive_max_ns / 1e6:g} ms is not longer than the shortest election timeout",
+            "increase it, or remove it to keep the timeouts fixed",
         )

@@ -138,18 +138,22 @@ async def demonstrate(url: str, directory: Path, rounds: int, seed: int) -> Cach
 
 def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m incumbent.demo.cache", description=__doc__)
-    parser.add_argument("--url", help="the engine that elects the coordinator (a directory of its own)")
-    parser.add_argument("--rounds", type=int, default=3, help="of all changes (3)")
-    parser.add_argument("--seed", type=int, default=0, help="which nodes they hit (0)")
+    parser.add_argument(
+        "--url", help="the engine that elects the coordinator (default: a temporary directory)"
+    )
+    parser.add_argument(
+        "--rounds", type=int, default=3, help="number of rounds, each with every kind of change (default: 3)"
+    )
+    parser.add_argument(
+        "--seed", type=int, default=0, help="the seed that selects the affected nodes (default: 0)"
+    )
     options = parser.parse_args(arguments)
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
         url = options.url or f"local://{directory}/engine"
         run = run_interruptibly(demonstrate(url, Path(directory), options.rounds, options.seed))
         wrong = run.judge()
     print(f"{len(run.traffic.history):,} requests of {CLIENTS} clients")
-    print(
-        "\n".join(wrong) or "the judge: no key had two owners, and no read was older than a confirmed write"
-    )
+    print("\n".join(wrong) or "checked: no key had two owners, and no read was older than a confirmed write")
     return 1 if wrong else 0
 
 

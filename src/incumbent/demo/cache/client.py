@@ -34,7 +34,7 @@ class CacheClient:
         async def request(address: str, epoch: int) -> CacheAnswer:
             answer = await self._send(address, CacheRequest(key, epoch, new))
             if answer.view and answer.stored:
-                raise OutcomeUnknown(f"{key} was stored by a node that lost it meanwhile")
+                raise OutcomeUnknown(f"{key} was stored by a node that has since lost ownership of it")
             if answer.view:
                 raise NotOwner(key.encode(), address, epoch, view=answer.view)
             return answer
@@ -54,7 +54,7 @@ class CacheClient:
         except OSError as error:  # TimeoutError is one, too
             self.forget(address)  # an answer that comes later would be taken for that of the next request
             if sent and request.new is not None:
-                raise OutcomeUnknown(f"{address} did not say whether it stored {request.key}") from error
+                raise OutcomeUnknown(f"{address} did not report whether it stored {request.key}") from error
             raise
 
     async def connection(self, address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

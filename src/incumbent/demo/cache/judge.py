@@ -89,4 +89,4 @@ def _stale_reads(answers: Iterable[Operation]) -> Iterable[str]:
     if judgement.violation is not None:
         yield judgement.violation.explain()
     elif judgement.verdict is not Verdict.LINEARIZABLE:
-        yield f"too many requests at one time to judge the answers for {judgement.undecided}"
+        yield f"too many requests at the same time to check the responses for {judgement.undecided}"

@@ -25,7 +25,9 @@ class NodeControls:
         """Raises InvalidInput. A node has one fault at a time."""
         nodes = self._nodes
         if node not in nodes.workers or fault not in BUTTONS:
-            fix = f"use a node of {', '.join(nodes.workers)} and a fault of {', '.join(BUTTONS)}"
+            fix = (
+                f"use one of the nodes {', '.join(nodes.workers)} and one of the faults {', '.join(BUTTONS)}"
+            )
             raise InvalidInput("node", "or fault is unknown", fix)
         async with self._lock:
             match fault, self._state(node):

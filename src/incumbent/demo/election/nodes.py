@@ -218,7 +218,7 @@ class DemoNodes:
                     await asyncio.sleep(POLL_S)
         except TimeoutError as error:
             raise DemoFailed(
-                f"nodes {', '.join(alive)} did not agree on a Raft leader and on the candidates in {WAIT_S_MAX} s; they say "
+                f"nodes {', '.join(alive)} did not agree on a Raft leader and on the candidates in {WAIT_S_MAX} s; they report "
                 f"{[dict(each) for each in status]}\n{self.tails()}"
             ) from error
 

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 TITLES: Final = {
     "holder_killed": "SIGKILL of the leader",
     "raft_leader_killed": "SIGKILL of the Raft leader",
-    "holder_stopped": "SIGSTOP of the leader past its TTL, late write refused",
+    "holder_stopped": "SIGSTOP of the leader past its TTL, late write rejected",
     "raft_leader_stopped": "SIGSTOP of the Raft leader",
     "resigned": "the leader resigned",
 }
@@ -95,5 +95,5 @@ def _state(name: str, board: LeadershipBoard, nodes: DemoNodes) -> str:
     elif name == board.leader:
         doing = f"LEADS with token {board.token}"
     else:
-        doing = "stands for election"
+        doing = "is campaigning"
     return f"process {worker.process.pid:<8} {doing}"

@@ -144,8 +144,12 @@ async def run(
 
 def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m incumbent.demo.matching_engine", description=__doc__)
-    parser.add_argument("--url", help="the engine that elects the active replica (a directory of its own)")
-    parser.add_argument("--kills", "--rounds", type=int, default=5, help="of the active replica (5)")
+    parser.add_argument(
+        "--url", help="the engine that elects the active replica (default: a temporary directory)"
+    )
+    parser.add_argument(
+        "--kills", "--rounds", type=int, default=5, help="how often to kill the active replica (default: 5)"
+    )
     parser.add_argument("--seconds", type=float, default=10.0)
     parser.add_argument("--seed", type=int, default=0)
     options = parser.parse_args(arguments)
@@ -157,7 +161,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     print(f"\n{market.data().picture()}\n\n{len(market.answers):,} orders, {len(market.feed):,} outputs")
     print(
         "\n".join(wrong)
-        or "the judge: book, trades and answers equal those of one book that was never interrupted"
+        or "checked: book, trades and answers equal those of one book that was never interrupted"
     )
     return 1 if wrong else 0
 

@@ -44,7 +44,7 @@ def judge(market: Market) -> list[str]:
     """What is wrong; nothing, if all is well."""
     wrong = []
     if [output.number for output in market.feed] != list(range(len(market.feed))):
-        wrong.append("an output is missing, or came twice")
+        wrong.append("an output is missing, or duplicated")
     told = [output.data for output in market.feed]
     book, applied = Book(), defaultdict[bytes, Counter[tuple[bytes, ...]]](Counter)
     at = 0
@@ -58,7 +58,7 @@ def judge(market: Market) -> list[str]:
     if market.data().waiting() != {
         name: (side, price, left) for name, side, price, left in json.loads(book.dump())
     }:
-        wrong.append("the market data show another book")
+        wrong.append("the market data show a different book")
     answered = defaultdict[bytes, Counter[tuple[bytes, ...]]](Counter)
     for order, outputs in market.answers:
         answered[order][outputs] += 1

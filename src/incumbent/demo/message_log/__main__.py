@@ -146,9 +146,13 @@ async def run(url: str, directory: Path, rounds: int, seed: int) -> MessageLogVe
 
 def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m incumbent.demo.message_log", description=__doc__)
-    parser.add_argument("--url", help="the engine that elects leaders (a directory of its own)")
-    parser.add_argument("--rounds", type=int, default=1, help="of all three faults (1)")
-    parser.add_argument("--seed", type=int, default=0, help="of the faults' order (0)")
+    parser.add_argument("--url", help="the engine that elects leaders (default: a temporary directory)")
+    parser.add_argument(
+        "--rounds", type=int, default=1, help="number of rounds, each with all three faults (default: 1)"
+    )
+    parser.add_argument(
+        "--seed", type=int, default=0, help="the seed that selects the order of the faults (default: 0)"
+    )
     options = parser.parse_args(arguments)
     with tempfile.TemporaryDirectory() as directory:
         url = options.url or f"local://{directory}/engine"
@@ -156,7 +160,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     letters = ", ".join(f"{letter}: a broker was {fault}" for fault, letter in FAULTS.items())
     print(f"each partition's leader over time; .: it accepted nothing; {letters}\n")
     print(f"{verdict.acknowledged:,} messages acknowledged, {verdict.read:,} read")
-    print("\n".join(verdict.wrong) or "the judge: none is lost or doubled, and each offset reads the same")
+    print(
+        "\n".join(verdict.wrong)
+        or "checked: no message was lost or duplicated, and all readers agree on each offset"
+    )
     return 1 if verdict.wrong else 0
 
 

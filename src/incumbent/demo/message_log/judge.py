@@ -58,7 +58,7 @@ class PartitionHistory:
             case "complete":
                 self._complete[client] = offset
             case _:
-                self._verdict.find(f"{self._name}: {client} says {event!r}, which is no event")
+                self._verdict.find(f"{self._name}: {client} reported the unknown event {event!r}")
 
     def _see(self, event: str, client: str, message: str, offset: int) -> None:
         """Somebody says that `message` is at `offset`."""

@@ -129,7 +129,7 @@ def follow(budget: Budget, way: Sequence[int], protocol: str = DEFAULT_PROTOCOL)
             yield _told(error)
             return
         if step is None:
-            raise InvalidInput("way", f"step {number} is not possible", "explore anew")
+            raise InvalidInput("way", f"step {number} is not possible", "run the exploration again")
         action, world = step
         yield f"{number:3} {worlds.told(action)}: {worlds.told_voter(world[action.place])}"
         try:

@@ -148,7 +148,7 @@ class ClusterClient:
                 caller = await self._caller(name)
         except (EngineUnavailable, TimeoutError) as error:
             self._hint = None
-            raise WatchLost(f"voter {name} was not reached") from error
+            raise WatchLost(f"voter {name} could not be reached") from error
         async with aclosing(caller.watch(key, end, after, changed)) as wakeups:
             async for _ in wakeups:
                 yield None
@@ -217,11 +217,13 @@ class ClusterClient:
                     if self._hint == name:
                         self._hint = None
                     if isinstance(request, Submit):
-                        raise OutcomeUnknown(f"the command was sent to {name}, and no answer came")
+                        raise OutcomeUnknown(
+                            f"the command was sent to {name}, but no response arrived, so it may or may not have been applied"
+                        )
                     maybe_applied = maybe_applied or isinstance(request, Renew)
                     trouble = f"{name} did not answer"
                 case AnswerRefused():
-                    trouble = f"{name} refused: {outcome.reason}"
+                    trouble = f"{name} rejected the request: {outcome.reason}"
                     if self._redirected(name, outcome, request) and redirects < REDIRECTS_MAX:
                         redirects += 1
                         avoid = None
@@ -243,15 +245,19 @@ class ClusterClient:
         """Handle a refusal. Returns True if it names another voter to ask. Raises the errors that only the caller can handle."""
         match refused.reason:
             case RefusedReason.OVERLOADED:
-                detail = refused.detail or "it has as many requests in flight as it takes"
-                raise Overloaded(f"voter {name} refuses: {detail}")
+                detail = refused.detail or "too many requests are in flight; retry later"
+                raise Overloaded(f"voter {name} rejected the request: {detail}")
             case RefusedReason.DIVERGED:
-                raise StateDiverged(f"voter {name} says that no majority of the nodes has the same state")
+                raise StateDiverged(
+                    f"voter {name} reports that no majority of the nodes has the same state; run `incumbent cluster digest`"
+                )
             case RefusedReason.NOT_ALLOWED:
-                raise NotAllowed(f"no rule of voter {name} admits this client there (see [[allow]])")
+                raise NotAllowed(
+                    f"voter {name} does not allow this client to use that election; check its [[allow]] rules"
+                )
             case RefusedReason.LEVEL:
                 raise Unsupported(
-                    f"voter {name} says that not every member can read such a command: upgrade all nodes"
+                    f"voter {name} reports that some members don't support this command; upgrade all nodes"
                 )
             case RefusedReason.TOO_LARGE:
                 raise _too_large(request)
@@ -264,7 +270,9 @@ class ClusterClient:
                     self._addresses.setdefault(self._hint, refused.address)
                 return self._hint is not None and self._hint != name
             case _:
-                raise ProtocolViolation(f"voter {name} refuses with an unexpected reason: {refused.reason}")
+                raise ProtocolViolation(
+                    f"voter {name} rejected the request for an unexpected reason: {refused.reason}"
+                )
 
     def _choose(self, avoid: str | None) -> str:
         """The voter to ask: this process's own voter if it leads, else the known leader, else any voter but `avoid`, which has just failed. The
@@ -297,7 +305,7 @@ class ClusterClient:
                 async with asyncio.timeout_at(deadline):
                     caller = await self._caller(name)
         except TimeoutError:
-            return f"voter {name} was not reached in time"
+            return f"voter {name} could not be reached in time"
         except (EngineUnavailable, Overloaded) as error:
             return str(error)
         future = caller.ask(request)
@@ -485,5 +493,7 @@ def _dialled(task: asyncio.Task[VoterConnection]) -> bool:
 
 def _too_large(request: Request) -> InvalidInput:
     if isinstance(request, Read):
-        return InvalidInput("query", "its answer is too large for one frame", "ask for a smaller range")
-    return InvalidInput("command", f"is too large, {encoded_bytes(request)} bytes", "write less in one step")
+        return InvalidInput("query", "the response is too large for one frame", "read a smaller range")
+    return InvalidInput(
+        "command", f"is too large, {encoded_bytes(request)} bytes", "write less data in one request"
+    )

@@ -80,7 +80,9 @@ class OperatorConnection:
         self._waiting[self._last] = future
         try:
             if not self._connection.send(OperatorRequest(self._last, verb)):
-                raise EngineUnavailable("the voter does not read its requests")
+                raise EngineUnavailable(
+                    "the voter is not reading requests; check whether it is paused or overloaded"
+                )
             return await future
         finally:
             del self._waiting[self._last]
@@ -102,18 +104,24 @@ class OperatorConnection:
             case Bye():
                 pass
             case _:
-                raise ProtocolViolation("a voter answers an operator and does nothing else")
+                raise ProtocolViolation("the voter sent an unexpected frame on an operator's connection")
 
     def _on_closed(self, connection: FrameConnection) -> None:
         self._greeting.closed(connection)
         for future in self._waiting.values():
             if not future.done():
-                future.set_exception(OutcomeUnknown("the voter went away before it answered"))
+                future.set_exception(
+                    OutcomeUnknown(
+                        "the voter disconnected before it responded; check the result with `incumbent cluster status`"
+                    )
+                )
 
 
 def _report(told: OperatorAnswer) -> NodeReport:
     if told.problem == NOT_AN_OPERATOR:
-        raise NotAllowed(told.problem)
+        raise NotAllowed(
+            "this client is not allowed to operate the cluster; add an [[allow]] rule with operator = true"
+        )
     if told.problem:
         raise (OutcomeUnknown if told.unknown else EngineUnavailable)(told.problem)
     report: NodeReport = json.loads(told.report)
@@ -221,7 +229,9 @@ class Operator:
         self.known |= {name: (host, port) for name, (host, port) in report["addresses"].items()}
         leader = report.get("leader")
         if not report["formed"]:
-            raise EngineUnavailable(f"node {report['node']} is in no cluster yet; see: cluster init")
+            raise EngineUnavailable(
+                f"node {report['node']} is not in a cluster yet; form one with `incumbent cluster init`"
+            )
         if leader is None or name_of(NodeId(leader)) not in self.known:
             raise EngineUnavailable("no leader is known")
         return self.known[name_of(NodeId(leader))]
@@ -266,13 +276,15 @@ class Operator:
             for name, line in lines.items():
                 told = await line.ask(verb)
                 if told.problem:
-                    raise IdentityMismatch(f"node {name} refuses: {told.problem}")
+                    raise IdentityMismatch(f"node {name} rejected the request: {told.problem}")
 
     def _id_of(self, report: NodeReport, name: str, address: Address) -> NodeId:
         if report["node"] != name:
             host, port = address
             raise InvalidInput(
-                "nodes", f"node {report['node']} answers at {host}:{port}, not {name}", "correct it"
+                "nodes",
+                f"the node at {host}:{port} is {report['node']}, not {name}",
+                "correct the name or the address",
             )
         return make_node_id(name, DiskId(report["disk"]))
 
@@ -317,7 +329,7 @@ class Operator:
         if not gone:
             return
         if gone >= set(members["voters"]):
-            raise InvalidInput("node", f"{name} is the last voter", "add another first")
+            raise InvalidInput("node", f"{name} is the last voter", "add another voter first")
         await self._change(
             members, voters={*members["voters"]} - gone, learners={*members["learners"]} - gone
         )
@@ -366,7 +378,9 @@ class Operator:
                     return NodeId(member)
         there = sorted({name_of(NodeId(m)) for m in members[role]})
         raise InvalidInput(
-            "node", f"{name} is not one of the {role}: {', '.join(there) or 'there are none'}", "name one"
+            "node",
+            f"{name} is not one of the {role}: {', '.join(there) or 'there are none'}",
+            "check the name with `incumbent cluster status`",
         )
 
     async def _change(
@@ -394,5 +408,7 @@ class Operator:
             if not now["outgoing"] and set(now["voters"]) == wanted_voters:
                 return
             if asyncio.get_running_loop().time() >= self.deadline:
-                raise OutcomeUnknown("the change was taken up and is not over yet")
+                raise OutcomeUnknown(
+                    "the change has started but not finished; follow it with `incumbent cluster status`"
+                )
             await asyncio.sleep(RETRY_S)

@@ -142,7 +142,7 @@ class VoterConnection:
         self._last_id += 1
         number, watching = self._last_id, _Watching(changed)
         if not self._connection.send(Watch(number, key, end, after, with_keys=changed is not None)):
-            raise WatchLost("the connection to the voter is closed or full")
+            raise WatchLost("the connection to the voter is closed, or its send buffer is full")
         self._watches[number] = watching
         self._keep_asking()
         try:
@@ -251,7 +251,7 @@ class VoterConnection:
             case Bye() | Pong():
                 pass
             case _:
-                raise ProtocolViolation("a voter answers a client and does nothing else")
+                raise ProtocolViolation("the voter sent an unexpected frame on a client's connection")
 
     def _end_watch(self, number: int, why: EngineError) -> None:
         watching = self._watches.get(number)

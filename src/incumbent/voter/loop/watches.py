@@ -72,7 +72,9 @@ class Watches:
         waiting candidate needs one. `changed` collects the keys."""
         most = self._max if holds_session else self._max // 2
         if len(self._watches) >= most:
-            raise Overloaded(f"this voter has {len(self._watches)} watches, and watches_max allows no more")
+            raise Overloaded(
+                f"this voter has {len(self._watches)} watches, which is its limit; raise watches_max"
+            )
         watch = _Watch(key, end, after, next(self._numbers), changed)
         # Read the history first, then wait. No change can be applied between the two, so none is missed.
         try:
@@ -95,7 +97,7 @@ class Watches:
                 await watch.woken.wait()
                 watch.woken.clear()
                 if watch.lost:
-                    raise WatchLost("this voter hears no leader, so it does not learn what changes")
+                    raise WatchLost("this voter has no contact with a leader, so it receives no changes")
                 if not self._ended:
                     yield None
         finally:

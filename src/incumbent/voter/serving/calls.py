@@ -74,7 +74,7 @@ class CallServer:
             case Call():
                 self._on_call(connection, frame)
             case Watch(with_keys=False) if not self._access.may_look(connection.who, frame.key, frame.end):
-                why = "no rule admits this client to that election"
+                why = "no [[allow]] rule lets this client use that election"
                 _send(connection, WatchOver(frame.id, why, not_allowed=True))
             case Watch():
                 self._watches.begin(connection, frame, self.driver)
@@ -87,7 +87,7 @@ class CallServer:
             case Ping():
                 _send(connection, Pong())
             case _:
-                raise ProtocolViolation("a client calls and watches, and does nothing else")
+                raise ProtocolViolation("the client sent a frame that is neither a request nor a watch")
 
     def close(self) -> None:
         """End every watch. The network closes the connections."""

@@ -68,7 +68,9 @@ class OperatorServer:
         """Answer in a separate task, because a membership change takes time."""
         if len(self._answering) >= ASKS_MAX:
             connection.send(
-                OperatorAnswer(ask.id, problem=f"{ASKS_MAX} questions are open already", retry=True)
+                OperatorAnswer(
+                    ask.id, problem=f"{ASKS_MAX} operator requests are already in progress", retry=True
+                )
             )
             return
         task = asyncio.create_task(self._answer(connection, ask), name="incumbent answers an operator")
@@ -101,7 +103,7 @@ class OperatorServer:
         driver = self.driver
         if driver is None or driver.ended:
             return OperatorAnswer(
-                number, problem="this node is in no formed cluster, or has stopped", retry=True
+                number, problem="this node has not joined a cluster yet, or has stopped", retry=True
             )
         match verb:
             case ChangeMembers(voters, learners, witnesses, addresses):
@@ -150,11 +152,15 @@ class OperatorServer:
                 return OperatorAnswer(number, self._report())
             case RequestRefused(RefusedReason.NOT_LEADER, leader):
                 name = "" if leader is None else name_of(leader)
-                return OperatorAnswer(number, problem="this voter does not lead", leader=name, retry=True)
+                return OperatorAnswer(number, problem="this voter is not the leader", leader=name, retry=True)
             case RequestRefused(reason):
                 return OperatorAnswer(number, problem=_SAID.get(reason, reason.value), retry=reason in RETRY)
             case RequestUnknown():
-                return OperatorAnswer(number, problem="leadership was lost meanwhile", unknown=True)
+                return OperatorAnswer(
+                    number,
+                    problem="the leader changed during the request; check the result with `incumbent cluster status`",
+                    unknown=True,
+                )
             case _:
                 assert_never(outcome)
 
@@ -166,13 +172,13 @@ class OperatorServer:
 
 
 _SAID: Final = {
-    RefusedReason.CHANGING: "a membership change is not over yet",
-    RefusedReason.TOO_EARLY: "this leader has committed nothing of its term yet",
-    RefusedReason.NOT_CAUGHT_UP: "the log of the new voter is not complete yet",
+    RefusedReason.CHANGING: "another membership change is still in progress",
+    RefusedReason.TOO_EARLY: "the leader was just elected and is not ready yet",
+    RefusedReason.NOT_CAUGHT_UP: "the new voter has not caught up yet",
     RefusedReason.TRANSFERRING: "leadership is being handed over",
     RefusedReason.TRANSFER_FAILED: "the target did not take over within an election timeout",
-    RefusedReason.INVALID: "it does not fit the present membership",
-    RefusedReason.UNSUPPORTED: "the consensus protocol of this cluster cannot do it",
+    RefusedReason.INVALID: "the request is not valid for the current membership; see `incumbent cluster status`",
+    RefusedReason.UNSUPPORTED: "this cluster's consensus protocol does not support the operation",
     RefusedReason.OVERLOADED: "too many requests are in flight",
 }
 

@@ -32,12 +32,14 @@ class RemoteWatches:
             closing = asyncio.create_task(self._end_with(connection), name="incumbent ends watches")
             mine[-1] = closing
         if watch.id in mine or watch.id < 0:
-            raise ProtocolViolation(f"watch {watch.id} is open already, or is not an id")
+            raise ProtocolViolation(f"watch {watch.id} is already open, or its id is invalid")
         if driver is None or driver.ended:
-            connection.send(WatchOver(watch.id, "this node is in no formed cluster, or has stopped"))
+            connection.send(WatchOver(watch.id, "this node has not joined a cluster yet, or has stopped"))
         elif len(mine) > self._max:
             connection.send(
-                WatchOver(watch.id, f"{self._max} watches are open here already", overloaded=True)
+                WatchOver(
+                    watch.id, f"{self._max} watches are already open, which is the limit", overloaded=True
+                )
             )
         else:
             task = asyncio.create_task(self._follow(connection, watch, driver), name="incumbent watches")

@@ -74,5 +74,7 @@ def _read(path: Path) -> dict[str, Address]:
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, TypeError, AttributeError) as error:
-        logger.warning("%s cannot be read (%s): the others will tell", path, error)
+        logger.warning(
+            "%s cannot be read (%s); the addresses will be learned from the other nodes", path, error
+        )
         return {}

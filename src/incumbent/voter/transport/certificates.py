@@ -28,7 +28,7 @@ def examine_voter(names: frozenset[str] | None, hello: Hello, cluster: str) -> R
             RefuseCode.IDENTITY,
             "hello",
             "the process at that address is not a voter",
-            "name the address of a voter",
+            "use the address of a voter",
         )
     if cluster not in ("", hello.cluster):
         problem = f"it belongs to cluster {hello.cluster[:64]!r}, not {cluster!r}"

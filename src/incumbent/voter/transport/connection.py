@@ -185,7 +185,7 @@ class FrameConnection(asyncio.Protocol):
             Refuse(
                 RefuseCode.PROTOCOL,
                 "hello",
-                f"none came within {self._limits.handshake_timeout_s} s",
+                f"was not received within {self._limits.handshake_timeout_s} s",
                 "send a hello first",
             )
         )
@@ -252,4 +252,4 @@ def ended_early(connection: FrameConnection) -> str:
         if connection.names is not None
         else "may require TLS"
     )
-    return f"closed the connection before its hello: it {wants}; its log says why"
+    return f"closed the connection during the handshake: it {wants}; check its log"

@@ -118,7 +118,7 @@ def examine(mine: Hello, theirs: Hello) -> Refuse | None:
         return Refuse(
             RefuseCode.INPUT,
             "node",
-            f"two nodes are called {mine.node!r}, or its address is given as another's",
+            f"two nodes are called {mine.node!r}, or its address is configured for another node",
             "give each node its own name and address",
         )
     if theirs.protocol != mine.protocol:
@@ -170,7 +170,7 @@ def decide(mine: Hello, heard: Mapping[str, Hello]) -> FormCluster | WaitForNode
             return FormCluster(first_of(hello))
         if mine.names:
             refuse = _unknown_disk(hello.members, mine)
-            raise IdentityMismatch(f"node {hello.node} says: {refuse.problem}; {refuse.fix}")
+            raise IdentityMismatch(f"node {hello.node} reports: {refuse.problem}; {refuse.fix}")
     if not mine.names:
         return WaitForNodes(
             "run `incumbent cluster init` to form a new cluster, `incumbent cluster add` to add this node "
@@ -184,7 +184,7 @@ def decide(mine: Hello, heard: Mapping[str, Hello]) -> FormCluster | WaitForNode
         if hello.voters is not None and hello.voters != voters:
             strangers = ", ".join(sorted(set(voters) - set(hello.voters)))
             return WaitForNodes(
-                f"node {name} was formed with {', '.join(hello.voters)}; unknown there: {strangers}"
+                f"node {name} was formed with {', '.join(hello.voters)}; it does not know {strangers}"
             )
     return FormCluster(Membership(frozenset(voters)))
 
@@ -199,7 +199,7 @@ def _two_clusters(mine: Hello, theirs: Hello) -> Refuse:
     return Refuse(
         RefuseCode.IDENTITY,
         "voters",
-        f"node {mine.node} was formed with {', '.join(mine.voters or ())}; node {_shown(theirs.node)} with others",
+        f"node {mine.node} was formed with {', '.join(mine.voters or ())}; node {_shown(theirs.node)} with different voters",
         "two clusters were formed under one name: keep the data directories of one of them",
     )
 
@@ -218,7 +218,7 @@ def _unknown_disk(members: tuple[NodeId, ...], theirs: Hello) -> Refuse:
     return Refuse(
         RefuseCode.IDENTITY,
         "node",
-        f"the cluster consists of {', '.join(map(name_of, members))}, without {_shown(theirs.node)}",
+        f"the cluster consists of {', '.join(map(name_of, members))}, and does not include {_shown(theirs.node)}",
         f"add the node: start it without {PEERS_SETTING}, then run `incumbent cluster add`",
     )
 

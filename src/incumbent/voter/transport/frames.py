@@ -240,10 +240,10 @@ def decode_greeting(body: bytes) -> Greeting:
 
 def refusal_error(refuse: Refuse, who: str) -> IncumbentError:
     """The exception for a refusal by `who`."""
-    text = f"{refuse.field}: {who} says: {refuse.problem}; {refuse.fix}"
+    text = f"{refuse.field}: {who} reports: {refuse.problem}; {refuse.fix}"
     match refuse.code:
         case RefuseCode.INPUT:
-            return InvalidInput(refuse.field, f"{who} says: {refuse.problem}", refuse.fix)
+            return InvalidInput(refuse.field, f"{who} reports: {refuse.problem}", refuse.fix)
         case RefuseCode.IDENTITY:
             return IdentityMismatch(text)
         case RefuseCode.OVERLOADED:

@@ -33,7 +33,7 @@ class VoterGreeting:
                 await self.done
         except (OSError, TimeoutError) as error:
             reason = str(error) or f"no answer within {timeout_s} s"
-            raise EngineUnavailable(f"{self._at} was not reached: {reason}") from error
+            raise EngineUnavailable(f"{self._at} could not be reached: {reason}") from error
 
     def begin(self, connection: FrameConnection) -> None:
         connection.send(client_hello(self._cluster))

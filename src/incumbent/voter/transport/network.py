@@ -325,7 +325,9 @@ class Network:
             case Bye() | Pong():
                 pass
             case _:
-                raise ProtocolViolation("a voter answers on its own connection only")
+                raise ProtocolViolation(
+                    "the voter sent an unexpected frame on a connection that this node opened"
+                )
 
     def _keep_bulk(self, link: PeerLink, first: FrameConnection) -> None:
         if link.bulk_dialler is not None:
@@ -442,7 +444,7 @@ class Network:
             case _ if connection.hello is not None and connection.hello.kind is SpeakerKind.CLIENT:
                 self._on_call(connection, frame)
             case _:
-                raise ProtocolViolation("a voter calls as a client, on a connection of its own")
+                raise ProtocolViolation("a voter sent a client's request on a peer connection")
 
     def _on_accepted_hello(self, connection: FrameConnection, hello: Hello) -> None:
         _check_same_owner(connection, hello)
@@ -474,7 +476,12 @@ class Network:
         if self._guests.wait_s() > 0:
             self.counts["refused_clients"] += 1
             connection.refuse(
-                Refuse(RefuseCode.OVERLOADED, "clients_max", "too many clients here", "try another voter")
+                Refuse(
+                    RefuseCode.OVERLOADED,
+                    "clients_max",
+                    "this voter has too many clients",
+                    "try another voter",
+                )
             )
             return False
         if self._guests.add(connection, slot.sock, slot.host):
@@ -491,7 +498,7 @@ class Network:
     def _on_peer_message(self, connection: FrameConnection, frame: PeerMessage) -> None:
         hello = connection.hello
         if hello is None or hello.kind is not SpeakerKind.PEER:
-            raise ProtocolViolation("a client sends no consensus messages")
+            raise ProtocolViolation("a client sent a consensus message, which only voters may send")
         try:
             message = self._codec.decode(frame.payload)
         except (ValueError, RecursionError) as error:
@@ -514,7 +521,7 @@ class Network:
             if link is not None and link.incoming is connection:
                 link.incoming = None
                 if not connection.ended and not self._closing and self._on_peer_lost is not None:
-                    self._note(link, "lost", "closed without goodbye")
+                    self._note(link, "lost", "closed unexpectedly")
                     self._on_peer_lost(id_of(hello))
                 if link.incoming_bulk is not None:
                     link.incoming_bulk.bye()  # messages of a dead leader that are still in the buffer must not look like heartbeats
@@ -549,7 +556,7 @@ class Network:
 def _check_same_owner(connection: FrameConnection, hello: Hello) -> None:
     known = connection.hello
     if known is not None and (known.kind, id_of(known)) != (hello.kind, id_of(hello)):
-        raise ProtocolViolation("a connection does not change its owner")
+        raise ProtocolViolation("the other side changed its identity on an open connection")
 
 
 def _wrong_name(link: PeerLink, hello: Hello) -> Refuse | None:
@@ -559,6 +566,6 @@ def _wrong_name(link: PeerLink, hello: Hello) -> Refuse | None:
     return Refuse(
         RefuseCode.INPUT,
         "peers",
-        f"{host}:{port} is configured as node {link.name}, and node {hello.node[:64]!r} answers there",
+        f"{host}:{port} is configured as node {link.name}, but the node at that address is {hello.node[:64]!r}",
         "correct the address",
     )

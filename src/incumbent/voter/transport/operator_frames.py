@@ -11,6 +11,7 @@ from incumbent.ids import NodeId
 Host = tuple[str, int]
 
 NOT_AN_OPERATOR: Final = "no rule admits this client to operating the cluster"
+"""Clients of every release compare this text, so it must not change."""
 """Clients recognise the rejection by this text, which every release sends. Do not reword it."""
 
 
