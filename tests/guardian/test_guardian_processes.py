@@ -209,7 +209,7 @@ def test_an_ender_that_fails_is_asked_again(site: Path, tmp_path: Path) -> None:
     with guarded(site) as process:
         process.start()
         process.watch(order)
-        wait_until(lambda: any("not prepared" in said for said in process.do("said")), "it says so")
+        wait_until(lambda: any("could not prepare" in said for said in process.do("said")), "it says so")
         process.kill()
         wait_until(lambda: order.ended, "ended")
         assert order.attempts == 3

@@ -104,7 +104,7 @@ def test_it_does_not_form_around_a_wiped_peer_that_the_formed_do_not_know() -> N
     """P55: c was there when a formed, but b's disk has been replaced since. c must not form with the new one."""
     decision = decide(hello("c"), {"a": hello("a", formed=ALL), "b": hello("b", disk=WIPED)})
     assert isinstance(decision, WaitForNodes)
-    assert f"unknown there: b.{WIPED}" in decision.why
+    assert f"not know b.{WIPED}" in decision.why
 
 
 def test_it_does_not_choose_between_two_memberships() -> None:

@@ -191,4 +191,4 @@ def test_each_refusal_stands_for_one_error_that_says_who_said_it(
     raised = refusal_error(Refuse(code, "peers", "differ", "make them equal"), "node b")
     assert type(raised) is error
     assert "peers" in str(raised)
-    assert "node b says: differ; make them equal" in str(raised)
+    assert "node b reports: differ; make them equal" in str(raised)
