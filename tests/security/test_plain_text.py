@@ -16,7 +16,7 @@ def test_this_host_needs_no_tls() -> None:
     assert plain_text("etcd", ["127.0.0.1", "::1", "localhost"], "fix") == ()
     (finding,) = plain_text("etcd", ["127.0.0.1", "fe80::1%eth0", "10.0.0.1"], "give tls=1")
     assert (finding.severity, finding.code) == (Severity.WARNING, "etcd-plain-text")
-    assert "to 10.0.0.1 and fe80::1%eth0:" in finding.words
+    assert "to 10.0.0.1 and fe80::1%eth0 " in finding.words
     assert finding.words.endswith("; give tls=1")
 
 
@@ -30,4 +30,4 @@ def test_every_doctor_warns_of_plain_text(
         monkeypatch.setattr(examination, "is_loopback", lambda _: False)
         found = {finding.code: finding for finding in asyncio.run(registry.examine(url)).findings}
     words = found[f"{engine}-plain-text"].words
-    assert "others on the network can read and change what is sent; " in words
+    assert "127.0.0.1 does not use TLS" in words

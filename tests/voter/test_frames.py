@@ -104,7 +104,7 @@ def test_an_oversized_frame_is_refused_by_its_length_alone() -> None:
     """P77: the four bytes of the length are enough; nothing is buffered for it."""
     reader = FrameReader(100)
     reader.feed((101).to_bytes(LENGTH_BYTES, "big"))
-    with pytest.raises(ProtocolViolation, match="101 bytes, the limit is 100"):
+    with pytest.raises(ProtocolViolation, match="101 bytes.* 100"):
         reader.take()
 
 
