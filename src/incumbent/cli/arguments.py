@@ -595,15 +595,13 @@ def _add_json(parser: argparse.ArgumentParser) -> None:
 
 def _count(text: str) -> int:
     if not text.isdecimal() or int(text) < 1:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a number of rounds; give 1 or more")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number of rounds; use 1 or more")
     return int(text)
 
 
 def _days(text: str) -> int:
     if not text.isdecimal() or not 1 <= int(text) <= CERTIFICATE_DAYS_MAX:
-        raise argparse.ArgumentTypeError(
-            f"{text!r} is not a number of days; give 1 to {CERTIFICATE_DAYS_MAX}"
-        )
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number of days; use 1 to {CERTIFICATE_DAYS_MAX}")
     return int(text)
 
 
@@ -613,5 +611,5 @@ def _seconds(text: str) -> float:
     except ValueError:
         seconds = -1.0
     if not 0 <= seconds <= SECONDS_MAX:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a number of seconds; give 0 to {SECONDS_MAX:g}")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number of seconds; use 0 to {SECONDS_MAX:g}")
     return seconds

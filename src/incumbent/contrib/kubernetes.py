@@ -69,7 +69,7 @@ async def leader_endpoint(
     """
     address = address or os.environ.get("POD_IP")
     if not address:
-        raise InvalidInput("address", "is not known", "give it, or set POD_IP from the field status.podIP")
+        raise InvalidInput("address", "is not known", "pass it, or set POD_IP from the field status.podIP")
     settings, timeout_s = parse(url)
     endpoints = _Endpoints(ApiServer(open_access(settings)), name, term.token, timeout_s)
     try:
@@ -135,13 +135,17 @@ class _Endpoints:
         said = parsed(reply.body)
         if reply.status == 200 and said.get("kind") == "EndpointSlice":
             return said
-        what = f"EndpointSlice {self._name}: the API server answered {reply.status}: {said.get('message')}"
+        what = (
+            f"EndpointSlice {self._name}: the API server responded with {reply.status}: {said.get('message')}"
+        )
         match reply.status:
             case 403:
-                raise NotAllowed(f"{what}. Give this user the verbs get and update on it")
+                raise NotAllowed(f"{what}. Grant this user the verbs get and update on it")
             case 404 if said.get("details", {}).get("name") == self._name:
                 raise InvalidInput(
-                    "name", f"is no EndpointSlice: {self._name!r}", "create it beside the Service"
+                    "name",
+                    f"is not an existing EndpointSlice: {self._name!r}",
+                    "create it in the Service's namespace",
                 )
             case 401 | 409 | 429:
                 raise EngineUnavailable(what)

@@ -88,7 +88,7 @@ class TickRecord:
         for job in sorted(self._open.difference(running)):
             self.finish(job, self._errors.get(job))  # so that the next leader does not report it again
             logger.warning(
-                "%s: the tick of %s at %s may be lost: its leader ended",
+                "%s: the tick of %s at %s may be lost, because its leader stopped during the run",
                 self._election,
                 job,
                 self.last[job].at,

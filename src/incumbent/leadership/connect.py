@@ -117,9 +117,11 @@ def checked_opener(
     if isinstance(url, os.PathLike):
         url = "local://" + quote(str(Path(url).absolute()))
     if (url is None) == (engine is None):
-        raise InvalidInput("url", "and engine both name an engine", "give exactly one of them")
+        raise InvalidInput("url", "and engine are alternatives", "pass exactly one of them")
     if engine is not None and guardian:
-        raise InvalidInput("guardian", "needs a URL to end sessions by", "give a URL, not an engine object")
+        raise InvalidInput(
+            "guardian", "needs a URL, which it uses to end sessions", "pass a URL instead of an engine object"
+        )
     if engine is not None and required:
         raise InvalidInput("require", "works only with a URL", "check the engine object's own guarantees")
     resolved = None if url is None else registry.resolve(url)
@@ -253,7 +255,7 @@ class Cluster:
             raise EngineUnavailable("this cluster object is closed")
         if listener is not None and not callable(listener):
             raise InvalidInput(
-                "listener", f"{listener!r} cannot be called", "give a function of one TermEvent"
+                "listener", f"{listener!r} cannot be called", "pass a function that takes a TermEvent"
             )
         given = (healthy, probe_interval, probe_timeout, progress_timeout, on_stuck, grace)
         election = Election(
@@ -382,7 +384,8 @@ async def _close(context: ClientContext, open_campaigns: set[CampaignRun]) -> No
                 await campaign.wait_body_ended()
     except TimeoutError:
         log.error(
-            "a body did not end within %s s of its cancellation; its session is left to its TTL", DRAIN_S_MAX
+            "the leader's work did not stop within %s s of being cancelled, so its successor has to wait for the TTL",
+            DRAIN_S_MAX,
         )
     finally:
         running = frozenset(c.keepalive for c in open_campaigns if c.body_runs and c.keepalive is not None)
@@ -428,7 +431,7 @@ async def _death_watch(
 def _real_environment(stack: AsyncExitStack) -> Environment:
     if sys.platform == "linux" and not hasattr(select, "poll"):
         raise Unsupported(
-            "select.poll is gone, as after eventlet.monkey_patch(): the thread that ends a term in time needs it; "
+            "select.poll is missing, as it is after eventlet.monkey_patch(), and ending a term on time depends on it; "
             "lead in a process without the patch"
         )
     from incumbent.leadership.support.listeners import ListenerDispatcher

@@ -30,7 +30,7 @@ SETTLE_PAUSE_S_MIN: Final = 0.01
 async def observe(context: ClientContext, election: str) -> AsyncGenerator[Sighting, None]:
     """Yield who leads: first as of now, then after each change, the latest only (P26).
 
-    A Leader led at the revision that was read (P36), and tokens never fall (P37). UNKNOWN: the engine did not answer for a TTL,
+    A Leader led at the revision that was read (P36), and tokens never fall (P37). UNKNOWN: the engine did not respond for a TTL,
     or it shows a lower token than before, as a restored one does. Observing goes on after that.
     """
     last: list[Sighting] = []  # what was yielded last
@@ -44,7 +44,7 @@ async def observe(context: ClientContext, election: str) -> AsyncGenerator[Sight
             if isinstance(sighting, Leader) and sighting.token:
                 if sighting.token < token_max:
                     log.error(
-                        "%s: the engine shows token %d after %d: it was restored or replaced",
+                        "%s: the token fell to %d from %d, so the engine was restored or replaced; see `incumbent engine bump`",
                         election,
                         sighting.token,
                         token_max,

@@ -107,7 +107,7 @@ class Operations:
         reason = reason or why
         for field, text in (("by", by), ("reason", reason)):
             if len(text) > REASON_CHARS_MAX:
-                raise InvalidInput(field, f"has {len(text)} characters", f"at most {REASON_CHARS_MAX}")
+                raise InvalidInput(field, f"has {len(text)} characters", f"use at most {REASON_CHARS_MAX}")
         paused = Paused(by, reason, self._context.environment.wall_ms())
         return await self._say(lambda c: c if c.paused is not None else replace(c, paused=paused))
 
@@ -215,10 +215,12 @@ class Operations:
             InvalidInput: `reason` is invalid, or a reason other than ``"evicted"`` is combined with `force`.
         """
         if reason not in EVICTIONS:
-            raise InvalidInput("reason", f"is {str(reason)!r}", f"give one of {', '.join(EVICTIONS)}")
+            raise InvalidInput("reason", f"is {str(reason)!r}", f"use one of {', '.join(EVICTIONS)}")
         if force and reason != Reason.EVICTED:
             raise InvalidInput(
-                "reason", "does not reach a leader that is removed by force", "leave one of them out"
+                "reason",
+                "cannot be reported to a leader that is removed by force",
+                "omit either reason or force",
             )
         state = await self._look(history=True)
         found = [q for q in state.queue if q.candidate == candidate]

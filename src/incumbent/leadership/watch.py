@@ -104,7 +104,7 @@ async def renewed_watch(
 
 
 async def read_within_ttl(context: ClientContext, group: str, look: Callable[[], Awaitable[T]]) -> T | None:
-    """Call `look` until it succeeds, for at most a TTL. Returns None if the engine did not answer."""
+    """Call `look` until it succeeds, for at most a TTL. Returns None if the engine did not respond."""
     context.check_open()
     backoff = Backoff(context.environment.rng, max_s=context.ttl / 4)
     attempts = RetryReport(context.engine_status)
@@ -133,7 +133,7 @@ async def read_within_ttl(context: ClientContext, group: str, look: Callable[[],
 async def follow_group(
     context: ClientContext, group: str, look: Callable[[], Awaitable[T]], cursor: Callable[[T], object]
 ) -> AsyncGenerator[T | None, None]:
-    """Yield what `look` finds: first as of now, then after each change, the latest only. None: the engine did not answer for a
+    """Yield what `look` finds: first as of now, then after each change, the latest only. None: the engine did not respond for a
     TTL. The same value may come again. `cursor` returns the cursor of the roster that was read."""
     backoff = Backoff(context.environment.rng)
     watch: GroupWatch | None = None

@@ -281,7 +281,7 @@ def ticks_of(
 ) -> Ticks:
     """Check the arguments of `Schedule` that define its ticks. Raises InvalidInput and Unsupported."""
     if sum(given is not None for given in (period, at, cron)) != 1:
-        raise InvalidInput("every", "or `cron` or `at` is needed", "give exactly one")
+        raise InvalidInput("every", "or `cron` or `at` is needed", "pass exactly one")
     if cron is not None:
         return cron_ticks(cron, timezone)
     if timezone is not None:
@@ -296,7 +296,7 @@ def ticks_of(
 def policy_of(missed: Missed | str, on_time: Duration, missed_within: Duration, missed_max: int) -> Policy:
     """Check the arguments of `Schedule` that concern missed ticks. Raises InvalidInput."""
     if missed not in list(Missed):
-        raise InvalidInput("missed", f"is {missed!r}", f"give one of {', '.join(Missed)}")
+        raise InvalidInput("missed", f"is {missed!r}", f"use one of {', '.join(Missed)}")
     return Policy(
         missed=Missed(missed),
         on_time=seconds("on_time", on_time),

@@ -87,7 +87,7 @@ class Supervisors:
             return
         changed = sum(entries.get(name) != entry for name, entry in self._wanted.items())
         added = len(entries.keys() - self._wanted.keys())
-        logger.info("%d elections were changed, %d added; %d run", changed, added, len(entries))
+        logger.info("reloaded: %d elections changed, %d added, %d running", changed, added, len(entries))
         self._wanted = entries
         self._changed.set()
 
@@ -117,10 +117,10 @@ class _Running:
             began_s = loop.time()
             code = await self._supervise()
             if self.stopping.is_set() or not self.entry.respawn:
-                logger.info("%s: ended with exit code %d", name, code)
+                logger.info("%s: exited with code %d", name, code)
                 break
             pause_s = restarts.pause_s(loop.time() - began_s) or PAUSE_S_MAX
-            logger.warning("%s: ended with exit code %d, and starts again in %g s", name, code, pause_s)
+            logger.warning("%s: exited with code %d; restarting it in %g s", name, code, pause_s)
             with suppress(TimeoutError):
                 await asyncio.wait_for(self.stopping.wait(), pause_s)
         return code

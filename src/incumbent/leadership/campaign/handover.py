@@ -79,7 +79,7 @@ class HandoverProcedure:
         try:
             return await trace_handover(self._election, self._claimed.token, self._run(to, warm_s, drain_s))
         except EngineError as error:
-            log.warning("%s: the hand-over failed: %r", self._election, error)
+            log.warning("%s: the handover failed: %r", self._election, error)
             return Handover(code=ResultCode.NOT_READY)
 
     async def _run(self, to: str | None, warm_s: float, drain_s: float) -> Handover:

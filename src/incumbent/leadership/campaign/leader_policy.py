@@ -105,7 +105,7 @@ class LeaderPolicy:
             left_s = ROOM_S - (now_ns - self._room_since_ns) / NS_PER_S
             if left_s > 0:
                 return left_s
-        log.info("%s: %s: making room for %s", self._election, step.code, step.to or "others")
+        log.info("%s: stepping down for %s (%s)", self._election, step.to or "other candidates", step.code)
         return REASONS[step.code]
 
     def _obey(self, ask: LeaderRequest) -> Reason | None:
@@ -168,4 +168,4 @@ class LeaderPolicy:
         try:
             await self._context.ask(lambda: change_control(engine, self._election, rng, alter))
         except Overloaded as error:
-            log.warning("%s: the control cell was not changed: %r", self._election, error)
+            log.warning("%s: the election's settings could not be updated: %r", self._election, error)

@@ -127,7 +127,7 @@ class TermMonitor:
                     self.cause = str(error) + context.fix_of_reset(error)
                     return Reason.ENGINE_RESET
                 except Unsupported as error:
-                    log.error("%s: this process stops leading: %s", self._election, error)
+                    log.error("%s: stepping down: %s", self._election, error)
                     self.cause = str(error)
                     return Reason.REFUSED
                 except Exception as error:
@@ -142,7 +142,7 @@ class TermMonitor:
                             exc_info=not isinstance(error, IncumbentError),
                         )
                     if now_ns >= unclear_until_ns:
-                        log.error("%s: this process stops leading: %r", self._election, error)
+                        log.error("%s: stepping down: %r", self._election, error)
                         self.cause = in_words(error)
                         return Reason.REFUSED
                     await unclear.pause()
@@ -161,7 +161,7 @@ class TermMonitor:
         while not self._term_state.over:
             complaint = await probe.complaint()
             if complaint is not None:
-                log.error("%s: this process stops leading: `healthy` %s", self._election, complaint)
+                log.error("%s: stepping down, because the `healthy` check %s", self._election, complaint)
                 self._end(Reason.UNHEALTHY)
                 return
             await asyncio.sleep(self._supervision.probe_interval)
@@ -185,5 +185,8 @@ class TermMonitor:
         self._end(Reason.STUCK)
         timeout = self._supervision.progress_timeout
         log_aside(
-            logging.ERROR, "%s: this process stops leading: no progress for %s s", self._election, timeout
+            logging.ERROR,
+            "%s: stepping down: no progress for %s s; call term.beat() more often, or raise progress_timeout",
+            self._election,
+            timeout,
         )

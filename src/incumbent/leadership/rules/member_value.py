@@ -60,7 +60,9 @@ def member_value(candidate: str, value: bytes, info: CandidateInfo = UNSAID) -> 
     room = MEMBER_VALUE_BYTES_MAX - len(candidate.encode()) - len(SEPARATOR) - len(said)
     if len(value) > room:
         raise InvalidInput(
-            "value", f"has {len(value)} bytes", f"beside this candidate's name, at most {room} fit"
+            "value",
+            f"has {len(value)} bytes",
+            f"use at most {room}, which is what this candidate's name leaves",
         )
     return candidate.encode() + (SEPARATOR + said + value if said or value else b"")
 
@@ -107,7 +109,9 @@ def _said(info: CandidateInfo, value: bytes) -> bytes:
     encoded = _encoder.encode(info)
     if len(encoded) > STANDING_BYTES_MAX:
         raise InvalidInput(
-            "tags", f"need {len(encoded)} bytes", f"with all else, at most {STANDING_BYTES_MAX} fit"
+            "tags",
+            f"need {len(encoded)} bytes",
+            f"use fewer or shorter tags, up to {STANDING_BYTES_MAX} bytes",
         )
     rest = msgspec.structs.replace(info, gives_up=False, since_ms=None, ended=None, ended_ms=None)
     if not value and rest == UNSAID:

@@ -62,15 +62,21 @@ class Preference:
 
     def __post_init__(self) -> None:
         if not -PRIORITY_MAX <= self.priority <= PRIORITY_MAX:
-            raise InvalidInput("priority", f"is {self.priority}", f"at most {PRIORITY_MAX} either way")
+            raise InvalidInput(
+                "priority", f"is {self.priority}", f"use a number from -{PRIORITY_MAX} to {PRIORITY_MAX}"
+            )
         if self.stickiness < 0:
-            raise InvalidInput("stickiness", f"is {self.stickiness}", "0 or more")
+            raise InvalidInput("stickiness", f"is {self.stickiness}", "use 0 or more")
         if self.preempt_delay is not None and not 0 < self.preempt_delay < float("inf"):
-            raise InvalidInput("preempt_delay", f"is {self.preempt_delay}", "more than 0 seconds, or None")
+            raise InvalidInput(
+                "preempt_delay", f"is {self.preempt_delay}", "use more than 0 seconds, or None"
+            )
         try:
             msgspec.convert(dict(self.tags), dict[str, str])
         except msgspec.ValidationError as error:
-            raise InvalidInput("tags", f"are not texts: {error}", "give texts by texts") from error
+            raise InvalidInput(
+                "tags", f"must be strings: {error}", "pass a mapping of strings to strings"
+            ) from error
 
 
 class DecisionReason(StrEnum):

@@ -101,7 +101,7 @@ class SessionKeepalive:
     def check(self) -> None:
         """Raise SessionGone if the session is over."""
         if self.over is not None:
-            raise SessionGone(f"the session is over: {self.over}")
+            raise SessionGone(f"the session has ended: {self.over}")
 
     async def wait_fresh(self, *, until_ns: int) -> bool:
         """Wait until the lease is fresh enough for a term to start. Returns False if `until_ns` comes first.
@@ -132,7 +132,7 @@ class SessionKeepalive:
         # A restored engine refuses one session after the other. Only the first is logged as a warning.
         again = reason is Reason.ENGINE_RESET and not self._renewed
         level = logging.INFO if reason is Reason.CLOSED or again else logging.WARNING
-        log.log(level, "the session is over: %s%s", reason, f" ({cause})" if str(cause) else "")
+        log.log(level, "the session has ended: %s%s", reason, f" ({cause})" if str(cause) else "")
         self._environment.deadlines.clear(self)
         self._environment.deadlines.clear((self, "loop"))
         self._overdue.cancel()
@@ -192,7 +192,7 @@ class SessionKeepalive:
             self._unconfirmed(number, repr(error))
         except Exception as error:
             self._attempts.failed(
-                error, lasting_s=0.0, about="a renewal failed, and without one the leadership ends: "
+                error, lasting_s=0.0, about="a renewal failed, and leadership ends unless one succeeds: "
             )
             self._unconfirmed(number, repr(error))
         else:

@@ -88,7 +88,7 @@ class SessionPool:
         if hold_ns(ttl_ns, lag_ns) < ttl_ns // 2:
             await self._end(session.ref)
             raise Unsupported(
-                f"this engine learns of renewals up to {session.lag} s late, too much for a TTL of {session.ttl} s; "
+                f"this engine records renewals up to {session.lag} s late, which is too much for a TTL of {session.ttl} s; "
                 f"use a longer one"
             )
         keepalive = SessionKeepalive(
@@ -143,7 +143,7 @@ class SessionPool:
                 )
         except TimeoutError:
             log.warning(
-                "the engine did not answer, so the session ends after its TTL%s", self._engine_status.detail
+                "the engine did not respond, so the session ends after its TTL%s", self._engine_status.detail
             )
         except IncarnationChanged as error:
             log.info("the session ends after its TTL: %s", error)

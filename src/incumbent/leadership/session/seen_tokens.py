@@ -98,7 +98,7 @@ class SeenTokens:
         if highest.number >= at_claim:
             return False
         raise TokenFell(
-            f"the engine gives token {claimed.token}, and another term had {highest.token} before: it was restored from a "
+            f"the engine issued token {claimed.token}, but an earlier term had {highest.token}: it was restored from a "
             f"backup, or replaced"
         )
 

@@ -62,7 +62,7 @@ class Origin(msgspec.Struct, frozen=True):
         if former.boot != self.boot:
             if self.machine and former.machine == self.machine:
                 return ""  # this machine was restarted, so all its former processes are dead
-            return "it was written on another host, or before a reboot that cannot be told from another host"
+            return "it was written on another host, or before a reboot that changed this host's identity"
         if former.lock != self.lock:
             return "it belongs to another lock: the lock's file was deleted, or this is a copy"
         return ""
@@ -125,7 +125,7 @@ class SessionFile:
     async def watch(self, ref: Ref, release_delay: float) -> None:
         """Write the session into the file before returning. Logs a warning if that fails."""
         if len(self._own) + len(self._former) >= SESSIONS_MAX:
-            log.warning("%s is full: this session is left to its TTL if this process dies", self._path)
+            log.warning("%s is full: if this process dies, its successor has to wait for the TTL", self._path)
             return
         self._own[ref] = SavedSession(ref, release_delay, self._ttl)
         self._write()
@@ -155,13 +155,15 @@ class SessionFile:
             async with asyncio.timeout(held.ttl + held.release_delay):
                 await until_answered(lambda: engine.end_session(held.ref), environment.rng)
         except TimeoutError:
-            log.warning("the engine did not answer; a former process's session is left to its TTL")
+            log.warning(
+                "the engine did not respond; the previous process's session will expire after its TTL"
+            )
         except IncumbentError as error:
-            log.warning("a former process's session is left to its TTL: %s", error)
+            log.warning("the previous process's session will expire after its TTL: %s", error)
         except Exception:
-            log.exception("a former process's session was not ended; it is left to its TTL")
+            log.exception("the previous process's session was not ended, and will expire after its TTL")
         else:
-            log.info("ended the session of a former process, which is proven dead")
+            log.info("ended the session of the previous process, which is dead")
         await self.forget(held.ref)
 
     def _write(self) -> bool:
@@ -179,7 +181,7 @@ class SessionFile:
                 unfinished.unlink(missing_ok=True)  # left by a process that died while writing
                 self._path.unlink(missing_ok=True)
         except OSError as error:
-            log.warning("sessions are left to their TTL if this process dies: %s", error)
+            log.warning("if this process dies, its successor has to wait for the TTL: %s", error)
             return False
         return True
 
@@ -188,7 +190,7 @@ def path_of(resume: str | os.PathLike[str]) -> Path:
     """Return the absolute path, since a process may change its directory. Raises InvalidInput."""
     path = Path(resume).absolute()
     if not os.fspath(resume) or not path.name or "\0" in path.name:
-        raise InvalidInput("resume", f"{str(resume)[:80]!r} names no file", "give the path of a file")
+        raise InvalidInput("resume", f"{str(resume)[:80]!r} is not a file's path", "pass the path of a file")
     return path
 
 
@@ -205,13 +207,13 @@ async def _locked(path: Path) -> ProcessLock:
         raise InvalidInput(
             "resume",
             f"{at} cannot be locked: {error}",
-            "name a file in an existing directory that you can write to",
+            "use a file in an existing directory that you can write to",
         ) from error
     pid = holder_of(at)
     raise InvalidInput(
         "resume",
-        f"{path} is held by a live process" + (f" ({pid} by its own count)" if pid else ""),
-        "give every process a file of its own, or end that process first",
+        f"{path} is held by a live process" + (f" (PID {pid} in its own namespace)" if pid else ""),
+        "use a separate file for each process, or stop that process first",
     )
 
 
@@ -222,7 +224,7 @@ def _check_kind(path: Path) -> None:
         return
     if not stat.S_ISREG(mode):
         raise InvalidInput(
-            "resume", f"{path} is not a regular file", "name a file that only this process uses"
+            "resume", f"{path} is not a regular file", "use a file that only this process uses"
         )
 
 
@@ -237,12 +239,14 @@ def _former(path: Path, origin: Origin) -> tuple[SavedSession, ...]:
     except FileNotFoundError:
         return ()
     except (OSError, ValueError, RecursionError) as error:
-        log.warning("%s cannot be read, so the former sessions are left to their TTL: %s", path, error)
+        log.warning(
+            "%s cannot be read, so the previous sessions will expire after their TTL: %s", path, error
+        )
         return ()
     doubt = origin.doubt(page.origin)
     if doubt:
         log.warning(
-            "%s does not prove that its process is dead, so its sessions are left to their TTL: %s",
+            "%s does not prove that its process is dead, so its sessions will expire after their TTL: %s",
             path,
             doubt,
         )

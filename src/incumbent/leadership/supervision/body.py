@@ -148,7 +148,11 @@ class Body:
             if self._ended:
                 return
             log_aside(
-                logging.CRITICAL, "%s: the body still runs after its grace (%s): %s", election, reason, how
+                logging.CRITICAL,
+                "%s: the work is still running after its grace period (%s); applying on_stuck=%s",
+                election,
+                reason,
+                how,
             )
             match how:
                 case OnStuck.EXIT:
@@ -167,7 +171,7 @@ class Body:
             """The interpreter creates it, without arguments."""
 
             def __init__(self) -> None:
-                super().__init__(reason, "raised because the body did not end")
+                super().__init__(reason, "raised because the work did not stop in time")
 
         if (thread := self._thread) is not None:
             thread.interrupt(Forced, lambda: self._thread is thread)

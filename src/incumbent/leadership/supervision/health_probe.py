@@ -30,7 +30,7 @@ class HealthProbe:
             # A call in a thread cannot be cancelled; the next check waits for its answer.
             if isinstance(answer, asyncio.Task):
                 answer.cancel()
-            return f"did not answer within {self._timeout_s} s"
+            return f"did not return within {self._timeout_s} s"
         if answer.cancelled():
             return "was cancelled"
         error = answer.exception()

@@ -85,16 +85,16 @@ class SupervisionOptions:
         }
         given = {name: seconds(name, time) for name, time in times.items() if time is not None}
         if healthy is not None and not callable(healthy):
-            raise InvalidInput("healthy", f"{healthy!r} cannot be called", "give a function")
+            raise InvalidInput("healthy", f"{healthy!r} cannot be called", "pass a function")
         if healthy is None and given.keys() & {"probe_interval", "probe_timeout"}:
-            raise InvalidInput("healthy", "is missing", "give the function that these times are for")
+            raise InvalidInput("healthy", "is missing", "pass the health check that these options apply to")
         ender = None if isinstance(on_stuck, str) or not hasattr(on_stuck, "hold") else on_stuck
         if on_stuck is not None and ender is None and on_stuck not in list(OnStuck):
-            raise InvalidInput("on_stuck", f"is {on_stuck!r}", f"give one of {', '.join(OnStuck)}")
+            raise InvalidInput("on_stuck", f"is {on_stuck!r}", f"use one of {', '.join(OnStuck)}")
         if "grace" in given and on_stuck is None:
-            raise InvalidInput("grace", "is the time before on_stuck acts", "give on_stuck, too")
+            raise InvalidInput("grace", "has no effect without on_stuck", "also pass on_stuck")
         if given.get("grace", 0.0) > ttl / GRACE_PARTS_MIN:
-            raise InvalidInput("grace", f"is {grace!r}", f"give at most a quarter of the TTL of {ttl} s")
+            raise InvalidInput("grace", f"is {grace!r}", f"use at most a quarter of the TTL of {ttl} s")
         return cls(
             healthy=healthy,
             probe_interval=given.get("probe_interval", ttl / PROBE_PARTS),

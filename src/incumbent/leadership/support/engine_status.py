@@ -143,7 +143,7 @@ class EngineStatus:
             known.told_s = now_s
             lasted_s = now_s - known.since_s
             log.error(
-                "%s%s (for %.0f s now; retrying)",
+                "%s%s (failing for %.0f s; retrying)",
                 about,
                 words,
                 lasted_s,
@@ -155,7 +155,7 @@ class EngineStatus:
         known = self._known.pop(_kind(words), None)
         if known is not None and known.told_s is not None:
             lasted_s = self.now_s() - known.since_s
-            log.warning("over after %.0f s: %s", lasted_s, words)
+            log.warning("the engine works again after %.0f s; the last error was: %s", lasted_s, words)
 
     def now_s(self) -> float:
         return self._clock.now_ns() / 1e9
@@ -262,5 +262,5 @@ def _kind(words: str) -> str:
 def in_words(error: BaseException) -> str:
     """Return an error as text for people. An error without a text is named by its class."""
     if isinstance(error, TimeoutError) and not str(error):
-        return "the engine did not answer in time"
+        return "the engine did not respond in time"
     return f"{type(error).__name__}: {error}" if str(error) else type(error).__name__

@@ -104,7 +104,7 @@ async def until_answered(
             except LimitExceeded:
                 raise
             except TRANSIENT as error:
-                log.info("the engine call is repeated: %r", error)
+                log.info("retrying a request to the engine: %r", error)
                 attempts.failed(error)
                 if turn is not None:
                     turn.failed()

@@ -54,7 +54,7 @@ class ListenerDispatcher:
             told.append(loop.create_future())
             listener_queue.close(loop, told[-1])
         if told and (await asyncio.wait(told, timeout=DRAIN_S_MAX))[1]:
-            log.error("a listener hangs; it does not get the remaining events")
+            log.error("a listener is blocked, so the remaining events are dropped")
 
 
 class ListenerQueue:
@@ -104,7 +104,9 @@ class ListenerQueue:
         term = next(
             (_term(e) for e in self._waiting if e.kind is EventKind.ELECTED and _term(e) in ended), None
         )
-        log.error("a listener is %d events behind; it does not get all of them", EVENTS_MAX)
+        log.error(
+            "a listener is %d events behind, so some events are dropped; make it return faster", EVENTS_MAX
+        )
         if term is not None:
             self._waiting = deque(event for event in self._waiting if _term(event) != term)
             return
@@ -116,7 +118,7 @@ class ListenerQueue:
             try:
                 self._listener(event)
             except BaseException:  # SystemExit too: the remaining events are still delivered
-                log.exception("a listener of an election failed; the election goes on")
+                log.exception("a listener raised an exception; the election continues")
 
     def _next(self) -> TermEvent | None:
         with self._lock:

@@ -114,4 +114,6 @@ async def _change(
             await backoff.pause()
         else:
             return written
-    raise Overloaded(f"{name} of {election!r} was changed by others {CHANGES_MAX} times in a row; try again")
+    raise Overloaded(
+        f"{name} of {election!r} was changed by other processes {CHANGES_MAX} times in a row; try again"
+    )
