@@ -17,13 +17,13 @@ x-voter: &voter
     INCUMBENT_TLS_KEY: /tls/own.key
     INCUMBENT_TLS_CA: /tls/ca.pem
   healthcheck:
-    test: [CMD, python, -c, "import urllib.request; urllib.request.urlopen('http://127.0.0.1:7480/readyz')"]
+    test: [CMD, python, -c, "import urllib.request; urllib.request.urlopen('http://127.0.0.1:7481/readyz')"]
     interval: 5s
 
 services:
   a:
     <<: *voter
-    command: serve --node a --listen 0.0.0.0:7400 --advertise a:7400 --http 127.0.0.1:7480
+    command: serve --node a --listen 0.0.0.0:7400 --advertise a:7400 --http 127.0.0.1:7481
     volumes: ["data-a:/data"]
     secrets:
       - {source: a.pem, target: /tls/own.pem}
@@ -32,7 +32,7 @@ services:
 
   b:
     <<: *voter
-    command: serve --node b --listen 0.0.0.0:7400 --advertise b:7400 --http 127.0.0.1:7480
+    command: serve --node b --listen 0.0.0.0:7400 --advertise b:7400 --http 127.0.0.1:7481
     volumes: ["data-b:/data"]
     secrets:
       - {source: b.pem, target: /tls/own.pem}
@@ -41,7 +41,7 @@ services:
 
   c:
     <<: *voter
-    command: serve --node c --listen 0.0.0.0:7400 --advertise c:7400 --http 127.0.0.1:7480
+    command: serve --node c --listen 0.0.0.0:7400 --advertise c:7400 --http 127.0.0.1:7481
     volumes: ["data-c:/data"]
     secrets:
       - {source: c.pem, target: /tls/own.pem}

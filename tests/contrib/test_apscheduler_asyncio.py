@@ -65,7 +65,7 @@ async def test_loop_runs_while_the_engine_does_not_respond(new, monkeypatch):
 async def test_start_does_not_wait_for_the_engine_and_logs_a_rejection(new, caplog):
     scheduler = new("memory://unknown", kind=AsyncIOScheduler)
     scheduler.start()
-    await eventually(lambda: "names no engine" in caplog.text)
+    await eventually(lambda: "in-memory engine" in caplog.text)
     scheduler.shutdown()
 
 

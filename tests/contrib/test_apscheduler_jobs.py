@@ -253,7 +253,7 @@ def test_start_raises_if_the_engine_rejects_the_configuration(new):
     with pytest.raises(InvalidInput, match="locl"):
         new("locl:///jobs")
     scheduler = new("memory://unknown")
-    with pytest.raises(InvalidInput, match="names no engine"):
+    with pytest.raises(InvalidInput, match="in-memory engine"):
         scheduler.start()
     assert not scheduler.running
 

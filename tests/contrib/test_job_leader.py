@@ -40,7 +40,7 @@ def test_a_tick_begins_once_over_all_leaders(election_engine: MemoryEngine, capl
     assert [two.begin("a", at) for at in (6.0, 7.0)] == [False, True]
     two.close()
     assert [record.getMessage() for record in caplog.records if "may be lost" in record.getMessage()] == [
-        "jobs: the tick of a at 6.0 may be lost: its leader ended"
+        "jobs: the tick of a at 6.0 may be lost, because its leader stopped during the run"
     ]
 
 

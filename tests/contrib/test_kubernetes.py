@@ -105,7 +105,7 @@ async def test_a_former_leader_cannot_take_the_traffic_back(api: Cluster, tmp_pa
                 async with leader_endpoint(api.url, api.name, old, address="10.0.0.1"):
                     pass
             assert api.addresses() == ["10.0.0.2"]
-            with pytest.raises(NotAllowed, match="Give this user the verbs get and update on it"):
+            with pytest.raises(NotAllowed, match="verbs get and update"):
                 async with leader_endpoint(api.url, "another", new, address="10.0.0.1"):
                     pass
             with pytest.raises(InvalidInput, match="address: is not known"):

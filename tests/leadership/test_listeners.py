@@ -124,7 +124,7 @@ async def test_one_that_fails_is_told_the_rest(caplog: pytest.LogCaptureFixture)
     await dispatcher.close()
     assert heard[0] is EventKind.ELECTED
     assert heard[-1] is EventKind.LOST
-    assert "a listener of an election failed" in caplog.text
+    assert "a listener raised" in caplog.text
 
 
 async def test_an_unhashable_listener_will_do() -> None:
@@ -182,4 +182,4 @@ async def test_a_listener_that_hangs_stops_neither_renewals_nor_the_end(
         assert hanging.is_set()
     assert (heard[0], heard[-1]) == (EventKind.ELECTED, EventKind.RELEASED)
     assert heard.count(EventKind.EXTENDED) >= 3
-    assert "a listener hangs" in caplog.text
+    assert "a listener is blocked" in caplog.text

@@ -81,7 +81,7 @@ async def test_wrong_tls_settings_raise_without_flooding_the_log(listener, ca, t
         await nodes.stop("c")  # an unreachable node must not hide the error
         for tls, problem in (
             (None, "requires TLS"),
-            (foreign, "other side's certificate"),
+            (foreign, "peer's certificate"),
             (TlsFiles(foreign.certificate, foreign.key, ca.file), "rejects this certificate"),
             (ca.issue("app", expired=True), "rejects this certificate"),
         ):

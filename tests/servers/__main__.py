@@ -42,6 +42,7 @@ CI = TEST | {
     "gevent, uvloop and others": partial(programs.installed, programs.PACKAGES),
     "Chromium": browser.chromium,
     "axe-core": browser.axe,
+    "Prometheus": prometheus.program,
 }
 ALL = CI | {
     "HAProxy": partial(debian, *haproxy.PACKAGES),
@@ -56,7 +57,6 @@ ALL = CI | {
         for version in programs.OTHERS
     },
     "actionlint": workflow.actionlint,
-    "Prometheus": prometheus.program,
     "grpcio": etcd_baseline._grpc,
     "h2load": partial(debian, *etcd_baseline.H2LOAD_PACKAGES),
     f"Kubernetes API server {apiservers.VERSION}": apiservers.program,

@@ -62,7 +62,7 @@ class Compose:
     def _local(self, name: str, text: str) -> str:
         own = {
             "0.0.0.0:7400": f"127.0.0.1:{self._ports.get(name)}",
-            "127.0.0.1:7480": f"127.0.0.1:{self._ports.get(f'http-{name}')}",
+            "127.0.0.1:7481": f"127.0.0.1:{self._ports.get(f'http-{name}')}",
             "/data/": f"data-{name}/",
         }
         peers = {f"{voter}:7400": f"127.0.0.1:{self._ports[voter]}" for voter in "abc"}

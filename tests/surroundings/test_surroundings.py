@@ -121,9 +121,7 @@ def test_eventlet_is_refused_in_plain_words(tmp_path: Path) -> None:
     refused = Program(Surrounding(program, packages=PACKAGES), tmp_path, sys.executable)
     with refused.running() as process:
         assert process.wait(PATIENCE_S) == 1
-    assert (
-        "Unsupported: select.poll is gone, as after eventlet.monkey_patch()" in refused.log.splitlines()[-1]
-    )
+    assert "Unsupported: select.poll is missing" in refused.log.splitlines()[-1]
 
 
 OWN_LOOP = """

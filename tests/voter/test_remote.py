@@ -140,7 +140,7 @@ async def test_another_cluster_is_refused(tmp_path: Path, close_later: CloseLate
 
 async def test_nobody_there_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("incumbent.engines.cluster.remote.CONNECT_TIMEOUT_S", 0.05)
-    with pytest.raises(EngineUnavailable, match="no voter of a formed cluster was found"):
+    with pytest.raises(EngineUnavailable, match="could not find a voter"):
         await open_remote([("127.0.0.1", 1)], "")
 
 

@@ -88,7 +88,7 @@ async def test_each_kind_of_wrong_certificate_is_refused_and_named(
         for wrong, words in (
             (authority.issue("app-1", expired=True), "may refuse this side's certificate"),
             (replace(foreign, ca=good.ca), "may refuse this side's certificate"),
-            (replace(good, ca=foreign.ca), "tls_ca says whom this side trusts"),
+            (replace(good, ca=foreign.ca), "check that tls_ca"),
         ):
             assert words in await refused(address, wrong)
         await works(address, good)

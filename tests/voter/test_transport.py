@@ -280,7 +280,7 @@ async def test_a_wrong_address_is_named() -> None:
 @pytest.mark.parametrize(
     ("data", "says"),
     [
-        (b"GET / HTTP/1.1\r\n\r\n", "a frame says it has"),
+        (b"GET / HTTP/1.1\r\n\r\n", "a frame declares"),
         ((1 << 20).to_bytes(LENGTH_BYTES, "big"), "the limit is 16384"),
         (b"\0\0\0\3\x91\xa1x", "not a hello"),
         (encode_frame(PeerMessage(b"x")), "not a hello"),

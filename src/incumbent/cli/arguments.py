@@ -86,7 +86,9 @@ def _dashboard(parser: argparse.ArgumentParser) -> None:
         "--credentials-file", metavar="FILE", help="require authentication; each line is user:password"
     )
     parser.add_argument(
-        "--allow-changes", action="store_true", help="let users pause, resume, drain and hand over"
+        "--allow-changes",
+        action="store_true",
+        help="let users pause, resume, drain, hand over and force out a stuck leader",
     )
     parser.add_argument(
         "--allow-host",

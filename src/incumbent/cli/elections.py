@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from incumbent.cli.options import find_url
-from incumbent.cli.recipes import recipe_status, remove, until_drained
+from incumbent.cli.recipes import RecipeStatus, recipe_status, remove, until_drained
 from incumbent.engines import registry
 from incumbent.engines.api import Engine
 from incumbent.engines.examination import Severity
@@ -135,9 +135,13 @@ async def _why(election: Election, said: argparse.Namespace) -> CommandOutput:
         s.code in (StatementCode.LEADS, StatementCode.STARTING, StatementCode.IDLE) for s in statements
     ):
         statements = (*statements, *await engine_faults(find_url(said.url)))
-    if blocked := (await recipe_status(election)).blocked:
-        statements = (*statements, Statement(StatementCode.BLOCKED, blocked))
-    return _statements(statements)
+    return _statements((*statements, *recipe_problems(await recipe_status(election))))
+
+
+def recipe_problems(status: RecipeStatus) -> list[Statement]:
+    """The problems that only the replicated recipes can detect."""
+    found = {StatementCode.BLOCKED: status.blocked, StatementCode.DEGRADED: status.degraded}
+    return [Statement(code, text) for code, text in found.items() if text]
 
 
 def _statements(statements: Iterable[Statement], code: int = 0) -> CommandOutput:

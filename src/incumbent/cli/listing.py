@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from incumbent.cli.elections import format_time, open_engine
+from incumbent.cli.elections import format_time, open_engine, recipe_problems
 from incumbent.cli.options import find_url
 from incumbent.cli.recipes import recipe_status
 from incumbent.durations import seconds
@@ -22,7 +22,7 @@ from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster, connect
 from incumbent.leadership.listing import answered
 from incumbent.leadership.pruning import KeptFor, PruneOptions, prune
-from incumbent.leadership.rules.explanation import Statement, StatementCode, describe_error
+from incumbent.leadership.rules.explanation import StatementCode, describe_error
 from incumbent.leadership.rules.scheduled import ScheduledJob
 from incumbent.leadership.rules.summary import ElectionKind, ElectionSummary
 from incumbent.leadership.support.engine_status import in_words
@@ -80,8 +80,7 @@ async def _summaries(cluster: Cluster, prefix: str) -> list[ElectionSummary]:
     for index, one in enumerate(summaries):
         if one.kind in (ElectionKind.PARTITIONS, ElectionKind.STANDBY) and one.problem is None:
             status = await answered(recipe_status(cluster.election(one.name)))
-            if status.blocked:
-                summaries[index] = replace(one, problem=Statement(StatementCode.BLOCKED, status.blocked))
+            summaries[index] = replace(one, problem=next(iter(recipe_problems(status)), None))
     return summaries
 
 

@@ -117,7 +117,7 @@ def checked_opener(
     if isinstance(url, os.PathLike):
         url = "local://" + quote(str(Path(url).absolute()))
     if (url is None) == (engine is None):
-        raise InvalidInput("url", "and engine are alternatives", "pass exactly one of them")
+        raise InvalidInput("url", "is needed unless engine is passed", "pass exactly one of them")
     if engine is not None and guardian:
         raise InvalidInput(
             "guardian", "needs a URL, which it uses to end sessions", "pass a URL instead of an engine object"

@@ -59,7 +59,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "what joined in one step with a claim that was lost is not looked for",
         "engines/trips.py",
-        '        raise OutcomeUnknown("joined, and then the engine was lost") from error\n',
+        '        raise OutcomeUnknown("joined the group, but then the connection to the engine was lost") from error\n',
         "        raise\n",
         (suite("tests/engines/test_trips.py"),),
         promises=("P3",),
@@ -147,7 +147,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a frame of any length is waited for",
         "net/framing.py",
-        '            raise ProtocolViolation(f"a frame says it has {length} bytes, the limit is {self.bytes_max}")',
+        '            raise ProtocolViolation(f"a frame declares {length} bytes, but the limit is {self.bytes_max}")',
         "            pass",
         (suite("tests/voter/test_frames.py"),),
         promises=("P77",),

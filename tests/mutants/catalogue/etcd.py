@@ -204,7 +204,7 @@ ETCD: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a watch waits for a member that serves no more",
         "engines/etcd/watches.py",
-        '                self._lose(endpoint, f"its member does not serve: {error}")\n',
+        '                self._lose(endpoint, f"the etcd member is unavailable: {error}")\n',
         "                error.add_note(str(endpoint))\n",
         (on_etcd("watches.py::test_a_watch_of_a_member_that_is_stopped_ends_in_time"),),
         promises=("P38",),

@@ -187,8 +187,8 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a commit without an answer passes for one that was not done",
         POSTGRES,
-        'raise OutcomeUnknown(f"{self.name}: the commit was sent',
-        'raise EngineUnavailable(f"{self.name}: the commit was sent',
+        'raise OutcomeUnknown(\n                f"{self.name}: the commit was sent',
+        'raise EngineUnavailable(\n                f"{self.name}: the commit was sent',
         OF_POSTGRES,
     ),
     Mutant(
@@ -209,8 +209,8 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a request to Redis without an answer passes for one that was not done",
         "fencing/redis.py",
-        'raise OutcomeUnknown(f"{self.name}: sent, and no',
-        'raise EngineUnavailable(f"{self.name}: sent, and no',
+        'raise OutcomeUnknown(\n                f"{self.name}: the write was sent',
+        'raise EngineUnavailable(\n                f"{self.name}: the write was sent',
         OF_REDIS,
     ),
 )
