@@ -38,6 +38,20 @@ def test_apscheduler(election_engine):
 
 
 @pytest.mark.slow
+def test_apscheduler_lists_an_error_until_a_run_succeeds(election_engine):
+    divisor = [0]
+    scheduler = BackgroundScheduler(election_engine.url, "jobs", ttl=600, timezone=UTC)
+    scheduler.add_job(lambda: 1 / divisor[0], "interval", seconds=1, id="a", misfire_grace_time=None)
+    scheduler.start()
+    try:
+        until(lambda: [job.error for job in jobs_at(election_engine.url).values()] == ["ZeroDivisionError"])
+        divisor[0] = 1
+        until(lambda: jobs_at(election_engine.url)["a"].error is None)
+    finally:
+        scheduler.shutdown()
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("when", [3600, crontab(minute=0)])
 def test_celery(beats, election_engine, when):
     beats.start(beats.app(beat_schedule={"a": {"task": "a", "schedule": when}}))

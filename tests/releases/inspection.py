@@ -115,7 +115,10 @@ async def listings(directory):
     once_per = ("run", "--once-per", "1d", "--fenced", "--ttl", 30, url, "idle", "--", "true")
     for label in ("due", "not due"):
         await facts.process(f"run --once-per ({label})", *once_per)
-    await workloads.lead_once(url, "gone")  # an election with a problem, and one to prune
+    with suppress(RuntimeError):  # an election with a problem, and one to prune
+        async with workloads.connect(url) as cluster:
+            async with cluster.election(workloads.ELECTION, candidate="gone", fenced=True).campaign():
+                raise RuntimeError
     async with held:
         cluster = await held.enter_async_context(workloads.connect(url))
         await cluster.election("paused").operations.pause(by="operator", why="upgrade")
