@@ -117,7 +117,8 @@ async def listings(directory):
         await facts.process(f"run --once-per ({label})", *once_per)
     with suppress(RuntimeError):  # an election with a problem, and one to prune
         async with workloads.connect(url) as cluster:
-            async with cluster.election(workloads.ELECTION, candidate="gone", fenced=True).campaign():
+            gone = cluster.election(workloads.ELECTION, candidate="gone", fenced=True)
+            async with gone.campaign():
                 raise RuntimeError
     async with held:
         cluster = await held.enter_async_context(workloads.connect(url))

@@ -444,7 +444,7 @@ CHANGE: Final = (
         "drain", "prevent a candidate or a host from leading; a leader steps down", _with_candidate, "host-1"
     ),
     _verb("undrain", "allow a drained candidate or host to lead again", _with_candidate, "host-1"),
-    _verb("remove", "reassign the partitions of a stopped node", _with_candidate, "host-1"),
+    _verb("remove", "remove a stopped partition node or standby replica", _with_candidate, "host-1"),
     _verb("anoint", "make a candidate the leader now", _with_candidate, "host-2"),
     _verb("evict", "remove a candidate", _with_force, "host-1 --reason maintenance"),
     _verb("resign", "ask the leader to step down"),
