@@ -58,7 +58,7 @@ async def test_an_empty_election_is_explained(url: str, capsys: pytest.CaptureFi
     assert await shell("history") == (0, "none\n")
     assert (await shell("why"))[0] == 0
     assert [one["code"] for one in (await shell.json("why"))["why"]] == ["no_candidates"]
-    assert await shell("status") == (0, "nobody leads\nno candidate stands\n")
+    assert await shell("status") == (0, "nobody leads\nThere are no candidates.\n")
     assert await shell("resign") == (1, "no_leader: nobody leads\n")
     assert await shell("evict", "a") == (1, "no_candidate a: no candidate has that name, or none can lead\n")
     assert (await shell.json("why"))["why"][0]["code"] == "no_candidates"

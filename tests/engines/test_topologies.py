@@ -22,5 +22,5 @@ def test_the_declared_guarantees_hold(topology, scenario, tmp_path):
 
 @cases("fails_on_0_3_0")
 def test_the_scenario_catches_a_known_fault(topology, scenario, tmp_path):
-    with pytest.raises(ScenarioFailed, match=r"believed in itself|lost its term|still leads"):
+    with pytest.raises(ScenarioFailed, match=r"was still leading|lost its term|still leads"):
         play(topology, scenario, tmp_path, {"PYTHONPATH": str(released_tree("0.3.0") / "src")})

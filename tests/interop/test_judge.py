@@ -55,8 +55,8 @@ def test_turns_are_no_fault() -> None:
         ("ours passed somebody over", [elected(10, "a", 6, 20), elected(30, "x", 5, THEIRS)], []),
         ("token_twice", [elected(10, "a", 5, 20), elected(30, "x", 5, THEIRS)], []),
         ("acted_outside_term", [elected(10, "a", 5, 20), acting(30, "a", 5)], []),
-        ("was never elected", [elected(10, "a", 5, 20), ended(30, "x", 7)], []),
-        ("no leadership", [], []),
+        ("token 7", [elected(10, "a", 5, 20), ended(30, "x", 7)], []),
+        ("the history has no", [], []),
     ],
 )  # fmt: skip
 def test_what_ours_must_not_do_is_a_fault(said: str, lines: list[Line], troubles: list[Trouble]) -> None:

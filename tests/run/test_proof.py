@@ -147,7 +147,7 @@ def test_a_process_that_no_signal_ends_is_reported_and_never_called_dead(tmp_pat
             subprocess.run(("fsfreeze", "-f", mount), check=True)
         until(lambda: "(disk sleep)" in status.read_text(), "the write blocks")
         leader.terminate()
-        until(lambda: "lives on after SIGKILL" in log.read_text(), "it is reported")
+        until(lambda: "survived SIGKILL" in log.read_text(), "it is reported")
         time.sleep(3)  # longer than the TTL
         assert candidates(hosts) == 1
         assert leader.poll() is None

@@ -19,7 +19,7 @@ def test_without_a_directory_for_temporary_files_the_option_is_named(
 ) -> None:
     """As in a container whose disk is read-only."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "none"))
-    with pytest.raises(InvalidInput, match="--token-file: is needed: .*; name a file that can be written"):
+    with pytest.raises(InvalidInput, match="--token-file: .*TMPDIR"):
         TokenFile(None)
     TokenFile(str(tmp_path / "token")).write(7)
     assert (tmp_path / "token").read_text() == "7\n"

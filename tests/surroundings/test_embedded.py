@@ -59,7 +59,7 @@ def test_a_killed_uwsgi_worker_is_replaced_before_its_ttl(tmp_path):
         (first,) = lines("leads", 1)
         os.kill(int(first.split()[0]), signal.SIGKILL)
         assert lines("leads", 2)[1] != first
-        assert lines("only the TTL protects") == []
+        assert lines("failover after a crash waits for the TTL") == []
 
 
 def imitation(directory):
@@ -84,7 +84,7 @@ def test_a_frozen_program_leads_with_one_warning_and_no_watchdog(tmp_path, freez
     command = freeze(tmp_path)
     with ENGINES["redis"](tmp_path) as url, running(command, url, tmp_path) as lines:
         lines("leads", 1)
-        (warning,), (rejection,) = lines("only the TTL protects"), lines("rejected")
+        (warning,), (rejection,) = lines("failover after a crash waits for the TTL"), lines("rejected")
         assert "WARNING" in warning
         assert "no Python interpreter" in warning
         assert "no Python interpreter" in rejection

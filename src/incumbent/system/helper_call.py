@@ -14,8 +14,8 @@ def call_of(module: str, *arguments: str) -> tuple[list[str], dict[str, str]]:
     python = interpreter()
     if not python:
         raise Unsupported(
-            "no Python interpreter was found to start a helper process, so only the TTL protects "
-            "against a dead leader"
+            "no Python interpreter was found to start a helper process, so "
+            "failover after a crash waits for the TTL"
         )
     # The new process gets this process's module path, so it also works when incumbent is not installed.
     paths = [str(Path(path).absolute()) for path in sys.path if path]
