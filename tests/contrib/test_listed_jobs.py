@@ -1,5 +1,6 @@
 """Celery beat and APScheduler record the host and the next run of each job, for `incumbent list`."""
 
+import threading
 import time
 from datetime import UTC, datetime
 
@@ -48,6 +49,23 @@ def test_apscheduler_lists_an_error_until_a_run_succeeds(election_engine):
         divisor[0] = 1
         until(lambda: jobs_at(election_engine.url)["a"].error is None)
     finally:
+        scheduler.shutdown()
+
+
+@pytest.mark.slow
+def test_apscheduler_lists_a_job_that_hangs(election_engine):
+    released = threading.Event()
+    scheduler = BackgroundScheduler(election_engine.url, "jobs", ttl=600, timezone=UTC)
+    scheduler.add_job(released.wait, "interval", seconds=1, id="a", misfire_grace_time=None)
+    scheduler.start()
+    try:
+        until(
+            lambda: (
+                [job.error for job in jobs_at(election_engine.url).values()] == ["MaxInstancesReachedError"]
+            )
+        )
+    finally:
+        released.set()
         scheduler.shutdown()
 
 

@@ -16,7 +16,7 @@ from incumbent.leadership.rules.summary import summary_of
 from incumbent.sim.loop import simulate
 from tests.leadership.lab import until
 from tests.leadership.team import team
-from tests.run.hosts import hosts_in
+from tests.run.hosts import hosts_in, until_written
 
 MINUTE = 60_000
 
@@ -58,6 +58,22 @@ def test_a_cron_jobs_exit_code(tmp_path, code, error, problem):
         with incumbent.blocking.connect(hosts.url) as cluster:
             (summary,) = cluster.elections()
     assert (summary.jobs[0].error, summary.problem and summary.problem.code) == (error, problem)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["sigterm", "resign"])
+def test_an_interrupted_cron_job_is_not_idle(tmp_path, how):
+    with hosts_in(tmp_path) as hosts, incumbent.blocking.connect(hosts.url) as cluster:
+        started = tmp_path / "started"
+        process = hosts.start("sh", "-c", f"echo x >{started}; exec sleep 60", options=("--once-per", "1d"))
+        until_written(started)
+        if how == "sigterm":
+            process.terminate()
+        else:
+            cluster.election("e").operations.resign()
+        process.wait(60)
+        (summary,) = cluster.elections()
+    assert summary.problem.code == "failed"
 
 
 @pytest.mark.parametrize(("watched_ms", "after_ms"), [(60_000, 91_000), (8000, 0)])

@@ -15,6 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import aclosing, contextmanager
+from functools import partial
 from typing import Final, NamedTuple
 
 from incumbent.contrib.tick_record import LastTick, TickCell, TickRecord, digest
@@ -28,7 +29,6 @@ from incumbent.leadership.blocking.portal import Job
 from incumbent.leadership.connect import context_of
 from incumbent.leadership.election import RELEASE_DELAY_S, Election
 from incumbent.leadership.rules.lease import RELEASED, Reason
-from incumbent.leadership.supervision.body import error_of
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S, in_words
 from incumbent.leadership.support.instruments import declare_election
 from incumbent.leadership.term import Term
@@ -107,7 +107,7 @@ class JobLeader:
         self._record = TickRecord(election, scheduled)
         self._record_lock = threading.RLock()
         self._cell: TickCell | None = None
-        self._finished = deque[tuple[str, str | None]]()
+        self._finished = deque[Callable[[], None]]()
         self._save_failures = 0
         self._catch_up_at = 0.0
 
@@ -281,13 +281,17 @@ class JobLeader:
             for job in jobs:
                 self._record.undo(job)
 
-    def done(self, job: str, error: BaseException | None = None) -> None:
+    def done(self, job: str, error: str | None = None) -> None:
         """Mark the job's last tick as finished, so that it is not reported as lost. Does not wait."""
-        self._finished.append((job, error_of(error)))
+        self._finished.append(partial(self._record.finish, job, error))
+
+    def skipped(self, job: str, error: str) -> None:
+        """Report that the job could not start, although an earlier run may still be going. Does not wait."""
+        self._finished.append(partial(self._record.set_error, job, error))
 
     def _collect_finished(self) -> None:
         while self._finished:
-            self._record.finish(*self._finished.popleft())
+            self._finished.popleft()()
 
     def _flush(self, term: Term) -> None:
         with self._record_lock:

@@ -8,7 +8,7 @@ The cell is a JSON object:
 - `writer`: a random id of the process that wrote the cell.
 - `hosts`, `by` and `next`, for listings: for each entry of `last`, the index in `hosts` of the candidate that
   began it, and when its next tick is due. Either may be null.
-- `errors`, for listings: the exception's type for each job whose last finished run failed.
+- `errors`, for listings: the exception's type for each job whose last run failed or could not start.
 
 Version 0.2.0 reads the first two keys and drops the others when it writes, so those are optional.
 """
@@ -127,10 +127,15 @@ class TickRecord:
             self.unsaved = True
 
     def finish(self, job: str, error: str | None = None) -> None:
-        if job in self._open or error != self._errors.get(job):
-            self._open.discard(job)
+        if job in self._open:
+            self._open.remove(job)
+            self.unsaved = True
+        self.set_error(job, error)
+
+    def set_error(self, job: str, error: str | None) -> None:
+        if job in self.last and error != self._errors.get(job):
             self._errors.pop(job, None)
-            if error is not None and job in self.last:
+            if error is not None:
                 self._errors[job] = error
             self.unsaved = True
 

@@ -384,17 +384,17 @@ class Supervisor:
                     body_of(term).set_outcome(_exit_error(end.code), finished=False)
                     return None
                 logger.warning("%s exited with code %d; restarting it in %g s", name, end.code, pause_s)
-                if end.code:
-                    assert self._cluster is not None
-                    history = context_of(self._cluster).history_writer
-                    history.restarted(term.election, term.token, _exit_error(end.code))
+                assert self._cluster is not None
+                history = context_of(self._cluster).history_writer
+                history.restarted(term.election, term.token, _exit_error(end.code))
                 await self._prepare()
                 await asyncio.sleep(pause_s)
 
     def _report_outcome(self, term: Term, code: int) -> None:
         """Tell the history whether COMMAND finished, failed or was stopped."""
         was_stopped = not self._ready or time.monotonic() < self._no_restart_until or self._interrupted
-        has_failed = code != 0 and not was_stopped and not self._skipped
+        # Stopping a service is normal, but a stopped job has lost its period's run.
+        has_failed = code != 0 and not self._skipped and (self._once_per is not None or not was_stopped)
         body_of(term).set_outcome(
             _exit_error(code) if has_failed else None, finished=code == 0 and not was_stopped
         )

@@ -21,7 +21,12 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from apscheduler.events import EVENT_JOB_MAX_INSTANCES, EVENT_JOB_SUBMITTED, JobSubmissionEvent
+from apscheduler.events import (
+    EVENT_JOB_MAX_INSTANCES,
+    EVENT_JOB_MISSED,
+    EVENT_JOB_SUBMITTED,
+    JobSubmissionEvent,
+)
 from apscheduler.executors.base import MaxInstancesReachedError
 from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
 from apscheduler.jobstores.memory import MemoryJobStore
@@ -38,6 +43,7 @@ from incumbent.contrib.tick_record import digest
 from incumbent.durations import Duration, seconds
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.supervision.body import error_of
 from incumbent.leadership.term import Term
 from incumbent.system import native
 from incumbent.text import get_logger
@@ -222,11 +228,7 @@ class DispatchingScheduler(BaseScheduler):
         added._run_job_error = partial(self._on_finished, added._run_job_error)
 
     def _on_finished(self, report: Callable[..., None], job_id: str, *args: Any, **kwargs: object) -> None:
-        # The first argument is the executor's own exception, or the events of the job's runs.
-        error = result = args[0] if args else None
-        if isinstance(result, list):
-            error = getattr(result[-1], "exception", None) if result else None
-        self._leader.done(self._running_keys.pop(job_id, job_id), error)
+        self._leader.done(self._running_keys.pop(job_id, job_id), _error_in(args[0] if args else None))
         report(job_id, *args, **kwargs)
 
     def _on_elected(self) -> None:
@@ -508,7 +510,8 @@ class DispatchingScheduler(BaseScheduler):
             self._running_keys[job.id] = due.key
         try:
             self._executors[job.executor].submit_job(self._for_executor(job, due), due.new_times)
-        except MaxInstancesReachedError:
+        except MaxInstancesReachedError as error:
+            self._leader.skipped(due.key, type(error).__name__)
             self._logger.warning(
                 'Execution of job "%s" skipped: maximum number of running instances reached (%d)',
                 job,
@@ -520,7 +523,7 @@ class DispatchingScheduler(BaseScheduler):
             if str(error).startswith("cannot schedule new futures"):  # the pool or Python is shutting down
                 self._leader.undo(due.key)
                 raise
-            self._leader.done(due.key, error)
+            self._leader.done(due.key, error_of(error))
             self._logger.exception('Error submitting job "%s" to executor "%s"', job, job.executor)
         else:
             events.append(JobSubmissionEvent(EVENT_JOB_SUBMITTED, job.id, alias, due.new_times))
@@ -549,6 +552,15 @@ class DispatchingScheduler(BaseScheduler):
             else:
                 job.next_run_time = following
                 self._jobstores[alias].update_job(job)
+
+
+def _error_in(result: Any) -> str | None:
+    """`result` is the executor's own exception, or the events of the job's runs."""
+    if not isinstance(result, list):
+        return error_of(result)
+    if not result:
+        return None
+    return "EVENT_JOB_MISSED" if result[-1].code == EVENT_JOB_MISSED else error_of(result[-1].exception)
 
 
 def _next_run(due: _Due, now: datetime) -> float | None:

@@ -11,6 +11,7 @@ from incumbent.leadership.rules.control import Control
 from incumbent.leadership.rules.history import LEASE_EXPIRED, NOT_KNOWN, PROCESS_DIED, Record, is_open
 from incumbent.leadership.rules.leader import find_leader
 from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.rules.names import host_of
 from incumbent.leadership.rules.preference import DecisionReason, QueueEntry, named, obstacle
 from incumbent.leadership.rules.scheduled import ScheduledJob
 
@@ -229,7 +230,10 @@ def _about(one: QueueEntry, control: Control) -> Iterator[Statement]:
         )
     match obstacle(one, control):
         case DecisionReason.DRAINED:
-            yield Statement(StatementCode.DRAINED, f"{name} is drained until you run `incumbent undrain`.")
+            drained = host_of(name) if host_of(name) in control.drained else name
+            yield Statement(
+                StatementCode.DRAINED, f"{name} is drained until you run `incumbent undrain` for {drained}."
+            )
         case DecisionReason.INELIGIBLE:
             yield Statement(StatementCode.INELIGIBLE, f"{name} reports that it is not eligible.")
         case _:

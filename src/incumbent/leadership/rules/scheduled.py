@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from incumbent.leadership.rules.history import Record
+from incumbent.leadership.rules.lease import Reason
 
 SCHEDULE_CELL: Final = "last-tick"
 ONCE_PER_CELL: Final = "last-runs"
@@ -69,7 +70,11 @@ class _SchedulerCell(msgspec.Struct):
 def read_jobs(cells: Mapping[str, bytes], records: Sequence[Record], now_ms: int) -> tuple[ScheduledJob, ...]:
     """Return the jobs recorded in `cells`. A cell that a program uses for something else is ignored."""
     leaders = {str(record.token): record.candidate for record in records}
-    failed = {str(record.token): record for record in records if record.failed}
+    failed = {
+        str(record.token): record
+        for record in records
+        if record.failed or record.reason not in (None, Reason.BODY_ENDED)
+    }
     jobs = list[ScheduledJob]()
 
     def add(
