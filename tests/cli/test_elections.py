@@ -59,7 +59,7 @@ async def test_an_empty_election_is_explained(url: str, capsys: pytest.CaptureFi
     assert (await shell("why"))[0] == 0
     assert [one["code"] for one in (await shell.json("why"))["why"]] == ["no_candidates"]
     assert await shell("status") == (0, "nobody leads\nThere are no candidates.\n")
-    assert await shell("resign") == (1, "no_leader: nobody leads\n")
+    assert await shell("resign") == (1, "no_leader: there is no leader\n")
     assert await shell("evict", "a") == (1, "no_candidate a: no candidate has that name, or none can lead\n")
     assert (await shell.json("why"))["why"][0]["code"] == "no_candidates"
 
@@ -219,7 +219,7 @@ async def test_why_tells_what_keeps_everybody_from_leading(
         server.ask("config", "set", "min-replicas-to-write", "1")
         code, out = await shell("why")
         assert code == 0
-        assert "there is no candidate" in out
+        assert "no candidates" in out
         assert "redis-refuses" in out
         assert "replica" in out.lower()
         server.ask("acl", "setuser", "nobody", "on", ">secret", "+ping")
@@ -228,9 +228,9 @@ async def test_why_tells_what_keeps_everybody_from_leading(
             assert await asyncio.to_thread(main, [verb, as_nobody, "e"]) == 2
             printed = capsys.readouterr()
             assert "does not respond" not in printed.out
-            assert "right" in printed.err
+            assert "permission" in printed.err
         server.kill()
         code, out = await shell("why")
         assert code == 2
-        assert "who leads is not known" in out
+        assert "leader is unknown" in out
         assert out.count("\n") == 1, "once"

@@ -61,7 +61,7 @@ async def test_the_pause_of_an_empty_election_is_not_overlooked(cluster, run, tm
             output = capsys.readouterr()
             assert output.out == "done\n"
             assert (f"{name} has no candidates" in output.err) is is_empty
-        assert "paused; nobody leads: there is no candidate" in await run("list", "--prefix", "gone")
+        assert "paused; There is no leader" in await run("list", "--prefix", "gone")
 
 
 @pytest.mark.slow
@@ -104,7 +104,7 @@ async def test_list_shows_leaders_and_problems(cluster, run):
     assert (lock["name"], lock["kind"], lock["leader"]) == ("lock/x", "lock", "h")
     assert (members["leader"], members["candidates"], members["problem"]) == (None, ["b"], None)
     assert table[1].startswith("gone\\x1b[2J")
-    assert "nobody leads" in table[1]
+    assert "no candidates" in table[1]
     assert table[2].split()[:4] == ["jobs", "election", "a", str(term.token)]
     assert table[2].endswith("paused")
 

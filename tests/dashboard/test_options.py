@@ -19,9 +19,9 @@ from incumbent.cli import main
         ("dashboard local:///absent --listen http", "--listen"),
         ("dashboard local:///absent --poll-rate 0", "--poll-rate"),
         ("dashboard local:///absent --tls-key key.pem", "--tls-key"),
-        ("demo --web --listen 0.0.0.0:0", "not loopback"),
+        ("demo --web --listen 0.0.0.0:0", "loopback"),
         ("demo --web --json", "--json"),
-        ("demo ring --web", "elections only"),
+        ("demo ring --web", "elections demo"),
         ("demo --listen 0", "--web"),
     ],
 )

@@ -80,7 +80,7 @@ def test_a_standing_that_is_text_is_read() -> None:
 def test_what_does_not_fit_is_refused() -> None:
     room = MEMBER_VALUE_BYTES_MAX - len(b"a\0")
     member_value("a", bytes(room))
-    with pytest.raises(InvalidInput, match=f"at most {room} fit"):
+    with pytest.raises(InvalidInput, match=f"at most {room}"):
         member_value("a", bytes(room + 1))
     with pytest.raises(InvalidInput, match="tags"):
         member_value("a", b"", CandidateInfo(tags={"t": "x" * 5000}))

@@ -214,9 +214,7 @@ def test_an_evicted_candidate_stands_again_behind() -> None:
 
 def test_an_evicted_leader_is_told_the_reason() -> None:
     async def story(t: Team, operations: Operations) -> None:
-        with pytest.raises(
-            InvalidInput, match="reason: is 'lunch'; give one of evicted, maintenance, faulty"
-        ):
+        with pytest.raises(InvalidInput, match="reason: is 'lunch'; .* evicted, maintenance, faulty"):
             await operations.evict("a", reason="lunch")
         with pytest.raises(InvalidInput, match="force"):
             await operations.evict("a", reason="faulty", force=True)

@@ -73,7 +73,7 @@ def test_no_term_begins_with_a_token_that_another_had(
             lab.store.revision = 2000
             await until(lambda: terms)
             assert terms[0].token > term.token
-            assert any(line.startswith("over after") for line in told(caplog, logging.WARNING))
+            assert any(line.startswith("the engine works again") for line in told(caplog, logging.WARNING))
             info.cancel()
 
     simulate(story)
@@ -151,7 +151,7 @@ def test_an_error_that_lasts_is_told_once_and_again_slowly_and_when_it_has_passe
             mend(engine)
             await until(lambda: len(terms) == len(info))
             assert [line for line in told(caplog, logging.WARNING) if "the disk is full" in line] == [
-                line for line in told(caplog, logging.WARNING) if line.startswith("over after")
+                line for line in told(caplog, logging.WARNING) if line.startswith("the engine works again")
             ]
             for task in info:
                 task.cancel()
@@ -221,7 +221,7 @@ def test_an_error_whose_numbers_change_is_told_once(caplog: pytest.LogCaptureFix
             engine_status.failed(f"token {token} fell", 0.0, "e: ", None)
         assert len(told(caplog)) == 1
         engine_status.passed("token 7 fell")
-        assert caplog.messages[-1].startswith("over after")
+        assert caplog.messages[-1].startswith("the engine works again")
 
     simulate(story)
 

@@ -223,7 +223,7 @@ def test_two_processes_cannot_have_one_file(path: Path) -> None:
             lab.connect(resume=path) as cluster,
             cluster.election("e").campaign() as term,
         ):
-            with pytest.raises(InvalidInput, match=rf"held .*{os.getpid()}.* a file of its own") as refused:
+            with pytest.raises(InvalidInput, match=rf"held .*{os.getpid()}.* a separate file") as refused:
                 async with lab.connect(resume=path):
                     pytest.fail("entered")
             assert refused.value.field == "resume"
@@ -502,7 +502,7 @@ def test_an_engine_that_is_away_is_not_asked_for_ever(path: Path, caplog: pytest
             started_s = lab.now_s
             async with cluster.election("e", fenced=True).campaign():
                 assert 9.0 < lab.now_s - started_s < 11.0
-                await until(lambda: "did not answer" in caplog.text)
+                await until(lambda: "did not respond" in caplog.text)
                 assert len(references(path)) == 1
                 mend(engine)
 

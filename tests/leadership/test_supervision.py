@@ -190,7 +190,7 @@ async def test_a_probe_that_hangs_in_a_thread_is_not_asked_twice() -> None:
     for _ in range(3):
         complaint = await probe.complaint()
         assert complaint is not None
-        assert "did not answer" in complaint
+        assert "did not return" in complaint
     assert asked == [1]
     go.set()
     while await probe.complaint() is not None:

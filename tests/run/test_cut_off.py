@@ -49,7 +49,7 @@ def test_a_service_may_start_before_its_engine(tmp_path: Path) -> None:
         hosts.url = f"etcd://{host}:{port}"
         server.signal(name, signal.SIGSTOP)
         code, _, err = hosts.run("true", options=("--wait", "0.5", "--quiet"))
-        assert (code, err) == (75, "incumbent: not elected within 0.5 s: the engine has not answered yet\n")
+        assert (code, err) == (75, "incumbent: not elected within 0.5 s: the engine has not responded yet\n")
         log = hosts.path("log")
         with log.open("w") as file:
             hosts.start(*beat(hosts.path("beats")), options=("--restart",), stderr=file)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -38,8 +37,12 @@ def settings(file: str | None, environment: Mapping[str, str], flags: Mapping[st
     elsewhere = set(overrides)
     if not {"heartbeat_ms", "election_ms"} & (in_file.keys() - elsewhere):
         elsewhere.add("timing")  # the field of an error about both
-    with nullcontext() if file is None else errors_in(file, unless=elsewhere):
-        return _checked(in_file | overrides)
+    if file is None:
+        return _checked(overrides)
+    with errors_in(file, unless=elsewhere):
+        found = _checked(in_file | overrides)
+        check_config(found.voter)  # the voter does this too, but can't name the file
+        return found
 
 
 def _checked(said: Mapping[str, Any]) -> ServeSettings:
@@ -70,7 +73,6 @@ def _checked(said: Mapping[str, Any]) -> ServeSettings:
         allow=parse_rules(said.get("allow", [])),
         insecure=values.get("insecure", False),
     )
-    check_config(voter)
     return ServeSettings(voter, values.get("http"))
 
 

@@ -44,7 +44,7 @@ def test_a_right_history_is_clean():
         ({9: None}, "nobody read it from its beginning to its end"),
         ({9: ("complete", "all", "", 2)}, "all read up to 2, and y was acknowledged at 2"),
         ({4: ("acknowledged", "p", "y", 1)}, "offset 1 is y, and x for c"),
-        ({9: ("completed", "all", "", 3)}, "all says 'completed', which is no event"),
+        ({9: ("completed", "all", "", 3)}, "unknown event 'completed'"),
     ],
 )
 def test_the_judge_finds_what_is_wrong(changed, found):

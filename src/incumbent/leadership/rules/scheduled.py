@@ -73,7 +73,7 @@ def read_jobs(cells: Mapping[str, bytes], records: Sequence[Record], now_ms: int
     failed = {
         str(record.token): record
         for record in records
-        if record.failed or record.reason not in (None, Reason.BODY_ENDED)
+        if record.failed or record.reason not in (None, Reason.BODY_ENDED, Reason.CLOSED)
     }
     jobs = list[ScheduledJob]()
 

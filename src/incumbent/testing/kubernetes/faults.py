@@ -45,7 +45,7 @@ class Fault:
     retry_after_s: int | None = None
     skip: int = 0
     """The number of matching requests to let through first."""
-    message: str = "an injected fault"
+    message: str = "a planted fault"
 
     def strikes(self, verb: str, name: str) -> bool:
         """Whether this request is affected. Counts it."""
