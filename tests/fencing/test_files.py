@@ -52,7 +52,7 @@ class Notes(Sink):
 
 
 class TestFiles(LockingSuite):
-    blocked = r"process PID, which is stopped, did not give .*/notes\.lock free in 0\.3 s"
+    blocked = r"process PID, which is stopped, did not release .*/notes\.lock within 0\.3 s"
 
     @pytest.fixture
     def sink(self, path: Path) -> Sink:

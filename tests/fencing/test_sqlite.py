@@ -82,7 +82,7 @@ class Database(Sink):
         )
 
 
-STOPPED = r"database is locked: not free in 0\.3 s; process PID, which is stopped, holds the lock"
+STOPPED = r"database is locked: timed out after 0\.3 s; process PID, which is stopped, holds the lock"
 
 
 class TestSqlite(LockingSuite):

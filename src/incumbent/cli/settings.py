@@ -41,7 +41,10 @@ def settings(file: str | None, environment: Mapping[str, str], flags: Mapping[st
         return _checked(overrides)
     with errors_in(file, unless=elsewhere):
         found = _checked(in_file | overrides)
-        check_config(found.voter)  # the voter does this too, but can't name the file
+        if (
+            found.voter.listen or found.voter.peers
+        ):  # otherwise the voter reports what is missing when it starts
+            check_config(found.voter)
         return found
 
 
