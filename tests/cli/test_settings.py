@@ -75,7 +75,7 @@ def test_an_error_in_the_file_names_it_and_the_key_or_line(
     file = tmp_path / "node.toml"
     file.write_text(line)
     with pytest.raises(InvalidInput) as caught:
-        settings(str(file), {}, NODE)
+        settings(str(file), {}, NODE, check_together=True)
     assert caught.value.field == field
     assert str(file) in caught.value.problem
     assert fact in caught.value.problem
@@ -86,7 +86,7 @@ def test_an_error_in_a_flag_is_not_blamed_on_the_file(tmp_path: Path, flags: dic
     file = tmp_path / "node.toml"
     file.write_text("sessions_max = 10\nheartbeat_ms = 50")
     with pytest.raises(InvalidInput) as caught:
-        settings(str(file), {}, NODE | flags)
+        settings(str(file), {}, NODE | flags, check_together=True)
     assert "node.toml" not in str(caught.value)
 
 

@@ -117,7 +117,7 @@ def _settings(directory):
         try:
             return settings(str(file), environment, flags)
         except InvalidInput as error:  # an invalid value also shows that the setting was read
-            return str(error)
+            return str(error).replace(f" (in {file})", "")
 
     default = load({}, {}, {})
     for key in (option.key for option in OPTIONS):

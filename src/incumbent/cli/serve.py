@@ -22,7 +22,10 @@ from incumbent.voter.voter import Voter
 def serve(arguments: argparse.Namespace) -> int:
     """Run until SIGTERM or SIGINT; a voter that leads hands over first. Raises IncumbentError."""
     said = settings(
-        arguments.config or os.environ.get(f"{ENVIRONMENT_PREFIX}CONFIG"), os.environ, vars(arguments)
+        arguments.config or os.environ.get(f"{ENVIRONMENT_PREFIX}CONFIG"),
+        os.environ,
+        vars(arguments),
+        check_together=True,
     )
     logging.basicConfig(stream=sys.stderr, level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     asyncio.run(_serve(said))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -24,8 +25,17 @@ class ServeSettings:
     http: Address | None
 
 
-def settings(file: str | None, environment: Mapping[str, str], flags: Mapping[str, Any]) -> ServeSettings:
-    """Combine the three sources, and check every value. Raises InvalidInput, naming the key and its file."""
+def settings(
+    file: str | None,
+    environment: Mapping[str, str],
+    flags: Mapping[str, Any],
+    *,
+    check_together: bool = False,
+) -> ServeSettings:
+    """Combine the three sources, and check every value. Raises InvalidInput, naming the key and its file.
+
+    `check_together` also checks that the values fit each other. The voter does that too, but can't name the file.
+    """
     in_file = {} if file is None else _of_file(file)
     overrides: dict[str, Any] = {}
     for option in OPTIONS:
@@ -37,13 +47,9 @@ def settings(file: str | None, environment: Mapping[str, str], flags: Mapping[st
     elsewhere = set(overrides)
     if not {"heartbeat_ms", "election_ms"} & (in_file.keys() - elsewhere):
         elsewhere.add("timing")  # the field of an error about both
-    if file is None:
-        return _checked(overrides)
-    with errors_in(file, unless=elsewhere):
+    with nullcontext() if file is None else errors_in(file, unless=elsewhere):
         found = _checked(in_file | overrides)
-        if (
-            found.voter.listen or found.voter.peers
-        ):  # otherwise the voter reports what is missing when it starts
+        if check_together:
             check_config(found.voter)
         return found
 
