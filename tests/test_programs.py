@@ -15,7 +15,10 @@ from tests.examples import EXAMPLE_PAGES, PAGES, ROOT, Program, example_files, p
 
 OWN_TESTS = [
     ROOT / "README.md",
-    *(ROOT / "docs" / f"{name}.md" for name in ("tutorial", "deployment", "shutdown", "locks")),
+    *(
+        ROOT / "docs" / f"{name}.md"
+        for name in ("tutorial", "deployment", "shutdown", "locks", "reference/history")
+    ),
     *EXAMPLE_PAGES,
 ]
 EVERY = [each for page in PAGES if page not in OWN_TESTS for each in programs(page)]
