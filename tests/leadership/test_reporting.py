@@ -9,7 +9,7 @@ import pytest
 
 import incumbent
 import incumbent.blocking
-from incumbent.engines.api import Entry, Roster
+from incumbent.engines.api import MEMBER_VALUE_BYTES_MAX, Entry, Roster
 from incumbent.leadership.results import ResultCode
 from incumbent.leadership.rules.history import HISTORY_CELL, Record, Watched, as_told, encode, with_start
 from incumbent.leadership.rules.summary import summary_of
@@ -124,6 +124,31 @@ def test_work_that_outlasts_its_term_is_not_the_leader():
                 assert them.leaders == ["a"], "only force removes a member whose work still runs"
                 assert (await operations.evict("a", force=True)).ok
                 await until(lambda: them.leading == ["b"])
+            finally:
+                released.set()
+
+    simulate(story, seed=1)
+
+
+def test_evict_spares_hung_work_whose_end_could_not_be_published():
+    async def story(sim):
+        released = asyncio.Event()
+
+        async def hangs(_):
+            while not released.is_set():
+                with suppress(asyncio.CancelledError):
+                    await released.wait()
+
+        async with team(sim) as them:
+            election = await them.add("a", body=hangs)
+            operations = (await them.add("b")).operations
+            await until(lambda: them.leading == ["a"])
+            try:
+                await election.proclaim(bytes(MEMBER_VALUE_BYTES_MAX - 2))  # leaves no room for the end
+                await operations.drain("a")
+                await asyncio.sleep(2)
+                assert (await operations.evict("a")).code is ResultCode.NOT_YET
+                assert them.leaders == ["a"]
             finally:
                 released.set()
 
