@@ -480,12 +480,17 @@ class Standby:
 
     async def _publish_replicas(self) -> None:
         """Record the replicas whenever there is a spare one, so that its loss is noticed. Until cancelled."""
+        is_reported = False
         while True:
             known, changed = self._known, self._changed
             try:
                 if len(known.in_sync) > known.minimum:
                     await remember_replicas(self._engine, self._election.name, known.in_sync)
-            except (IncumbentError, *TRANSIENT):  # the term's own requests report an engine's faults
+            except (IncumbentError, *TRANSIENT) as error:
+                # The term's own requests report an outage.
+                if not is_reported and not isinstance(error, TRANSIENT):
+                    is_reported = True
+                    logger.warning("standby %s: cannot record its replicas; retrying: %s", self.name, error)
                 await asyncio.sleep(REFUSED_S)
             else:
                 await changed.wait()
