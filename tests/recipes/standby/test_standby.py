@@ -143,7 +143,7 @@ async def test_force_begins_a_new_history_that_everybody_hears_of(tmp_path, capl
         with caplog.at_level(logging.WARNING):
             replicas.start(first)  # puts its records aside, and takes the state of the new history
             await replicas.in_sync("a", "b")
-        assert "aside-N" in caplog.text
+        assert "from before a replica was forced" in caplog.text
         await replicas.until(lambda: replicas.machines[first].total == 2)
         assert list(tmp_path.glob(f"{first}/aside-1/log/*"))
 
