@@ -73,7 +73,8 @@ def test_one_ctrl_c_is_one_signal(hosts: Hosts) -> None:
 def test_a_shell_has_job_control(hosts: Hosts) -> None:
     screen = Screen(hosts, "bash", "--norc", "-i")
     screen.until("bash-")
-    screen.type("sh -c 'echo a-job; sleep 300'\n")  # one job, so that Ctrl-Z finds it
+    # Without exec, a Ctrl-Z during dash's vfork stops only the child, and the job never stops.
+    screen.type("sh -c 'echo a-job; exec sleep 300'\n")
     screen.until("a-job\r\n")
     screen.type("\x1a")
     screen.until("Stopped")
