@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
 
 from incumbent.engines.inputs import check_name
-from incumbent.errors import InvalidInput
+from incumbent.errors import IncumbentError, InvalidInput
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.observe import read_settled
 from incumbent.leadership.results import Outcome, ResultCode
@@ -126,7 +127,7 @@ class Operations:
         """
         check_name("candidate", candidate)
         self._context.check_open()
-        state = await self._context.read_election(self.election, history=True)
+        state = await self._context.read_election(self.election)
         found = [one for one in state.queue if is_called(one.candidate, candidate)]
 
         def alter(control: Control) -> Control:
@@ -140,7 +141,12 @@ class Operations:
             return replace(control, drained=tuple(sorted(drained)))
 
         outcome = await self._say(alter, candidate)
-        known = {one.candidate for one in state.queue} | {record.candidate for record in state.records}
+        known = {one.candidate for one in state.queue}
+        if not found:
+            with suppress(
+                IncumbentError
+            ):  # the drain has been applied, and the history only affects the warning
+                known.update(record.candidate for record in await self.history())
         if not any(is_called(name, candidate) for name in known):
             log.warning(
                 "%s: no candidate or host is called %s, so draining it has no effect until one joins. Known names: %s",
