@@ -9,14 +9,23 @@ import pytest
 
 import incumbent
 import incumbent.blocking
-from incumbent.engines.api import MEMBER_VALUE_BYTES_MAX, Entry, Roster
+from incumbent.engines.api import MEMBER_VALUE_BYTES_MAX, CellWrite, Entry, Roster
 from incumbent.leadership.results import ResultCode
-from incumbent.leadership.rules.history import HISTORY_CELL, Record, Watched, as_told, encode, with_start
+from incumbent.leadership.rules.history import (
+    HISTORY_CELL,
+    Record,
+    Watched,
+    as_told,
+    encode,
+    with_end,
+    with_start,
+)
 from incumbent.leadership.rules.summary import summary_of
 from incumbent.sim.loop import simulate
 from tests.leadership.lab import until
 from tests.leadership.team import team
 from tests.run.hosts import hosts_in, until_written
+from tests.run.hosts import until as wait_until
 
 MINUTE = 60_000
 
@@ -76,6 +85,34 @@ def test_an_interrupted_cron_job_is_not_idle(tmp_path, how):
     assert summary.problem.code == "failed"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("code", [0, 3])
+def test_a_restarted_commands_exit_code_outlives_its_term(tmp_path, code):
+    with hosts_in(tmp_path) as hosts, incumbent.blocking.connect(hosts.url) as cluster:
+        operations = cluster.election("e").operations
+        hosts.start("sh", "-c", f"exit {code}", options=("--restart",))
+        wait_until(lambda: any(record.restarts for record in operations.history()), "a restart")
+        operations.drain(socket.gethostname())
+        wait_until(lambda: operations.history()[0].reason, "the end of the term")
+        record = operations.history()[0]
+    assert (record.restart_error, record.error) == (f"exit code {code}", None)
+
+
+def test_a_hung_term_keeps_its_end_when_its_process_is_killed():
+    records = with_end(with_start((), 1, "a", 0), 1, "resigned", 1000, is_running=True)
+    assert as_told(records, 2000) == (Record(1, "a", 0, 1000, "resigned"),)
+    old, new = as_told(with_start(records, 2, "b", 60_000), 10**6)
+    assert (old, new.gap_ms) == (Record(1, "a", 0, 1000, "resigned"), 59_000)
+
+
+async def test_drain_works_although_the_history_is_unreadable(tmp_path):
+    async with incumbent.connect(tmp_path) as cluster:
+        await cluster.engine.write_cells("e", [CellWrite(HISTORY_CELL, b"?", 0)], None)
+        operations = cluster.election("e").operations
+        assert (await operations.drain("a")).ok
+        assert (await operations.control()).drained == ("a",)
+
+
 @pytest.mark.parametrize(("watched_ms", "after_ms"), [(60_000, 91_000), (8000, 0)])
 def test_an_unreported_end_is_a_range(watched_ms, after_ms):
     records = with_start((), 1, "a", 0, ttl_ms=5000)
@@ -97,7 +134,7 @@ def test_repeated_failures_are_a_problem_until_the_work_recovers(within_term, fa
     records = [Record(n, "a", n * 1000, n * 1000 + 500, "body_ended", error="E") for n in range(failures)]
     records.append(Record(9, "a", 3000))
     if within_term:
-        records = [Record(9, "a", 0, error="exit code 1", restarts=failures, restarted_ms=3000)]
+        records = [Record(9, "a", 0, restart_error="exit code 1", restarts=failures, restarted_ms=3000)]
     roster = Roster(1, (Entry("m", 9, b"a", ours=True),), 9)
     summary = summary_of("e", roster, (), {HISTORY_CELL: encode(tuple(records))}, now_ms)
     assert (summary.problem and summary.problem.code) == problem

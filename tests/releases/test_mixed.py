@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
-from contextlib import AsyncExitStack
+import socket
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 
 import pytest
 
+from incumbent import LeadershipLost
 from incumbent.recipes.standby import StandbyClient
 from tests.releases import formats, systems, workloads
 from tests.releases.outputs import TIMEOUT, command
@@ -37,6 +40,48 @@ async def test_all_releases_share_an_election_a_lock_and_a_semaphore(store, tmp_
         for kind, queue in (("lock", "lock/shared"), ("semaphore", "semaphore/shared/queue")):
             tokens = await take_turns(url, calls, kind, queue)
             assert tokens == sorted(set(tokens))
+
+
+@pytest.mark.parametrize("version", releases("0.3.0"))
+async def test_evict_of_an_earlier_release_spares_hung_work(version, tmp_path):
+    url, released = f"local://{tmp_path}", asyncio.Event()
+    async with workloads.connect(url) as cluster, worker(released_env(version)) as old:
+        election = cluster.election(workloads.ELECTION, candidate="a", fenced=True)
+
+        async def hang():
+            with suppress(LeadershipLost):
+                async with election.campaign():
+                    await election.operations.drain("a")
+                    while not released.is_set():
+                        with suppress(asyncio.CancelledError):
+                            await released.wait()
+
+        async def has_ended():
+            return any(record.reason for record in await election.operations.history())
+
+        work = asyncio.create_task(hang())
+        try:
+            await until(has_ended)
+            assert await old(workloads.evict, url, "a") == "not_yet"
+            assert [each.candidate for each in await election.candidates()] == ["a"]
+        finally:
+            released.set()
+            await work
+
+
+@pytest.mark.parametrize("version", releases("0.3.0"))
+async def test_a_drained_host_includes_candidates_of_an_earlier_release(version, tmp_path):
+    url = f"local://{tmp_path}"
+    async with workloads.connect(url) as cluster, worker(released_env(version)) as old:
+        await old(workloads.keep_campaigning, url, None)
+        await old(workloads.wait_for_term)
+        operations = cluster.election(workloads.ELECTION).operations
+        await operations.drain(socket.gethostname())
+
+        async def has_stepped_down():
+            return (await operations.present()).leader is None
+
+        await until(has_stepped_down)
 
 
 async def take_turns(url, calls, kind, queue):

@@ -45,7 +45,7 @@ async def keep_campaigning(url, candidate):
     async def campaign():
         while True:
             with suppress(incumbent.LeadershipLost):
-                async with own.election.campaign(candidate.encode()) as own.term:
+                async with own.election.campaign((candidate or "").encode()) as own.term:
                     await own.term.wait_handover()
 
     await held.enter_async_context(background(campaign()))
@@ -65,6 +65,11 @@ async def wait_for_queue(leader, names):
 
 async def wait_for_term():
     return await until(lambda: own.term is not None and own.term.is_valid and own.term.token)
+
+
+async def evict(url, candidate):
+    async with connect(url) as cluster:
+        return str((await cluster.election(ELECTION).operations.evict(candidate)).code)
 
 
 async def hand_over(successor):

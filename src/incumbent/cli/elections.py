@@ -379,7 +379,7 @@ def _record(record: Record, *, leads: bool) -> str:
         ended += f"  {'FAILED ' if record.failed else ''}{record.reason or 'pending'}: {describe_end(record)}"
     facts = [f"{record.token}  {record.candidate}  {format_time(record.began_ms)} to {ended}"]
     if record.restarts:
-        facts.append(f"restarts: {record.restarts}" + (f" ({record.error})" if record.reason is None else ""))
+        facts.append(f"restarts: {record.restarts} ({record.restart_error})")
     if record.gap_ms is not None:
         facts.append(f"after {record.gap_ms} ms without a leader")
     elif record.gap_max_ms is not None:

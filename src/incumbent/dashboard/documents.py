@@ -22,12 +22,12 @@ from incumbent.leadership.rules.history import HISTORY_CELL, Record
 from incumbent.leadership.rules.leader import Candidate, candidates_of
 from incumbent.leadership.rules.member_value import candidate_of
 from incumbent.leadership.rules.names import host_of, is_called, process_of
-from incumbent.leadership.rules.scheduled import ONCE_PER_CELL
 from incumbent.leadership.rules.summary import (
     SUMMARY_CELLS,
     ElectionKind,
     ElectionSummary,
     explain_election,
+    may_idle,
     summary_of,
 )
 from incumbent.recipes.cache_ring.node import SLOTS_CELL
@@ -134,7 +134,7 @@ async def read_page(
             for drained in drained_names(control)
             if not any(is_called(candidate, drained) for candidate in summary.candidates)
         ],
-        "terms": _terms(summary, records, unrecorded_end, is_cron_job=ONCE_PER_CELL in values),
+        "terms": _terms(summary, records, unrecorded_end, values),
         "why": [statement.text for statement in why[:CANDIDATES_SHOWN_MAX]],
         "jobs": [asdict(job) | {"failure": job.error and describe_error(job.error)} for job in summary.jobs],
         **system.data,
@@ -228,12 +228,11 @@ def _terms(
     summary: ElectionSummary,
     records: Sequence[Record],
     unrecorded_end: tuple[int, int] | None,
-    *,
-    is_cron_job: bool,
+    values: Mapping[str, bytes],
 ) -> list[dict[str, Any]]:
     if unrecorded_end is not None:
         last = records[-1]
-        closed = replace(last, ended_ms=unrecorded_end[1], ended_after_ms=last.began_ms, error=None)
+        closed = replace(last, ended_ms=unrecorded_end[1], ended_after_ms=last.began_ms)
         records = (*records[:-1], closed)
     is_awaited = summary.leader is None and bool(
         summary.candidates or any(job.overdue for job in summary.jobs)
@@ -242,11 +241,7 @@ def _terms(
     def is_idle_after(record: Record) -> bool:
         if is_awaited and record is records[-1]:
             return False
-        return (
-            is_cron_job
-            or summary.kind in _LOCKS
-            or (summary.kind is ElectionKind.ELECTION and record.finished)
-        )
+        return may_idle(summary.kind, (record,), values)
 
     return [
         term_of(one, leads=one.token == summary.token and one.ended_ms is None, idle_after=is_idle_after(one))

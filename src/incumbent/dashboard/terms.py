@@ -25,6 +25,7 @@ def term_of(record: Record, *, leads: bool, idle_after: bool) -> dict[str, Any]:
         "error": record.error,
         "restarts": record.restarts,
         "restarted": record.restarted_ms,
+        "restart_error": record.restart_error,
         "gap": record.gap_ms,
         "gap_max": record.gap_max_ms,
         "leads": leads,

@@ -49,6 +49,8 @@ class TermEvent:
     """Why the term ended, for `LOST` and `RELEASED` events."""
     error: str | None = None
     """If the term ended because its work failed: the exception's type, or ``"exit code N"``."""
+    finished: bool = False
+    """Whether the term ended because its work returned, rather than failing or being stopped."""
 
 
 Listener: TypeAlias = Callable[[TermEvent], None]

@@ -14,8 +14,23 @@ ROLL: Final = "leadership/rules/leader.py"
 OF_PREFERENCE: Final = "tests/leadership/test_preference.py"
 OF_HANDOVER: Final = "tests/leadership/test_handover.py"
 OF_OPERATIONS: Final = "tests/leadership/test_operations.py"
+OF_REPORTING: Final = "tests/leadership/test_reporting.py"
 
 VERBS: Final[tuple[Mutant, ...]] = (
+    Mutant(
+        "evict removes a member whose work outlasts its term",
+        OPERATE,
+        "state.queue[0] if state.queue and state.queue[0].ended else _leader(state)",
+        "_leader(state)",
+        (suite(f"{OF_REPORTING}::test_work_that_outlasts_its_term_is_not_the_leader"),),
+    ),
+    Mutant(
+        "the record of hung work is closed, so it looks like a waiting candidate",
+        "leadership/campaign/active_term.py",
+        "self.record_end(is_running=True)",
+        "self.record_end()",
+        (suite(f"{OF_REPORTING}::test_evict_spares_hung_work_whose_end_could_not_be_published"),),
+    ),
     Mutant(
         "of an evicted name only the first leaves, and the next leads",
         OPERATE,

@@ -145,7 +145,7 @@ export function termTable(history, title = "Terms") {
       term.leads && (history.silent ? pill("warning", "Not renewing") : pill("ok", "Leading")),
       !term.leads && [h(`i.end.${term.end}`), named(capital(term.description ?? reasonOf(term)))],
       term.restarts > 0 && h("small.muted.name", null,
-        `${plural(term.restarts, "restart")} after a failure`, term.leads && term.error && ` (${term.error})`),
+        `${plural(term.restarts, "restart")} after a failure (${term.restart_error})`),
     ],
   ];
   const headings = ["Leader", "Token", "Began", "Duration", "Gap before", "Ended"];

@@ -252,7 +252,7 @@ def _failures(
         yield Statement(StatementCode.FAILED, f"{run} {describe_error(job.error or '')}. Check {log}.")
     if count >= FAILURES_MIN:
         last = series[0]
-        how = describe_end(last) if last.failed else f"its command failed with {last.error or 'an error'}"
+        how = describe_end(last) if last.failed else f"its command failed with {last.restart_error}"
         yield Statement(
             StatementCode.FAILING,
             f"The leader has failed {count} times in a row. The last was {last.candidate}: {how}. Check its log.",

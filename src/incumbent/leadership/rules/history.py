@@ -70,6 +70,10 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     """How often ``incumbent run --restart`` started a failed command again during this term."""
     restarted_ms: int | None = None
     """When it last did so."""
+    restart_error: str | None = None
+    """How the command failed before that restart, such as ``"exit code 1"``."""
+    pending_reason: str | None = None
+    """Holds `reason` in the stored record while the work outlasts its term. Always None in a returned history."""
 
     @property
     def failed(self) -> bool:
@@ -153,10 +157,14 @@ def with_end(
     *,
     error: str | None = None,
     finished: bool = False,
+    is_running: bool = False,
 ) -> tuple[Record, ...]:
     """Add the end of the term with `token`, as its leader reports it. This replaces what its successor had inferred.
 
     If the end is already there, only the work's error is added: work can fail long after its term.
+
+    While the work `is_running`, the record stays open. In a paused or drained election, `evict` would take a
+    member with a closed record for a waiting one, and remove it.
     """
     index = _index_of(records, token)
     if index is None:
@@ -164,10 +172,13 @@ def with_end(
     record, after = records[index], records[index + 1 :]
     if record.reason not in (None, *WRITTEN_BY_SUCCESSOR):
         return (*records[:index], replace(record, error=record.error or error), *after)
+    if is_running and record.reason is None:
+        return (*records[:index], replace(record, ended_ms=ended_ms, pending_reason=reason), *after)
     record = replace(
         record,
         ended_ms=ended_ms,
         reason=reason,
+        pending_reason=None,
         error=error,
         finished=finished,
         process=None,
@@ -186,14 +197,14 @@ def with_restart(records: tuple[Record, ...], token: int, error: str, at_ms: int
         return records
     if record.restarted_ms is not None and record.restarted_ms >= at_ms:
         return records  # the write was repeated because its response was lost
-    record = replace(record, error=error, restarts=record.restarts + 1, restarted_ms=at_ms)
+    record = replace(record, restart_error=error, restarts=record.restarts + 1, restarted_ms=at_ms)
     return (*records[:index], record, *records[index + 1 :])
 
 
 def as_told(records: tuple[Record, ...], now_ms: int) -> tuple[Record, ...]:
     """Return the records as they are shown: with a range for each time that is not known exactly."""
     told = list[Record]()
-    for record in records:
+    for record in map(_with_pending_end, records):
         gap_ms, gap_max_ms = record.gap_ms, None
         if told:
             before = told[-1] = _ending_by(told[-1], record.began_ms)
@@ -215,11 +226,17 @@ def _index_of(records: tuple[Record, ...], token: int) -> int | None:
     return next((index for index in reversed(range(len(records))) if records[index].token == token), None)
 
 
+def _with_pending_end(record: Record) -> Record:
+    if record.pending_reason is None:
+        return record
+    return replace(record, reason=record.pending_reason, pending_reason=None, process=None, ttl_ms=None)
+
+
 def _closed(
     record: Record, by_ms: int, why_gone: Callable[[str | None], str], watched: Watched | None
 ) -> Record:
     """Close a record that is still open."""
-    if record.reason is not None:
+    if (record := _with_pending_end(record)).reason is not None:
         return record
     after_ms = None
     # A session that lasted for more than its TTL while it was watched must have been renewed in that time.
@@ -230,7 +247,6 @@ def _closed(
         ended_ms=by_ms,
         ended_after_ms=after_ms,
         reason=why_gone(record.process),
-        error=None,
         process=None,
         ttl_ms=None,
     )

@@ -112,7 +112,7 @@ def summary_of(
         problem: Statement | None = Statement(
             StatementCode.SILENT, f"{leader.candidate} has stopped renewing its lease, and may be dead."
         )
-    elif leader is None and (queue or (records and not _may_idle(kind, records, values))):
+    elif leader is None and (queue or (records and not may_idle(kind, records, values))):
         problem = next(iter(statements), None)
     else:
         problem = next((one for one in statements if one.code in FAILURES), None)
@@ -167,12 +167,12 @@ def _explain(
         election=name,
         now_ms=now_ms,
         jobs=jobs,
-        may_idle=_may_idle(kind, records, values),
+        may_idle=may_idle(kind, records, values),
         is_lock=kind in _OFTEN_EMPTY,
     )
 
 
-def _may_idle(kind: ElectionKind, records: tuple[Record, ...], values: Mapping[str, bytes]) -> bool:
+def may_idle(kind: ElectionKind, records: tuple[Record, ...], values: Mapping[str, bytes]) -> bool:
     """Return whether having no candidates is normal: for a lock, a cron job, and a one-off job that succeeded."""
     has_finished = kind is ElectionKind.ELECTION and bool(records) and records[-1].finished
     return kind in _OFTEN_EMPTY or ONCE_PER_CELL in values or has_finished
@@ -183,5 +183,5 @@ def _jobs(
 ) -> tuple[ScheduledJob, ...]:
     if is_empty and records and records[-1].reason is None:
         # The leader was killed, and there is no successor to close its record.
-        records = (*records[:-1], replace(records[-1], reason=NOT_KNOWN, error=None))
+        records = (*records[:-1], replace(records[-1], reason=NOT_KNOWN))
     return read_jobs(values, records, now_ms)
