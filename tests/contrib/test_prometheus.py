@@ -4,7 +4,7 @@ import asyncio
 import os
 import subprocess
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from datetime import UTC
 
 import pytest
@@ -42,7 +42,7 @@ def value(registry, name, election, **labels):
     return registry.get_sample_value(f"incumbent_{name}", {"election": election, **labels})
 
 
-def event(kind, deadline_ns=2**62, reason=None, error=None):
+def event(kind, deadline_ns=2**62, reason=None):
     return TermEvent(
         kind=kind,
         election="e",
@@ -52,7 +52,6 @@ def event(kind, deadline_ns=2**62, reason=None, error=None):
         pid=1,
         deadline_ns=deadline_ns,
         reason=reason,
-        error=error,
     )
 
 
@@ -93,14 +92,16 @@ def test_jeopardy_and_the_deadline(registry):
 
 
 @pytest.mark.parametrize(
-    ("reason", "error", "idle", "failed"),
-    [(Reason.BODY_ENDED, None, 1, 0), (Reason.BODY_ENDED, "ValueError", 0, 1), (Reason.RESIGNED, None, 0, 0)],
+    ("raised", "idle", "failed"), [(None, 1, 0), (ValueError, 0, 1), (asyncio.CancelledError, 0, 0)]
 )
-def test_only_work_that_succeeded_is_idle_until_its_next_campaign(registry, reason, error, idle, failed):
-    report = report_campaign("e", "a")
-    report.tell(event(EventKind.ELECTED))
-    report.tell(event(EventKind.RELEASED, reason=reason, error=error))
-    report.close()
+async def test_only_work_that_succeeded_is_idle_until_its_next_campaign(
+    registry, tmp_path, raised, idle, failed
+):
+    async with incumbent.connect(tmp_path) as cluster:
+        with suppress(raised or ()):
+            async with cluster.election("e").campaign():
+                if raised:
+                    raise raised
     assert (value(registry, "idle", "e"), value(registry, "terms_failed_total", "e")) == (idle, failed)
     report_campaign("e", "a").close()
     assert value(registry, "idle", "e") == 0

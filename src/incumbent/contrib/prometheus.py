@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from incumbent.errors import Unsupported
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.rules.lease import NS_PER_S, Reason
+from incumbent.leadership.rules.lease import NS_PER_S
 from incumbent.leadership.support.instruments import INSTRUMENTS, CampaignReport
 from incumbent.server.board import HOLDING
 from incumbent.server.labels import ElectionLabels
@@ -220,7 +220,7 @@ class _CampaignMetrics:
             series.lengths.observe(elapsed_s)
             if event.error is not None:
                 series.failed.inc()
-            elif event.reason is Reason.BODY_ENDED:
+            elif event.finished:
                 series.idle.set(1)
 
     def close(self) -> None:
