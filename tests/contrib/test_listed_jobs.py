@@ -2,9 +2,10 @@
 
 import threading
 import time
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
+from apscheduler.executors.pool import ThreadPoolExecutor
 from celery.schedules import crontab, schedule
 
 import incumbent.blocking
@@ -48,6 +49,28 @@ def test_apscheduler_lists_an_error_until_a_run_succeeds(election_engine):
         until(lambda: [job.error for job in jobs_at(election_engine.url).values()] == ["ZeroDivisionError"])
         divisor[0] = 1
         until(lambda: jobs_at(election_engine.url)["a"].error is None)
+    finally:
+        scheduler.shutdown()
+
+
+@pytest.mark.slow
+def test_apscheduler_lists_a_run_that_waited_too_long_for_a_thread(election_engine):
+    scheduler = BackgroundScheduler(
+        election_engine.url, "jobs", ttl=600, timezone=UTC, executors={"default": ThreadPoolExecutor(1)}
+    )
+    now = datetime.now(UTC)
+    scheduler.add_job(time.sleep, args=[3], id="slow", next_run_time=now, misfire_grace_time=None)
+    scheduler.add_job(
+        time.time,
+        "interval",
+        hours=1,
+        id="a",
+        next_run_time=now + timedelta(seconds=0.1),
+        misfire_grace_time=1,
+    )
+    scheduler.start()
+    try:
+        until(lambda: "EVENT_JOB_MISSED" in [job.error for job in jobs_at(election_engine.url).values()])
     finally:
         scheduler.shutdown()
 

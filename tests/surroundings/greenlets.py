@@ -23,6 +23,7 @@ import logging
 import os
 import queue
 import signal
+import socket
 import subprocess
 import time
 import warnings
@@ -374,6 +375,34 @@ def is_stuck_waiting():
 
 def is_stuck_computing():
     _is_stuck("raise", compute)
+
+
+def reports_how_work_ended():
+    election = cluster.election("e", fenced=True)
+    released = gevent.event.Event()
+
+    def lead(work):
+        with suppress(ValueError, incumbent.LeadershipLost), election.campaign():
+            work()
+
+    def ends():
+        return [(one.reason, one.error, one.finished) for one in election.operations.history()]
+
+    gevent.spawn(lead, partial(int, "x")).get()
+    killed = gevent.spawn(lead, released.wait)
+    until(lambda: len(ends()) == 2)
+    killed.kill()
+    hung = gevent.spawn(lead, released.wait)
+    until(lambda: len(ends()) == 3)
+    election.operations.drain(socket.gethostname())
+    until(lambda: election.operations.why()[0].code == "stopping" and ends()[-1][0])
+    assert ends() == [
+        ("body_ended", "ValueError", False),
+        ("body_ended", None, False),
+        ("drained", None, False),
+    ]
+    released.set()
+    hung.get()
 
 
 def is_killed_when_stuck():
