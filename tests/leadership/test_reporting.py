@@ -98,9 +98,12 @@ def test_a_restarted_commands_exit_code_outlives_its_term(tmp_path, code):
     assert (record.restart_error, record.error) == (f"exit code {code}", None)
 
 
-def test_a_hung_term_keeps_its_end_when_its_process_is_killed():
+@pytest.mark.parametrize("how", ["killed", "evicted"])
+def test_a_hung_term_keeps_its_end(how):
     records = with_end(with_start((), 1, "a", 0), 1, "resigned", 1000, is_running=True)
     assert as_told(records, 2000) == (Record(1, "a", 0, 1000, "resigned"),)
+    if how == "evicted":
+        records = with_end(records, 1, "evicted", 59_990)
     old, new = as_told(with_start(records, 2, "b", 60_000), 10**6)
     assert (old, new.gap_ms) == (Record(1, "a", 0, 1000, "resigned"), 59_000)
 

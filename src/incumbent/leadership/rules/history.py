@@ -169,7 +169,7 @@ def with_end(
     index = _index_of(records, token)
     if index is None:
         return records
-    record, after = records[index], records[index + 1 :]
+    record, after = _with_pending_end(records[index]), records[index + 1 :]
     if record.reason not in (None, *WRITTEN_BY_SUCCESSOR):
         return (*records[:index], replace(record, error=record.error or error), *after)
     if is_running and record.reason is None:
@@ -178,7 +178,6 @@ def with_end(
         record,
         ended_ms=ended_ms,
         reason=reason,
-        pending_reason=None,
         error=error,
         finished=finished,
         process=None,
