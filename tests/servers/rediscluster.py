@@ -32,6 +32,9 @@ class RedisCluster:
         first = self.nodes["a"]
         for begin in range(0, SLOTS, 4096):
             first.ask("CLUSTER", "ADDSLOTS", *map(str, range(begin, begin + 4096)))
+        # With equal epochs the nodes settle on an order later, and `a` could then take back a slot that has moved.
+        for epoch, node in enumerate(self.nodes.values(), 1):
+            node.ask("CLUSTER", "SET-CONFIG-EPOCH", str(epoch))
         host, port = first.addresses[PRIMARY]
         for node in self.nodes.values():
             if node is not first:
