@@ -42,10 +42,12 @@ def empty_cells(found: Mapping[int, Evidence]) -> list[str]:
     return empty + idle
 
 
+@pytest.mark.slow
 def test_leadership_has_a_test_or_a_reason_on_every_engine(found: dict[int, Evidence]) -> None:
     assert empty_cells(found) == []
 
 
+@pytest.mark.slow
 def test_a_missing_test_is_noticed(found: dict[int, Evidence]) -> None:
     assert "P24 on cluster" in empty_cells({**found, 24: Evidence(on=Counter(local=1))})
     assert "P23 has tests on every engine" in empty_cells(
