@@ -102,6 +102,7 @@ def test_a_restarted_commands_exit_code_outlives_its_term(tmp_path, code):
 def test_a_hung_term_keeps_its_end(how):
     records = with_end(with_start((), 1, "a", 0), 1, "resigned", 1000, is_running=True)
     assert as_told(records, 2000) == (Record(1, "a", 0, 1000, "resigned"),)
+    assert with_end(records, 1, "resigned", 1000, is_running=True) == records, "a write may be repeated"
     if how == "evicted":
         records = with_end(records, 1, "evicted", 59_990)
     old, new = as_told(with_start(records, 2, "b", 60_000), 10**6)

@@ -143,9 +143,8 @@ class Operations:
         outcome = await self._say(alter, candidate)
         known = {one.candidate for one in state.queue}
         if not found:
-            with suppress(
-                IncumbentError
-            ):  # the drain has been applied, and the history only affects the warning
+            # The drain has been applied, and the history only affects the warning.
+            with suppress(IncumbentError):
                 known.update(record.candidate for record in await self.history())
         if not any(is_called(name, candidate) for name in known):
             log.warning(

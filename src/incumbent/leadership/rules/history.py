@@ -169,11 +169,12 @@ def with_end(
     index = _index_of(records, token)
     if index is None:
         return records
-    record, after = _with_pending_end(records[index]), records[index + 1 :]
-    if record.reason not in (None, *WRITTEN_BY_SUCCESSOR):
-        return (*records[:index], replace(record, error=record.error or error), *after)
+    record, after = records[index], records[index + 1 :]
     if is_running and record.reason is None:
         return (*records[:index], replace(record, ended_ms=ended_ms, pending_reason=reason), *after)
+    record = _with_pending_end(record)
+    if record.reason not in (None, *WRITTEN_BY_SUCCESSOR):
+        return (*records[:index], replace(record, error=record.error or error), *after)
     record = replace(
         record,
         ended_ms=ended_ms,
