@@ -266,15 +266,19 @@ class ThreadOrGreenlet:
             self._link.call_soon(throw)
 
 
+class _Withdrawn(BaseException):
+    """Takes the place of an interruption that is still pending."""
+
+
 def withdraw_interruption() -> None:
     """Drop an exception of `ThreadOrGreenlet.interrupt` that this thread has not raised yet."""
-    _raise_in_thread(thread_id(), None)
+    # Python 3.11 resets its "exception pending" flag only by raising one. While it is set, traced code hangs.
+    with suppress(_Withdrawn):
+        _raise_in_thread(thread_id(), _Withdrawn)
 
 
-def _raise_in_thread(ident: int, error: type[BaseException] | None) -> None:
-    ctypes.pythonapi.PyThreadState_SetAsyncExc(
-        ctypes.c_ulong(ident), None if error is None else ctypes.py_object(error)
-    )
+def _raise_in_thread(ident: int, error: type[BaseException]) -> None:
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(ident), ctypes.py_object(error))
 
 
 # --- logging ----------------------------------------------------------------------------------------------------------

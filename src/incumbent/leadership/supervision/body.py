@@ -92,7 +92,6 @@ class Body:
             try:
                 self._thread = None
                 self._wait_for_force()
-                # In Python 3.11, a needless withdrawal hangs a thread that is being traced.
                 if self._was_raised:
                     native.withdraw_interruption()
                 break
