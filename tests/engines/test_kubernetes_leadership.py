@@ -22,7 +22,7 @@ from tests.engines.kubernetes_api import RealApi, api_server
 pytestmark = pytest.mark.slow
 
 TTL_S = 1.0
-PATIENCE_S = 15.0
+PATIENCE_S = 45.0  # includes a restart of the real API server on a busy machine
 
 
 @pytest.fixture
