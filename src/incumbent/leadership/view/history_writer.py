@@ -101,10 +101,16 @@ class HistoryWriter:
         is_running: bool = False,
     ) -> None:
         at_ms = self._wall_ms() - ago_ms
-        end = partial(with_end, token=token, reason=reason, ended_ms=at_ms)
-        self._note(
-            election, partial(end, error=error, finished=finished, is_running=is_running), LAST_WORDS_S
+        end = partial(
+            with_end,
+            token=token,
+            reason=reason,
+            ended_ms=at_ms,
+            error=error,
+            finished=finished,
+            is_running=is_running,
         )
+        self._note(election, end, LAST_WORDS_S)
 
     def restarted(self, election: str, token: int, error: str) -> None:
         self._note(election, partial(with_restart, token=token, error=error, at_ms=self._wall_ms()), GATHER_S)
