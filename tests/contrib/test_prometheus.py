@@ -107,6 +107,14 @@ async def test_only_work_that_succeeded_is_idle_until_its_next_campaign(
     assert value(registry, "idle", "e") == 0
 
 
+def test_a_resigned_term_is_neither_idle_nor_failed(registry):
+    report = report_campaign("e", "a")
+    report.tell(event(EventKind.ELECTED))
+    report.tell(event(EventKind.RELEASED, reason=Reason.RESIGNED))
+    report.close()
+    assert (value(registry, "idle", "e"), value(registry, "terms_failed_total", "e")) == (0, 0)
+
+
 def test_many_names_give_a_bounded_number_of_labels(registry):
     for number in range(NAMES_MAX + 50):
         report_campaign(f"lock/{number}", "a").close()
