@@ -1,4 +1,4 @@
-"""Debuggers, profilers and coverage tools keep working after work was interrupted by force."""
+"""Code still runs under `sys.settrace`, as in a debugger, after work was interrupted by force."""
 
 import subprocess
 import sys

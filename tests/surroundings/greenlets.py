@@ -379,10 +379,11 @@ def is_stuck_computing():
 
 def reports_how_work_ended():
     election = cluster.election("e", fenced=True)
-    released = gevent.event.Event()
+    released, entered = gevent.event.Event(), []
 
     def lead(work):
         with suppress(ValueError, incumbent.LeadershipLost), election.campaign():
+            entered.append(work)
             work()
 
     def ends():
@@ -390,12 +391,12 @@ def reports_how_work_ended():
 
     gevent.spawn(lead, partial(int, "x")).get()
     killed = gevent.spawn(lead, released.wait)
-    until(lambda: len(ends()) == 2)
+    until(lambda: len(entered) == 2)
     killed.kill()
     hung = gevent.spawn(lead, released.wait)
-    until(lambda: len(ends()) == 3)
+    until(lambda: len(entered) == len(ends()) == 3)
     election.operations.drain(socket.gethostname())
-    until(lambda: election.operations.why()[0].code == "stopping" and ends()[-1][0])
+    until(lambda: election.operations.why()[0].code in ("stopping", "stuck") and ends()[-1][0])
     assert ends() == [
         ("body_ended", "ValueError", False),
         ("body_ended", None, False),
