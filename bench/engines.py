@@ -53,12 +53,15 @@ RIVALS: Final = {
 class Contender:
     """A contender's process. Call `kill` at the end."""
 
-    def __init__(self, recipe: str, url: str, election: str, ttl_s: float = TTL_S) -> None:
+    def __init__(
+        self, recipe: str, url: str, election: str, ttl_s: float = TTL_S, prefix: Sequence[str] = ()
+    ) -> None:
         words = [recipe, url, str(ttl_s), election]
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "bench.rivals.contenders", *words],
+            [*prefix, sys.executable, "-m", "bench.rivals.contenders", *words],
             cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
         )  # fmt: skip
+        self.pid = self._process.pid
         self.said()
 
     def tell(self, what: str) -> None:

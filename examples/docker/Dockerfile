@@ -9,8 +9,8 @@ COPY stubs /tmp/incumbent/stubs
 # Add the extra of your engine if it has one, as in "/tmp/incumbent[postgres]".
 RUN pip install --no-cache-dir /tmp/incumbent && rm -r /tmp/incumbent
 
-# Whichever user the container runs as can create its own data directory in /data.
-RUN useradd --uid 10001 incumbent && install -d -m 1777 /data
+# Whichever user the container runs as can write to /data and to the guard's directory.
+RUN useradd --uid 10001 incumbent && install -d -m 1777 /data /run/incumbent
 USER 10001
 
 ENTRYPOINT ["incumbent"]

@@ -56,17 +56,27 @@ services:
     init: true
     environment:
       INCUMBENT_URL: cluster://a:7400,b:7400,c:7400?tls_certificate=/tls/own.pem&tls_key=/tls/own.key&tls_ca=/tls/ca.pem
+      INCUMBENT_GUARD_DIR: /run/incumbent
       # These are for `incumbent cluster`.
       INCUMBENT_ENDPOINTS: a:7400,b:7400,c:7400
       INCUMBENT_TLS_CERTIFICATE: /tls/own.pem
       INCUMBENT_TLS_KEY: /tls/own.key
       INCUMBENT_TLS_CA: /tls/ca.pem
-    secrets:
+    volumes: ["guard:/run/incumbent"]
+    secrets: &app-secrets
       - {source: app.pem, target: /tls/own.pem}
       - {source: app.key, target: /tls/own.key}
       - {source: ca.pem, target: /tls/ca.pem}
 
-volumes: {data-a: {}, data-b: {}, data-c: {}}
+  # Ends a worker's lease as soon as its container is killed.
+  guard:
+    <<: *common
+    command: guard
+    environment: {INCUMBENT_GUARD_DIR: /run/incumbent}
+    volumes: ["guard:/run/incumbent"]
+    secrets: *app-secrets
+
+volumes: {data-a: {}, data-b: {}, data-c: {}, guard: {}}
 
 secrets:
   ca.pem: {file: tls/ca.pem}

@@ -8,9 +8,17 @@ spec:
     metadata: {labels: {app: scheduler}}
     spec:
       serviceAccountName: my-app
+      initContainers:
+        - name: guard
+          image: example.com/scheduler
+          command: [incumbent, guard, /run/leader]
+          restartPolicy: Always # a sidecar: it starts before the application, and stops after it
+          volumeMounts: [{name: leader, mountPath: /run/leader}]
       containers:
         - name: scheduler
           image: example.com/scheduler
-          env: [{name: INCUMBENT_URL, value: "kubernetes://my-app"}]
+          env:
+            - {name: INCUMBENT_URL, value: "kubernetes://my-app"}
+            - {name: INCUMBENT_GUARD_DIR, value: /run/leader}
           volumeMounts: [{name: leader, mountPath: /run/leader}]
       volumes: [{name: leader, emptyDir: {medium: Memory}}]

@@ -16,15 +16,9 @@ import pytest
 import incumbent
 from incumbent.engines.api import Claimed
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, SessionGone
+from incumbent.guardian.saved_sessions import FILE_BYTES_MAX, SESSIONS_MAX, Origin, Page, SavedSession
 from incumbent.leadership.session import session_file as resume
-from incumbent.leadership.session.session_file import (
-    FILE_BYTES_MAX,
-    SESSIONS_MAX,
-    Origin,
-    Page,
-    SavedSession,
-    SessionFile,
-)
+from incumbent.leadership.session.session_file import SessionFile
 from incumbent.sim.loop import Simulation, simulate
 from incumbent.system.process_lock import ProcessLock
 from tests.engines.stranger import REF_PREFIX

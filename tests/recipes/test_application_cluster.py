@@ -7,7 +7,7 @@ import logging
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, closing, contextmanager, suppress
 
 import pytest
 from celery import Celery
@@ -582,12 +582,13 @@ def test_closing_ends_the_wait_for_the_first_connection(cluster, monkeypatch):
         assert isinstance(waiting.exception(PATIENCE_S), EngineUnavailable)
 
 
-def test_starting_the_guardian_does_not_count_toward_the_first_timeout(cluster, monkeypatch):
+def test_starting_the_guardian_does_not_count_toward_the_first_timeout(tmp_path, monkeypatch):
     async def slow_start(*_, **__):
         await asyncio.sleep(1.1)
 
-    monkeypatch.setattr("incumbent.leadership.connect._death_watch", slow_start)
-    assert is_free(cluster, 1)
+    monkeypatch.setattr("incumbent.leadership.connect.DeathWatches.add_guardian", slow_start)
+    with closing(incumbent.blocking.connect(tmp_path, guardian=True)) as cluster:
+        assert is_free(cluster, 1)
 
 
 def test_a_dropped_cluster_that_never_connected_leaves_no_thread(tmp_path, monkeypatch):

@@ -64,6 +64,7 @@ class Compose:
             "0.0.0.0:7400": f"127.0.0.1:{self._ports.get(name)}",
             "127.0.0.1:7481": f"127.0.0.1:{self._ports.get(f'http-{name}')}",
             "/data/": f"data-{name}/",
+            "/run/incumbent": str(self._directory),
         }
         peers = {f"{voter}:7400": f"127.0.0.1:{self._ports[voter]}" for voter in "abc"}
         secrets = {
@@ -102,10 +103,12 @@ def test_the_compose_services_elect_a_leader(tmp_path: Path) -> None:
     assert main(["certificates", str(tmp_path / "tls"), *voters, "--client", "app"]) == 0
     compose = Compose(tmp_path)
     with ExitStack() as stack:
-        processes = [stack.enter_context(compose.running(name)) for name in ("a", "b", "c", "worker")]
+        processes = [
+            stack.enter_context(compose.running(name)) for name in ("a", "b", "c", "worker", "guard")
+        ]
         end_s = time.monotonic() + 120
-        while not re.search(r"^leading with token \d+$", compose.log, re.MULTILINE):
-            assert [process.poll() for process in processes] == [None] * 4, compose.log
+        while not (re.search(r"(?m)^leading with token \d+$", compose.log) and "guarding a" in compose.log):
+            assert [process.poll() for process in processes] == [None] * 5, compose.log
             assert time.monotonic() < end_s, compose.log
             time.sleep(0.05)
         processes[-1].terminate()

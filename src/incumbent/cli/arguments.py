@@ -110,6 +110,16 @@ def _run(parser: argparse.ArgumentParser) -> None:
     _add_run_arguments(parser)
 
 
+def _guard(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "path",
+        nargs="?",
+        metavar="PATH",
+        help="the directory in the application's INCUMBENT_GUARD_DIR, or its resume= file "
+        "(default: $INCUMBENT_GUARD_DIR)",
+    )
+
+
 def _check(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "history", nargs="+", metavar="HISTORY", help="files of JSON lines; - is standard input"
@@ -468,6 +478,13 @@ GROUPS: Final[Mapping[str, Sequence[CliCommand]]] = {
             "incumbent run etcd://10.0.0.1 scheduler -- python scheduler.py",
             "incumbent.cli.run:run",
             _run,
+        ),
+        CliCommand(
+            "guard",
+            "run as a sidecar, so that a killed container's leader is replaced without waiting for the TTL",
+            "incumbent guard /run/incumbent",
+            "incumbent.cli.guard:guard",
+            _guard,
         ),
     ),
     "All elections": (

@@ -5,10 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import logging
-import signal
 import sys
-from collections.abc import Coroutine
-from contextlib import suppress
 from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
@@ -26,7 +23,7 @@ from incumbent.leadership.election import Election
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.net.address import Address, show_address
 from incumbent.net.tls import Tls
-from incumbent.system.interrupt import call_on_signal, run_interruptibly
+from incumbent.system.interrupt import run_until_stopped
 from incumbent.voter.client.operator import NodeReport, Operator
 
 if TYPE_CHECKING:
@@ -79,17 +76,6 @@ def listen_address(text: str) -> Address:
     if port == "0":
         return parse_address("--listen", f"{host}:1")[0], 0
     return parse_address("--listen", f"{host}:{port}")
-
-
-def run_until_stopped(main: Coroutine[Any, Any, None]) -> None:
-    async def cancelled_by_sigterm() -> None:
-        task = asyncio.current_task()
-        assert task is not None
-        call_on_signal(asyncio.get_running_loop(), signal.SIGTERM, task.cancel)
-        await main
-
-    with suppress(KeyboardInterrupt, asyncio.CancelledError):
-        run_interruptibly(cancelled_by_sigterm())
 
 
 async def serve_dashboard(

@@ -62,7 +62,8 @@ def demo(arguments: argparse.Namespace) -> int:
 
 def _web(arguments: argparse.Namespace) -> int:
     """Show the nodes on the dashboard, where the viewer injects the faults."""
-    from incumbent.cli.dashboard import listen_address, require_extra, run_until_stopped, serve_dashboard
+    from incumbent.cli.dashboard import listen_address, require_extra, serve_dashboard
+    from incumbent.system.interrupt import run_until_stopped
 
     require_extra()
     from incumbent.dashboard.server import DashboardSettings

@@ -46,6 +46,10 @@ class BaseEnder(ABC, Generic[R, C]):
                     pass
             await asyncio.sleep(self.retry_pause_s)
 
+    def server_of(self, ref: Ref) -> object:
+        """Return a value that is equal for all sessions that one ender can end at the same time. Raises InvalidInput."""
+        return self._server_of(self._parse(ref))
+
     async def close(self) -> None:
         client, self._client = self._client, None
         if client is not None:

@@ -26,6 +26,13 @@ def prefix(scheme: str) -> bytes:
     return f"incumbent-{scheme}/1/".encode()
 
 
+def scheme_in(ref: bytes) -> str:
+    """Return the scheme that a built-in engine's reference names."""
+    return (
+        ref.partition(b"/")[0].removeprefix(b"incumbent-").decode() if ref.startswith(b"incumbent-") else ""
+    )
+
+
 def body(ref: bytes, scheme: str) -> bytes:
     """What follows the prefix. Raises InvalidInput(field="ref") for anything but a reference of that engine."""
     check_ref(ref)

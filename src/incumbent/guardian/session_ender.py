@@ -176,22 +176,28 @@ class SessionEnder:
         await asyncio.sleep(watched.watch.release_delay_s)
         watched.preparing.cancel()
         await asyncio.gather(watched.preparing, return_exceptions=True)
-        backoff = Backoff(min_s=RETRY_MIN_S, max_s=RETRY_MAX_S)
         try:
-            async with asyncio.timeout(self._end_timeout_s):
-                while True:
-                    # any client library may raise anything here; trying again is all that is left to do
-                    try:
-                        await watched.ender.end(watched.watch.ref)
-                        return True
-                    except (InvalidInput, Unsupported):
-                        return False
-                    except Exception:
-                        await backoff.pause()
-        except TimeoutError:
-            return False
+            return not await end_session(watched.ender, watched.watch.ref, self._end_timeout_s)
         finally:
             await watched.drop()
+
+
+async def end_session(one: Ender, ref: bytes, timeout_s: float) -> str:
+    """End a dead process's session. Returns "" once it has ended, or else the reason for giving up."""
+    backoff = Backoff(min_s=RETRY_MIN_S, max_s=RETRY_MAX_S)
+    problem = f"the engine did not respond within {timeout_s:g} s"
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while True:
+                try:
+                    await one.end(ref)
+                    return ""
+                except (InvalidInput, Unsupported) as error:
+                    return str(error) or type(error).__name__
+                except Exception as error:  # a client library can raise anything
+                    problem = f"{type(error).__name__}: {error}"
+                    await backoff.pause()
+    return problem
 
 
 async def guard(incoming: ByteChannel, outgoing: ByteChannel) -> int:

@@ -18,10 +18,10 @@ from urllib.parse import quote
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines import registry
-from incumbent.engines.api import Engine, Guarantees, Ref
+from incumbent.engines.api import Engine, Guarantees
 from incumbent.engines.inputs import check_ttl
 from incumbent.engines.registry import ResolvedUrl
-from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, Unsupported
+from incumbent.errors import EngineUnavailable, InvalidInput, Unsupported
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Election
@@ -31,19 +31,17 @@ from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.rules.names import default_name
 from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.rules.summary import ElectionSummary
-from incumbent.leadership.session.pool import DeathWatch, SessionPool
+from incumbent.leadership.session.death_watches import DeathWatches
+from incumbent.leadership.session.pool import SessionPool
 from incumbent.leadership.session.seen_tokens import SeenTokens, seen_at
 from incumbent.leadership.supervision.options import Healthy, SupervisionOptions, WorkEnder
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import Environment, Tasks, log
 from incumbent.leadership.support.sigterm import end_on_sigterm
 from incumbent.leadership.view.history_writer import HistoryWriter
-from incumbent.ports import Clock
 
 if TYPE_CHECKING:
-    from incumbent.guardian.supervisor import Guardian
     from incumbent.guardian.tree_proofs import TreeProofs
-    from incumbent.leadership.session.session_file import SessionFile
 
 DRAIN_S_MAX: Final = 30.0
 """How long closing waits for cancelled bodies to end. The session of a body that still runs is left to its TTL."""
@@ -83,7 +81,8 @@ def connect(
         require: The names of `Guarantees` fields that the engine must provide, such as
             ``["survives_failover"]``.
         guardian: Whether to start a helper process that ends this process's sessions as soon as it dies. By
-            default one is started if the engine can't detect that itself and the platform supports it.
+            default one is started if the engine can't detect that itself and the platform supports it. False
+            also turns off ``INCUMBENT_GUARD_DIR``.
         resume: A file that only this process uses. After a restart with the same file, the process ends its
             predecessor's sessions immediately if the kernel confirms that the predecessor is dead. Keep the
             file secret and on a local disk.
@@ -324,9 +323,9 @@ async def _connected(
     async with AsyncExitStack() as stack:
         if world is None:
             world = _real_environment(stack)
-        session_file = (
-            None if resume is None else await _open_session_file(resume, stack, ttl=ttl, clock=world.clock)
-        )
+        scheme = "" if url is None else url.scheme
+        watches = DeathWatches(stack, scheme, ttl=ttl, clock=world.clock, trees=trees)
+        session_file = None if resume is None else await watches.add_resume_file(resume)
         if engine is None:
             assert url is not None
             engine = await registry.connect(url, require=require)
@@ -335,15 +334,13 @@ async def _connected(
                 engine = await registry.connect(url, detect_death="no")
             stack.push_async_callback(engine.close)
         on_response()
-        death_watch = (
-            None
-            if url is None
-            else await _death_watch(url.scheme, engine, stack, wanted=guardian, trees=trees)
-        )
+        if url is not None and guardian is not False:
+            await watches.add_sidecar(has_resume_file=resume is not None)
+            if guardian or not engine.guarantees.detects_process_death:
+                await watches.add_guardian(required=bool(guardian))
         tasks = Tasks()
-        watches = [watch for watch in (session_file, death_watch) if watch is not None]
         engine_status = EngineStatus(world.clock)
-        sessions = SessionPool(engine, world, tasks, engine_status, ttl=ttl, death_watches=watches)
+        sessions = SessionPool(engine, world, tasks, engine_status, ttl=ttl, death_watches=watches.all)
         history_writer = HistoryWriter(engine, world.rng, world.wall_ms, tasks, ttl, world.process())
         tokens = SeenTokens() if url is None else seen_at(url.parsed or url.text)
         context = ClientContext(
@@ -402,32 +399,6 @@ async def _close(context: ClientContext, open_campaigns: set[CampaignRun]) -> No
             await context.tasks.close()
 
 
-async def _open_session_file(path: Path, stack: AsyncExitStack, *, ttl: float, clock: Clock) -> SessionFile:
-    from incumbent.leadership.session.session_file import SessionFile
-
-    session_file = await SessionFile.open(path, ttl=ttl, clock=clock)
-    stack.callback(session_file.close)
-    return session_file
-
-
-async def _death_watch(
-    scheme: str, engine: Engine, stack: AsyncExitStack, *, wanted: bool | None, trees: TreeProofs | None
-) -> DeathWatch | None:
-    if wanted is False or (wanted is None and engine.guarantees.detects_process_death):
-        return None
-    from incumbent.guardian.supervisor import Guardian
-
-    try:
-        guardian = await Guardian.start(trees=trees)
-    except Unsupported as error:
-        if wanted:
-            raise
-        log.warning("no guardian: %s", error)
-        return None
-    stack.push_async_callback(guardian.close)
-    return _Guarded(guardian, scheme)
-
-
 def _real_environment(stack: AsyncExitStack) -> Environment:
     if sys.platform == "linux" and not hasattr(select, "poll"):
         raise Unsupported(
@@ -443,20 +414,3 @@ def _real_environment(stack: AsyncExitStack) -> Environment:
     stack.callback(deadlines.close)
     stack.push_async_callback(dispatcher.close)
     return Environment(clock, deadlines, Random(os.urandom(16)), dispatcher.tell, wall_ms, process_identity)
-
-
-class _Guarded:
-    """A guardian for the sessions of one engine. Logs what it cannot do; then the TTL alone protects."""
-
-    def __init__(self, guardian: Guardian, scheme: str) -> None:
-        self._guardian = guardian
-        self._scheme = scheme
-
-    async def watch(self, ref: Ref, release_delay: float) -> None:
-        try:
-            await self._guardian.watch(self._scheme, ref, release_delay)
-        except IncumbentError as error:
-            log.warning("this session has no guardian, so a dead leader is replaced after the TTL: %s", error)
-
-    async def forget(self, ref: Ref) -> None:
-        await self._guardian.forget(ref)

@@ -8,6 +8,7 @@ the release delay, counted from the last renewal.
 from __future__ import annotations
 
 import math
+import os
 import secrets
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -18,6 +19,7 @@ from incumbent.engines.api import CellWrite, Engine, Guarantees
 from incumbent.engines.examination import Examination, Finding, Severity
 from incumbent.engines.inputs import NeverUsed
 from incumbent.errors import IncumbentError, InvalidInput
+from incumbent.guardian import container
 from incumbent.leadership.election import RELEASE_DELAY_S
 from incumbent.leadership.rules.lease import FRESH_PARTS, HURRY_PARTS, NS_PER_S, hold_ns
 from incumbent.system import capabilities
@@ -137,10 +139,27 @@ def platform_findings() -> list[Finding]:
         (info, "no-watchdog", "on_stuck='kill' is not available", capabilities.why_no_watchdog()),
         (info, "no-run", "`incumbent run` is not available", capabilities.why_no_run()),
         (info, "no-resume", "resume= is not available", capabilities.why_no_resume()),
+        (warning if container.guard_directory() else info, "no-sidecar", "if this container is killed, the guardian dies too, and failover waits for the TTL", _why_no_sidecar()),
     )  # fmt: skip
     return [
         Finding(severity, code, f"{effect}: {reason}") for severity, code, effect, reason in probes if reason
     ]
+
+
+def _why_no_sidecar() -> str:
+    directory = container.guard_directory()
+    if directory is None:
+        return container.ADVICE if container.in_container() else ""
+    if reason := capabilities.why_no_resume():
+        return f"{container.DIRECTORY_VARIABLE} is set, but {reason}"
+    if not os.access(directory, os.W_OK | os.X_OK):
+        return f"{container.DIRECTORY_VARIABLE} is {directory}, which is missing or not writable; mount a volume there"
+    try:
+        if container.is_guarded(directory):
+            return ""
+    except OSError as error:
+        return f"{container.DIRECTORY_VARIABLE} cannot be used: {error}"
+    return f"no `incumbent guard` watches {directory}, or its volume does not share locks between containers"
 
 
 def _is_faulty(findings: Sequence[Finding]) -> bool:

@@ -45,6 +45,19 @@ def run_interruptibly(main: Coroutine[Any, Any, T]) -> T:
                 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def run_until_stopped(main: Coroutine[Any, Any, None]) -> None:
+    """Run a server until SIGINT or SIGTERM cancels it."""
+
+    async def cancelled_by_sigterm() -> None:
+        task = asyncio.current_task()
+        assert task is not None
+        call_on_signal(asyncio.get_running_loop(), signal.SIGTERM, task.cancel)
+        await main
+
+    with suppress(KeyboardInterrupt, asyncio.CancelledError):
+        run_interruptibly(cancelled_by_sigterm())
+
+
 def call_on_signal(loop: asyncio.AbstractEventLoop, number: int, callback: Callable[[], object]) -> None:
     """Like `loop.add_signal_handler`, which Windows lacks."""
     try:

@@ -7,10 +7,14 @@ from typing import Final
 from tests.mutants.mutant import Mutant, suite
 
 RESUME: Final = "leadership/session/session_file.py"
+SAVED: Final = "guardian/saved_sessions.py"
+SIDECAR: Final = "guardian/sidecar.py"
 POOL: Final = "leadership/session/pool.py"
 LIFELOCK: Final = "system/process_lock.py"
 MACHINE: Final = "system/machine_id.py"
 OF_RESUME: Final = "tests/leadership/test_session_file.py"
+ALIVE: Final = "tests/sidecar/test_alive.py"
+DEAD: Final = "tests/sidecar/test_dead.py"
 OF_LIFELOCK: Final = "tests/system/test_process_lock.py"
 
 RESUMES: Final[tuple[Mutant, ...]] = (
@@ -53,7 +57,7 @@ RESUMES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "any lock proves the death of whoever wrote the file",
-        RESUME,
+        SAVED,
         "if former.lock != self.lock:",
         "if False:",
         (suite(OF_RESUME),),
@@ -61,7 +65,7 @@ RESUMES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a lock is known by its number alone",
-        RESUME,
+        SAVED,
         "if former.lock != self.lock:",
         "if former.lock[1] != self.lock[1]:",
         (suite(OF_RESUME),),
@@ -69,7 +73,7 @@ RESUMES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "any other boot is a reboot of this machine",
-        RESUME,
+        SAVED,
         "if self.machine and former.machine == self.machine:",
         "if True:",
         (suite(OF_RESUME),),
@@ -77,7 +81,7 @@ RESUMES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "two machines that are not known are one",
-        RESUME,
+        SAVED,
         "if self.machine and former.machine == self.machine:",
         "if former.machine == self.machine:",
         (suite(OF_RESUME),),
@@ -156,7 +160,7 @@ RESUMES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "what others can write is believed",
-        RESUME,
+        SAVED,
         " or about.st_mode & 0o077:",
         ":",
         (suite(OF_RESUME),),
@@ -167,5 +171,40 @@ RESUMES: Final[tuple[Mutant, ...]] = (
         "async with asyncio.timeout(held.ttl + held.release_delay):",
         "async with asyncio.timeout(None):",
         (suite(OF_RESUME),),
+    ),
+    Mutant(
+        "the sidecar trusts a lock that it never saw held",
+        SIDECAR,
+        "origin.lock and _is_held(lock):",
+        "origin.lock:",
+        (suite(ALIVE),),
+    ),
+    Mutant(
+        "the sidecar ends sessions that were removed from the file",
+        SIDECAR,
+        "frozenset(holder.sessions.keys() & {session.ref for session in dead})",
+        "frozenset(holder.sessions)",
+        (suite(ALIVE),),
+    ),
+    Mutant(
+        "the sidecar takes a supervisor's death for that of its work",
+        SIDECAR,
+        "if page.supervisor else freed",
+        "if False else freed",
+        (suite(ALIVE),),
+    ),
+    Mutant(
+        "the sidecar does not wait for the supervisor's container",
+        SIDECAR,
+        "                await readable(proof)\n",
+        "                pass\n",
+        (suite(ALIVE),),
+    ),
+    Mutant(
+        "the sidecar skips the release delay",
+        SIDECAR,
+        "await asyncio.sleep(session.release_delay)",
+        "await asyncio.sleep(0)",
+        (suite(DEAD),),
     ),
 )

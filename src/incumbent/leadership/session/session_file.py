@@ -16,13 +16,25 @@ from __future__ import annotations
 
 import asyncio
 import stat
+from contextlib import suppress
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 
-from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S, Engine, Ref
+from incumbent.engines.api import Engine, Ref
 from incumbent.errors import IncumbentError, InvalidInput, Unsupported
+from incumbent.guardian.saved_sessions import (
+    LOCK,
+    SESSIONS_MAX,
+    UNFINISHED,
+    Origin,
+    Page,
+    SavedSession,
+    beside,
+    read_page,
+    remove_if_temporary,
+)
 from incumbent.leadership.rules.lease import NS_PER_S
 from incumbent.leadership.support.environment import Environment, log, until_answered
 from incumbent.ports import Clock
@@ -34,78 +46,28 @@ from incumbent.system.machine_id import machine_id
 from incumbent.system.mounts import kind_of, may_be_shared
 from incumbent.system.process_lock import ProcessLock, holder_of
 
-VERSION: Final = 1
-SESSIONS_MAX: Final = 64
-"""Sessions in one file: those of this process, and those of former ones that are not ended yet."""
-FILE_BYTES_MAX: Final = 1 << 19
-"""Enough for SESSIONS_MAX references of 4 KiB each, as text."""
 LOOK_EVERY_S: Final = 0.02
 LOOKS_MAX: Final = 50
 """The lock is tried this many times, for one second in all, because the former process may be ending right now."""
 
 
-class Origin(msgspec.Struct, frozen=True):
-    """Where a file was written, and under which lock."""
-
-    boot: str
-    machine: str  # "" = not known: nothing is ever proven by it
-    lock: tuple[int, int]  # device and number
-
-    def doubt(self, former: Origin) -> str:
-        """Return why this process's lock does not prove the death of the process that wrote `former`, or "" if it does.
-
-        On one kernel no two existing files have the same device and number. So the same number means the same lock file, or a new
-        file that was made after the former process had let go of its own.
-        """
-        # Example: the file was copied to a second host together with its lock. There the lock is free, and the leader still runs on
-        # the first host. So a lock counts only on the kernel where the file was written, or after a reboot of that machine.
-        if former.boot != self.boot:
-            if self.machine and former.machine == self.machine:
-                return ""  # this machine was restarted, so all its former processes are dead
-            return "it was written on another host, or before a reboot that changed this host's identity"
-        if former.lock != self.lock:
-            return "it belongs to another lock: the lock's file was deleted, or this is a copy"
-        return ""
-
-
-class SavedSession(msgspec.Struct, frozen=True):
-    """What is needed to end a session."""
-
-    ref: Ref
-    release_delay: Annotated[float, msgspec.Meta(ge=0, le=TTL_MAX_S)]
-    ttl: Annotated[float, msgspec.Meta(ge=TTL_MIN_S, le=TTL_MAX_S)]
-
-    def __repr__(self) -> str:  # the ref is a secret
-        return f"Held(release_delay={self.release_delay}, ttl={self.ttl})"
-
-
-class Page(msgspec.Struct, frozen=True):
-    """The file's content."""
-
-    origin: Origin
-    sessions: Annotated[tuple[SavedSession, ...], msgspec.Meta(max_length=SESSIONS_MAX)]
-    version: int = VERSION
-
-
-class _FileVersion(msgspec.Struct, frozen=True):
-    version: int
-
-
 class SessionFile:
     """Implements `DeathWatch`. Made by `open`; call `close` after all sessions have ended or were left to their TTL."""
 
-    def __init__(self, path: Path, lock: ProcessLock, origin: Origin, *, ttl: float, proven_ns: int) -> None:
+    def __init__(self, path: Path, lock: ProcessLock, blank: Page, *, ttl: float, proven_ns: int) -> None:
         self._path = path
         self._lock = lock
-        self._origin = origin
+        self._blank = blank
         self._ttl = ttl
         self._proven_ns = proven_ns
         self._pid = os.getpid()
-        self._former = {held.ref: held for held in _former(path, origin)}
+        self._former = {held.ref: held for held in _former(path, blank.origin)}
         self._own: dict[Ref, SavedSession] = {}
 
     @classmethod
-    async def open(cls, path: Path, *, ttl: float, clock: Clock) -> SessionFile:
+    async def open(
+        cls, path: Path, *, ttl: float, clock: Clock, scheme: str = "", supervisor: bool = False
+    ) -> SessionFile:
         """Get the lock and read what the former process left.
 
         Raises InvalidInput(field="resume") if a live process holds the file or the file cannot be used, and Unsupported where a
@@ -116,8 +78,8 @@ class SessionFile:
         boot = boot_id()
         lock = await _locked(path)
         try:
-            origin = Origin(boot, machine_id(), lock.inode)
-            return cls(path, lock, origin, ttl=ttl, proven_ns=clock.now_ns())
+            blank = Page(Origin(boot, machine_id(), lock.inode), (), scheme=scheme, supervisor=supervisor)
+            return cls(path, lock, blank, ttl=ttl, proven_ns=clock.now_ns())
         except BaseException:
             lock.release()
             raise
@@ -145,6 +107,9 @@ class SessionFile:
             self._own.clear()
             if not self._write():
                 return  # the file still names the session, so this process keeps the lock until it ends
+        if os.getpid() == self._pid:
+            with suppress(OSError):  # the guard removes what is left
+                remove_if_temporary(self._path)
         self._lock.release()
 
     async def _end(self, held: SavedSession, engine: Engine, environment: Environment) -> None:
@@ -172,10 +137,10 @@ class SessionFile:
         if os.getpid() != self._pid:
             return False  # a forked child: the file is the parent's
         sessions = (*self._former.values(), *self._own.values())
-        unfinished = self._path.with_name(self._path.name + ".new")
+        unfinished = beside(self._path, UNFINISHED)
         try:
             if sessions:
-                page = msgspec.json.encode(Page(self._origin, sessions))
+                page = msgspec.json.encode(msgspec.structs.replace(self._blank, sessions=sessions))
                 write_atomically(self._path, page, mode=0o600, durable=False, unfinished=unfinished)
             else:
                 unfinished.unlink(missing_ok=True)  # left by a process that died while writing
@@ -195,7 +160,7 @@ def path_of(resume: str | os.PathLike[str]) -> Path:
 
 
 async def _locked(path: Path) -> ProcessLock:
-    at = path.with_name(path.name + ".lock")
+    at = beside(path, LOCK)
     try:
         _check_kind(path)
         for _ in range(LOOKS_MAX):
@@ -235,7 +200,7 @@ def _former(path: Path, origin: Origin) -> tuple[SavedSession, ...]:
         log.warning("%s is ignored: it is on a network file system (%s); put it on a local disk", path, kind)
         return ()
     try:
-        page = _read(path)
+        page = read_page(path)
     except FileNotFoundError:
         return ()
     except (OSError, ValueError, RecursionError) as error:
@@ -252,19 +217,3 @@ def _former(path: Path, origin: Origin) -> tuple[SavedSession, ...]:
         )
         return ()
     return page.sessions
-
-
-def _read(path: Path) -> Page:
-    """Raises OSError, and ValueError for a file that this release did not write for this user."""
-    fd: int = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
-    with open(fd, "rb") as file:
-        about = os.fstat(fd)
-        if not stat.S_ISREG(about.st_mode) or about.st_uid != os.geteuid() or about.st_mode & 0o077:
-            raise ValueError("another user owns it or can access it; its mode must be 0600")
-        data = file.read(FILE_BYTES_MAX + 1)
-    if len(data) > FILE_BYTES_MAX:
-        raise ValueError(f"it is longer than {FILE_BYTES_MAX} bytes")
-    version = msgspec.json.decode(data, type=_FileVersion).version
-    if version != VERSION:
-        raise ValueError(f"it has version {version}, and this release reads {VERSION}")
-    return msgspec.json.decode(data, type=Page)

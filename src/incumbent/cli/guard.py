@@ -1,0 +1,32 @@
+"""`incumbent guard`: runs the sidecar until it is told to stop."""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import sys
+from pathlib import Path
+
+from incumbent.errors import InvalidInput
+from incumbent.guardian.container import DIRECTORY_VARIABLE, guard_directory
+from incumbent.guardian.sidecar import Sidecar, logger
+from incumbent.system.interrupt import run_until_stopped
+
+
+def guard(arguments: argparse.Namespace) -> int:
+    """Guard until SIGINT or SIGTERM. Raises IncumbentError."""
+    path = Path(arguments.path) if arguments.path else guard_directory()
+    if path is None:
+        raise InvalidInput(
+            "PATH", "is missing", f"pass a directory or a resume file, or set {DIRECTORY_VARIABLE}"
+        )
+    sidecar = Sidecar(path)
+    logging.basicConfig(stream=sys.stderr, format="%(asctime)s %(levelname)s %(message)s")
+    logger.setLevel(logging.INFO)
+    try:
+        run_until_stopped(sidecar.run())
+    except OSError as error:
+        raise InvalidInput(
+            "PATH", f"cannot be watched: {error}", "check the volume, and start again"
+        ) from error
+    return 0
