@@ -11,8 +11,10 @@ from dataclasses import replace
 
 import pytest
 
+import incumbent
 from incumbent.engines import registry
 from incumbent.engines.postgres import connect
+from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.hosts import PostgresHosts
 from incumbent.engines.postgres.pool import PostgresPool
 from incumbent.engines.postgres.queries import peek
@@ -25,6 +27,7 @@ from incumbent.errors import (
     Overloaded,
     Unsupported,
 )
+from incumbent.recipes import Lock
 from tests.closing import CloseLater
 from tests.engines.leading import lead, opened, until_reached
 from tests.servers.packages import NotAvailable
@@ -87,6 +90,25 @@ async def test_a_promoted_standby_is_found_behind_a_primary_that_says_nothing() 
                 chosen = link._connection.info.port
                 await link.close()
                 assert chosen == port
+
+
+async def test_the_first_lock_needs_one_connection_and_four_queries(url: str, monkeypatch) -> None:
+    """They identify the server, check the schema, open the session, and join."""
+    async with opened(url) as earlier:
+        await lead(earlier)
+    used = list[PostgresConnection]()
+
+    def counted(real):
+        def call(link, *arguments):
+            used.append(link)
+            return real(link, *arguments)
+
+        return call
+
+    for method in ("run", "exchange"):
+        monkeypatch.setattr(PostgresConnection, method, counted(getattr(PostgresConnection, method)))
+    async with incumbent.connect(url, ttl=60, guardian=False) as cluster, Lock(cluster, "first").hold():
+        assert used == 4 * used[:1]
 
 
 async def test_a_connection_that_was_quiet_is_closed(server: Postgres) -> None:

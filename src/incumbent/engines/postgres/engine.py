@@ -101,14 +101,12 @@ class PostgresEngine:
         """Connect, and create the schema if it is missing. `look`: create nothing. `clock` is for tests."""
         check_url(settings.url)
         hosts = PostgresHosts(settings)
-        made = False
-        if look:
-            async with short_connection(hosts) as link:
-                await require(link, settings)
-        else:
-            made = await prepare(hosts)
         engine = cls(hosts, BoottimeClock() if clock is None else clock)
-        engine._unused = made
+        async with short_connection(hosts, engine._calls.keep) as link:
+            if look:
+                await require(link, settings)
+            else:
+                engine._unused = await settle(link, settings)
         if engine._standbys.decides_guarantees:
             try:
                 await engine._standbys.read(engine._call)

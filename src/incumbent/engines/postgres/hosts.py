@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import deque
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import Final
 
@@ -117,20 +117,29 @@ class PostgresHosts:
 
 
 @asynccontextmanager
-async def short_connection(hosts: PostgresHosts) -> AsyncIterator[PostgresConnection]:
-    """A connection for a few queries, within the timeout. Translates their errors."""
+async def short_connection(
+    hosts: PostgresHosts, keep: Callable[[PostgresConnection], None] | None = None
+) -> AsyncIterator[PostgresConnection]:
+    """A connection for a few queries, within the timeout. Translates their errors.
+
+    If they succeed, the connection is passed to `keep` instead of being closed.
+    """
     settings = hosts.settings
-    link = await hosts.connect()
+    link, kept = await hosts.connect(), False
     try:
         async with asyncio.timeout(settings.timeout_s):
             yield link
+        if keep is not None:
+            keep(link)
+            kept = True
     except TimeoutError as error:
         link.abort()
         raise EngineUnavailable(f"{settings.shown}: no response in {settings.timeout_s} s") from error
     except psycopg.Error as error:
         raise translated(error) from error
     finally:
-        await link.close()
+        if not kept:
+            await link.close()
 
 
 async def _resolve(place: HostParameters) -> list[HostParameters]:

@@ -158,6 +158,10 @@ class PostgresPool:
         finally:
             self._pending -= 1
 
+    def keep(self, link: PostgresConnection) -> None:
+        """Use a connection that was opened elsewhere for later calls."""
+        self._idle.give_back(link)
+
     def forget(self) -> None:
         """Drop all connections: of several hosts, another may be the primary now."""
         self._idle.clear()

@@ -100,6 +100,10 @@ SELECT current_setting('server_version_num')::int AS version, current_setting('s
        current_setting('server_encoding') AS encoding, current_setting('synchronous_standby_names') AS standbys,
        ('x' || substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8))::bit(32)::bigint AS timeline
 """
+_WANTS_CLEANUP: Final = (
+    "to_regproc(%s) IS NULL AND has_schema_privilege(%s, 'CREATE') "
+    "AND has_table_privilege(to_regclass(%s), 'TRIGGER')"
+)
 
 
 async def settle(link: PostgresConnection, settings: PostgresSettings) -> bool:
@@ -107,6 +111,8 @@ async def settle(link: PostgresConnection, settings: PostgresSettings) -> bool:
 
     Raises Unsupported for a server that the engine cannot use, EngineUnavailable for a standby, NotAllowed, psycopg.Error.
     """
+    if await _is_ready(link, settings):
+        return False
     await _examine(link, settings)
     made = False
     for _ in range(ATTEMPTS_MAX):
@@ -127,6 +133,8 @@ async def settle(link: PostgresConnection, settings: PostgresSettings) -> bool:
 
 async def require(link: PostgresConnection, settings: PostgresSettings) -> None:
     """Raises NeverUsed if the schema is missing, and what `settle` raises. Creates nothing."""
+    if await _is_ready(link, settings):
+        return
     await _examine(link, settings)
     await reject_clash(link, settings)
     ((tables,),) = await link.run("SELECT to_regclass(%s)::text", f"{settings.quoted}.meta")
@@ -150,13 +158,7 @@ async def reject_clash(link: PostgresConnection, settings: PostgresSettings) -> 
 async def add_cleanup(link: PostgresConnection, settings: PostgresSettings) -> None:
     """Create the functions of `cleanup_sql`, if they are missing and this role may. Elections work without them."""
     schema = settings.quoted
-    (((wanted,),),) = await link.run(
-        "SELECT to_regproc(%s) IS NULL AND has_schema_privilege(%s, 'CREATE') "
-        "AND has_table_privilege(to_regclass(%s), 'TRIGGER')",
-        f"{schema}.{cleanup_sql.ANY}",
-        settings.schema,
-        f"{schema}.team",
-    )
+    (((wanted,),),) = await link.run(f"SELECT {_WANTS_CLEANUP}", *_cleanup_names(settings))
     if not wanted:
         return
     try:
@@ -169,13 +171,35 @@ async def add_cleanup(link: PostgresConnection, settings: PostgresSettings) -> N
             )
 
 
+def _cleanup_names(settings: PostgresSettings) -> tuple[str, str, str]:
+    return f"{settings.quoted}.{cleanup_sql.ANY}", settings.schema, f"{settings.quoted}.team"
+
+
+async def _is_ready(link: PostgresConnection, settings: PostgresSettings) -> bool:
+    """Check for the usual case in one round trip: this release has already set up the schema."""
+    try:
+        server = await link.record(
+            f"{_LOOK}, (SELECT format FROM {settings.quoted}.meta) = {FORMAT} "  # noqa: S608  - see Settings
+            f"AND to_regproc(%s) IS NOT NULL AND NOT ({_WANTS_CLEANUP}) AS ready",
+            f"{settings.quoted}.{functions.ANY}",
+            *_cleanup_names(settings),
+        )
+    except psycopg.Error:  # also on a standby; the separate checks find the reason
+        return False
+    _check_server(server, settings)
+    return bool(server["ready"])
+
+
 async def _examine(link: PostgresConnection, settings: PostgresSettings) -> None:
-    """Refuse a server that the engine cannot use."""
+    """Reject a server that the engine cannot use."""
     if link.follows:
         raise EngineUnavailable(
             f"{settings.shown}: this server is a standby; specify the primary, or list all hosts"
         )
-    server = await look(link)
+    _check_server(await look(link), settings)
+
+
+def _check_server(server: dict[str, Any], settings: PostgresSettings) -> None:
     if server["version"] < VERSION_MIN:
         raise Unsupported(f"url: PostgreSQL {server['shown']} is too old; use 13 or newer")
     if server["encoding"] != "UTF8":
