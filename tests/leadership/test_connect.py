@@ -140,6 +140,7 @@ async def test_a_guardian_that_cannot_be_had_is_an_error_only_when_asked_for(
         async with incumbent.connect(f"local://{tmp_path}/x", guardian=True):
             pytest.fail("entered")
     url = f"local://{tmp_path}/x?detect_death=no"
+    monkeypatch.setattr(supervisor, "why_no_guardian", lambda: "no pidfd here")
     with caplog.at_level(logging.WARNING, "incumbent.leadership"):
         async with incumbent.connect(url) as cluster, cluster.election("a").campaign():
             pass

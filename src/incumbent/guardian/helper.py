@@ -6,7 +6,8 @@ import asyncio
 import os
 import socket
 import subprocess
-from contextlib import AsyncExitStack, suppress
+from collections.abc import Callable
+from contextlib import AsyncExitStack, ExitStack, suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -28,26 +29,32 @@ from incumbent.guardian.wire import (
 from incumbent.net.framing import FrameReader
 from incumbent.system import native, siblings
 from incumbent.system.background_thread import BackgroundThread
+from incumbent.system.fork import delaying_forks
 from incumbent.system.helper_call import call_of
 from incumbent.system.helper_link import DETACHED, linking
 from incumbent.system.linux import is_linux
+from incumbent.system.syscalls import pidfd_open
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
 START_TIMEOUT_S: Final = 10.0
+LAST_WAIT_S: Final = 0.1
 QUIT_TIMEOUT_S: Final = 2.0
 READ_BYTES: Final = 65536
 UNREAD_BYTES_MAX: Final = 1 << 20
 """How many bytes of commands may wait for a helper that does not read them."""
 
+OnLinked = Callable[["HelperProcess"], None]
+
 
 class HelperProcess:
     """Made by `start`. It has ended when `hear` returned None, or after `kill`."""
 
-    def __init__(self, process: subprocess.Popen[bytes] | None) -> None:
+    def __init__(self, hello: GuardianHello, process: subprocess.Popen[bytes] | None) -> None:
         """`process` is None for a guest of a sibling's helper."""
         self.pid = 0 if process is None else process.pid
+        self._hello = hello
         self._process = process
         self._reader = asyncio.StreamReader()
         self._transports: list[asyncio.BaseTransport] = []
@@ -55,54 +62,63 @@ class HelperProcess:
         self._frames = FrameReader(FRAME_BYTES_MAX)
 
     @classmethod
-    async def start(cls, hello: GuardianHello) -> HelperProcess:
-        """Start a helper or join a sibling's, and wait until it watches this process. Raises Unsupported."""
+    async def start(cls, hello: GuardianHello, on_linked: OnLinked) -> HelperProcess:
+        """Start a helper or join a sibling's, and wait until it watches this process. Raises Unsupported.
+
+        `on_linked` is called for each helper that is tried, as soon as it can be sent commands.
+        """
         if is_linux() and not hello.descriptors:  # a supervisor's helper must inherit its pipe
             with suppress(OSError):
                 hello = replace(hello, surroundings=siblings.surroundings())
         if not hello.surroundings:
-            return await cls._spawn(hello).greet(hello)
+            return await cls._spawn(hello).greet(on_linked)
         for number in range(HELPERS_MAX):
             if (listener := siblings.listen_as(f"guardian-{number}")) is not None:
                 with listener:
-                    hello = replace(hello, listener_fd=listener.fileno())
-                    helper = cls._spawn(hello)
-                return await helper.greet(hello)
+                    helper = cls._spawn(replace(hello, listener_fd=listener.fileno()))
+                return await helper.greet(on_linked)
         if (link := siblings.connect_to(f"guardian-{os.getpid() % HELPERS_MAX}")) is not None:
             with suppress(Unsupported, ProtocolViolation):
-                return await cls(None).greet(hello, link)
-        return await cls._spawn(hello).greet(hello)
+                return await cls(hello, None).greet(on_linked, link)
+        return await cls._spawn(hello).greet(on_linked)
 
     @classmethod
     def _spawn(cls, hello: GuardianHello) -> HelperProcess:
         try:
-            return cls(spawn_module("incumbent.guardian", pass_fds=hello.descriptors))
+            with ExitStack() as stack:
+                if is_linux():
+                    hello = replace(hello, process_fd=pidfd_open(hello.pid))
+                    stack.callback(native.close, hello.process_fd)
+                return cls(hello, spawn_module("incumbent.guardian", pass_fds=hello.descriptors))
         except OSError as error:
             raise Unsupported(
                 f"no guardian process could be started: {error}; failover after a crash waits for the TTL"
             ) from error
 
-    async def greet(self, hello: GuardianHello, link: socket.socket | None = None) -> HelperProcess:
+    async def greet(self, on_linked: OnLinked, link: socket.socket | None = None) -> HelperProcess:
         protocol = asyncio.StreamReaderProtocol(self._reader)
         try:
-            async with asyncio.timeout(START_TIMEOUT_S), AsyncExitStack() as stack:
+            async with AsyncExitStack() as stack:
                 if self._process is not None:
                     reading, self._writer = await stack.enter_async_context(linking(self._process, protocol))
                     self._transports.append(reading)
                 else:
                     loop = asyncio.get_running_loop()
                     self._writer, _ = await loop.create_connection(lambda: protocol, sock=link)
-                self.send(hello)
-                await self._until_ready()
-        except TimeoutError as error:
-            self.kill()
+                self.send(self._hello)
+                on_linked(self)
+                # Twice, because the first wait also times out if the program blocks the event loop.
+                for timeout_s in (START_TIMEOUT_S, LAST_WAIT_S):
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(timeout_s):
+                            await self._until_ready()
+                            return self
             raise Unsupported(
                 f"the guardian process did not answer within {START_TIMEOUT_S} s; failover after a crash waits for the TTL"
-            ) from error
+            )
         except BaseException:
             self.kill()
             raise
-        return self
 
     def send(self, command: Command) -> None:
         """Send a command without waiting. A dead helper loses it; the next helper gets all commands again."""
@@ -181,17 +197,18 @@ class HelperProcess:
 
 def spawn_module(module: str, *arguments: str, pass_fds: tuple[int, ...] = ()) -> subprocess.Popen[bytes]:
     """Run a module of incumbent in a new process, connected by pipes. Raises OSError, Unsupported."""
-    command, environment = call_of(module, *arguments)
-    # It keeps nothing of this process: no open file, working directory, terminal or process group.
-    return native.popen(
-        command,
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.DEVNULL,
-        cwd="/",
-        env=environment,
-        close_fds=True,
-        pass_fds=pass_fds,
-        start_new_session=True,
-        creationflags=DETACHED,
-    )
+    with delaying_forks():
+        command, environment = call_of(module, *arguments)
+        # It keeps nothing of this process: no open file, working directory, terminal or process group.
+        return native.popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            cwd="/",
+            env=environment,
+            close_fds=True,
+            pass_fds=pass_fds,
+            start_new_session=True,
+            creationflags=DETACHED,
+        )

@@ -47,7 +47,7 @@ from incumbent.guardian.wire import (
 from incumbent.net.framing import FrameReader
 from incumbent.system.backoff import Backoff
 from incumbent.system.helper_link import ByteChannel
-from incumbent.system.process_watch import ProcessWatch, watch_process
+from incumbent.system.process_watch import PidfdWatch, ProcessWatch, watch_process
 
 HELLO_TIMEOUT_S: Final = 10.0
 READ_BYTES: Final = 65536
@@ -244,7 +244,11 @@ async def _guard_process(
 ) -> int:
     """Calls `on_over` when the process has died or quit, before its sessions are ended."""
     try:
-        process = watch_process(hello.pid, hello.start_ticks)
+        process = (
+            PidfdWatch(hello.process_fd)
+            if hello.process_fd >= 0
+            else watch_process(hello.pid, hello.start_ticks)
+        )
     except Unsupported as error:
         replies.write(CannotGuard(str(error)))
         return 1

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+from contextvars import Context
 from typing import Final
 
 from msgspec.structs import replace
@@ -25,9 +26,11 @@ from incumbent.errors import (
 from incumbent.guardian.helper import HelperProcess
 from incumbent.guardian.tree_proofs import TreeProofs
 from incumbent.guardian.wire import (
+    Command,
     ForgetSession,
     GuardianHello,
     GuardianLogLine,
+    Quit,
     Reply,
     SessionRefused,
     SessionWatched,
@@ -50,6 +53,8 @@ LIVED_S: Final = 60.0
 """A helper that lived this long was not short-lived."""
 RESTART_PAUSE_MIN_S: Final = 0.1
 RESTART_PAUSE_MAX_S: Final = 5.0
+STARTED: Final = 0
+"""The id of the answer that the first helper is ready. Commands have higher ids."""
 
 
 def _with_trees(hello: GuardianHello, trees: TreeProofs | None) -> GuardianHello:
@@ -61,26 +66,11 @@ def _with_trees(hello: GuardianHello, trees: TreeProofs | None) -> GuardianHello
 class Guardian:
     """Guards this process, not its forked children. Use it only in the event loop that started it."""
 
-    def __init__(self, hello: GuardianHello, helper: HelperProcess, trees: TreeProofs | None) -> None:
-        self._hello = hello
-        self._trees = trees
-        self._helper: HelperProcess | None = helper
-        self._pid = os.getpid()
-        self._watches: dict[bytes, WatchSession] = {}
-        self._answers: dict[int, asyncio.Future[None]] = {}
-        self._last_id = 0
-        self._given_up = False
-        self._closing = False
-        self._keeper = asyncio.create_task(self._keep(helper), name="incumbent keeps its guardian")
-        self._keeper.add_done_callback(self._on_keeper_done)
-
-    @classmethod
-    async def start(cls, *, end_timeout: float = END_TIMEOUT_S, trees: TreeProofs | None = None) -> Guardian:
-        """Start the helper process, and wait until it watches this process. Call `close` in the end.
+    def __init__(self, *, end_timeout: float = END_TIMEOUT_S, trees: TreeProofs | None = None) -> None:
+        """Start the helper process in the background. Call `close` in the end.
 
         `end_timeout`, in seconds, limits how long the helper tries to end sessions. With `trees`, sessions end only when these
-        process trees are dead, too. Raises Unsupported if the kernel cannot report a death, or no process can
-        be started. Then failover after a crash waits for the TTL.
+        process trees are dead, too. Raises Unsupported if the kernel cannot report a death.
         """
         if not (0 < end_timeout < math.inf):
             raise InvalidInput(
@@ -88,20 +78,43 @@ class Guardian:
             )
         if reason := why_no_guardian():
             raise Unsupported(f"{reason}; failover after a crash waits for the TTL")
-        hello = GuardianHello(os.getpid(), process_start_ticks(os.getpid()) or 0, end_timeout)
-        hello = _with_trees(hello, trees)
-        return cls(hello, await HelperProcess.start(hello), trees)
+        self._pid = os.getpid()
+        self._hello = GuardianHello(self._pid, process_start_ticks(self._pid) or 0, end_timeout)
+        self._trees = trees
+        self._helper: HelperProcess | None = None
+        self._linked: HelperProcess | None = None  # the latest helper, which may be starting or dead
+        self._watches: dict[bytes, WatchSession] = {}
+        self._answers: dict[int, asyncio.Future[None]] = {}
+        self._last_id = 0
+        self._given_up = False
+        self._closing = False
+        self._keeper = asyncio.create_task(
+            self._keep(), name="incumbent keeps its guardian", context=Context()
+        )
+        self._keeper.add_done_callback(self._on_keeper_done)
+
+    @classmethod
+    async def start(cls, *, end_timeout: float = END_TIMEOUT_S, trees: TreeProofs | None = None) -> Guardian:
+        """Create a guardian, and wait until its helper watches this process. Raises Unsupported if none can be started."""
+        guardian = cls(end_timeout=end_timeout, trees=trees)
+        started = guardian._answers[STARTED] = asyncio.get_running_loop().create_future()
+        try:
+            await started
+        except BaseException:
+            await guardian.close()
+            raise
+        return guardian
 
     @property
     def helper_pid(self) -> int | None:
         """None while no helper runs."""
         return None if self._helper is None else self._helper.pid
 
-    async def watch(self, scheme: str, ref: Ref, release_delay: float) -> None:
-        """End this session `release_delay` seconds after this process has died.
+    def tell(self, scheme: str, ref: Ref, release_delay: float) -> int:
+        """End this session `release_delay` seconds after this process has died. Returns the id of the command.
 
-        Raises InvalidInput when the scheme has no way to end sessions, Overloaded, Unsupported when no helper can be started
-        any more, and OutcomeUnknown when the helper did not answer in time.
+        It doesn't wait for the helper, whose refusal is logged. Raises InvalidInput, Overloaded, and Unsupported when no helper
+        can be started any more.
         """
         check_ref(ref)
         check_release_delay(release_delay)
@@ -111,11 +124,18 @@ class Guardian:
                 f"{SESSIONS_MAX} sessions of this process are already guarded, which is the limit"
             )
         self._last_id += 1
-        watch = WatchSession(self._last_id, scheme, ref, release_delay)
-        answer = self._answers[watch.id] = asyncio.get_running_loop().create_future()
-        self._watches[ref] = watch
-        if self._helper is not None:  # otherwise the next helper is told
-            self._helper.send(watch)
+        self._watches[ref] = WatchSession(self._last_id, scheme, ref, release_delay)
+        self._send(self._watches[ref])
+        return self._last_id
+
+    async def watch(self, scheme: str, ref: Ref, release_delay: float) -> None:
+        """Like `tell`, but wait for the helper.
+
+        Also raises InvalidInput when the scheme has no way to end sessions, and OutcomeUnknown when the helper did not answer
+        in time.
+        """
+        command = self.tell(scheme, ref, release_delay)
+        answer = self._answers[command] = asyncio.get_running_loop().create_future()
         try:
             async with asyncio.timeout(ANSWER_TIMEOUT_S):
                 await answer
@@ -125,12 +145,12 @@ class Guardian:
             self._watches.pop(ref, None)
             raise
         finally:
-            del self._answers[watch.id]
+            del self._answers[command]
 
     async def forget(self, ref: Ref) -> None:
         """Do not end this session any more: it has ended, or is left to its TTL."""
-        if self._watches.pop(ref, None) is not None and self._helper is not None and not self._is_forked():
-            self._helper.send(ForgetSession(ref))
+        if self._watches.pop(ref, None) is not None and not self._is_forked():
+            self._send(ForgetSession(ref))
 
     async def close(self) -> None:
         """End the helper without ending any session. A process that closes normally ends its own. In a forked child this does
@@ -138,6 +158,8 @@ class Guardian:
         if self._closing or self._is_forked():
             return
         self._closing = True
+        if self._helper is None:
+            self._send(Quit())  # a sibling's helper would otherwise keep a place for this process
         self._keeper.cancel()
         try:
             await asyncio.wait({self._keeper})
@@ -148,8 +170,28 @@ class Guardian:
 
     # --- keeping one alive ----------------------------------------------------------------------------------------
 
-    async def _keep(self, helper: HelperProcess) -> None:
-        """Read the helper's replies, and replace it when it dies. Returns when it cannot be replaced."""
+    def _send(self, command: Command) -> None:
+        if self._linked is not None:
+            self._linked.send(command)
+
+    def _on_linked(self, helper: HelperProcess) -> None:
+        """The commands wait in the pipe, so the helper gets them even if this process dies while it starts."""
+        self._linked = helper
+        for watch in self._watches.values():
+            helper.send(watch)
+
+    async def _start_helper(self) -> HelperProcess:
+        self._helper = await HelperProcess.start(_with_trees(self._hello, self._trees), self._on_linked)
+        return self._helper
+
+    async def _keep(self) -> None:
+        """Start a helper, read its replies, and replace it when it dies. Returns when it cannot be replaced."""
+        try:
+            helper = await self._start_helper()
+        except IncumbentError as error:
+            self._answer(STARTED, error)
+            return
+        self._answer(STARTED, None)
         loop = asyncio.get_running_loop()
         restarts, backoff = 0, Backoff(min_s=RESTART_PAUSE_MIN_S, max_s=RESTART_PAUSE_MAX_S)
         while True:
@@ -165,7 +207,7 @@ class Guardian:
                 logger.warning("guardian process %d %s; starting a new one", helper.pid, why)
                 await backoff.pause()
                 try:
-                    helper = await HelperProcess.start(_with_trees(self._hello, self._trees))
+                    helper = await self._start_helper()
                     break
                 except IncumbentError as error:
                     why = f"was not replaced: {error}"
@@ -177,9 +219,6 @@ class Guardian:
                     why,
                 )
                 return
-            self._helper = helper
-            for watch in self._watches.values():
-                helper.send(watch)
 
     def _on_keeper_done(self, keeper: asyncio.Task[None]) -> None:
         """The task that replaces helpers has ended, so the guardian does not work any more."""
@@ -213,16 +252,18 @@ class Guardian:
 
     def _answer(self, id: int, error: IncumbentError | None) -> None:  # noqa: A002  - the watch's id
         answer = self._answers.get(id)
-        if answer is None or answer.done():
-            return  # the caller gave up waiting
-        if error is None:
+        if answer is None or answer.done():  # nobody waits for it
+            if error is not None:
+                logger.warning("no guardian: %s", error)
+        elif error is None:
             answer.set_result(None)
         else:
             answer.set_exception(error)
 
     def _fail_answers(self, why: str) -> None:
-        for id in self._answers:  # noqa: A001
-            self._answer(id, Unsupported(f"{why}; failover after a crash waits for the TTL"))
+        for answer in self._answers.values():
+            if not answer.done():
+                answer.set_exception(Unsupported(f"{why}; failover after a crash waits for the TTL"))
 
     def _check_usable(self) -> None:
         if self._is_forked():

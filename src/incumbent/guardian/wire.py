@@ -27,11 +27,12 @@ class GuardianHello(msgspec.Struct, frozen=True, array_like=True, tag="hello"):
     living: tuple[int, ...] = ()
     surroundings: bytes = b""  # a helper only accepts guests that have the same
     listener_fd: int = -1  # for guests
+    process_fd: int = -1  # a pidfd, which proves a death even if that comes before the helper has started
 
     @property
     def descriptors(self) -> tuple[int, ...]:
         """What the helper must inherit."""
-        return tuple(fd for fd in (self.proofs_fd, self.listener_fd) if fd >= 0)
+        return tuple(fd for fd in (self.proofs_fd, self.listener_fd, self.process_fd) if fd >= 0)
 
 
 class WatchSession(msgspec.Struct, frozen=True, array_like=True, tag="watch"):

@@ -81,8 +81,8 @@ def connect(
         require: The names of `Guarantees` fields that the engine must provide, such as
             ``["survives_failover"]``.
         guardian: Whether to start a helper process that ends this process's sessions as soon as it dies. By
-            default one is started if the engine can't detect that itself and the platform supports it. False
-            also turns off ``INCUMBENT_GUARD_DIR``.
+            default one is started in the background when it is needed, unless the engine detects crashes
+            itself. True starts it while connecting. False also turns off ``INCUMBENT_GUARD_DIR``.
         resume: A file that only this process uses. After a restart with the same file, the process ends its
             predecessor's sessions immediately if the kernel confirms that the predecessor is dead. Keep the
             file secret and on a local disk.
@@ -340,7 +340,15 @@ async def _connected(
                 await watches.add_guardian(required=bool(guardian))
         tasks = Tasks()
         engine_status = EngineStatus(world.clock)
-        sessions = SessionPool(engine, world, tasks, engine_status, ttl=ttl, death_watches=watches.all)
+        sessions = SessionPool(
+            engine,
+            world,
+            tasks,
+            engine_status,
+            ttl=ttl,
+            death_watches=watches.all,
+            start_guardian=watches.start_guardian,
+        )
         history_writer = HistoryWriter(engine, world.rng, world.wall_ms, tasks, ttl, world.process())
         tokens = SeenTokens() if url is None else seen_at(url.parsed or url.text)
         context = ClientContext(

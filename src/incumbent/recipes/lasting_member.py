@@ -101,6 +101,7 @@ class LastingMember:
 
     async def _run(self) -> None:
         backoff = Backoff(self._context.environment.rng)
+        self._context.sessions.start_guardian()
         try:
             while not self._is_over():
                 keepalive = await self._context.sessions.live(0.0)

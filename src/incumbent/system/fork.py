@@ -7,11 +7,16 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final, Protocol
 from weakref import WeakSet
 
 from incumbent.errors import Unsupported
+from incumbent.system import native
+
+FORK_WAIT_S_MAX: Final = 2.0
+"""How long a fork waits for another thread to reach a safe point."""
 
 
 class OwningProcess:
@@ -62,6 +67,28 @@ before_fork: Final[list[Callable[[], Callable[[], None] | None]]] = []
 Unlike with `os.register_at_fork`, a function that is added while an earlier one waits is still called.
 """
 _after_fork: Final[dict[object, list[Callable[[], None]]]] = {}  # by the thread that forks
+_no_forks: Final = native.new_rlock()
+
+
+@contextmanager
+def delaying_forks() -> Iterator[None]:
+    """Make other threads wait before they fork. The block must not await.
+
+    A child would inherit the lock of a running import, or the pipe whose end `subprocess.Popen` waits for.
+    """
+    release = _lock_forks()
+    try:
+        yield
+    finally:
+        if release is not None:
+            release()
+
+
+def _lock_forks() -> Callable[[], None] | None:
+    return _no_forks.release if _no_forks.acquire(timeout=FORK_WAIT_S_MAX) else None
+
+
+before_fork.append(_lock_forks)
 
 
 def _before() -> None:

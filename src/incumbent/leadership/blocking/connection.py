@@ -20,10 +20,7 @@ from incumbent.leadership.support.engine_status import EngineStatus, in_words
 from incumbent.leadership.support.environment import TRANSIENT, log, until_answered
 from incumbent.system import native
 from incumbent.system.clock import BoottimeClock
-from incumbent.system.fork import before_fork, call_in_child
-
-FORK_WAIT_S_MAX: Final = 2.0
-"""A fork waits for a first attempt to connect until this long after it began."""
+from incumbent.system.fork import FORK_WAIT_S_MAX, before_fork, call_in_child
 
 _open: Final = set["Connection"]()
 """Keeps connections alive whose program has no reference to them. A forked child keeps its parent's too, because

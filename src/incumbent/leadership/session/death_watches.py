@@ -5,10 +5,11 @@ Each is imported when it is used, because short processes pay for every import.
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import AsyncExitStack
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from incumbent.engines.api import Ref
 from incumbent.errors import IncumbentError, InvalidInput, Unsupported
@@ -16,11 +17,16 @@ from incumbent.guardian import container
 from incumbent.leadership.session.pool import DeathWatch
 from incumbent.leadership.support.environment import log
 from incumbent.ports import Clock
+from incumbent.system.fork import delaying_forks
 
 if TYPE_CHECKING:
     from incumbent.guardian.supervisor import Guardian
     from incumbent.guardian.tree_proofs import TreeProofs
     from incumbent.leadership.session.session_file import SessionFile
+
+GUARDIAN_DELAY_S: Final = 0.25
+"""A guardian costs more CPU time than a lock, so a process that is done with its locks this soon never starts one."""
+UNGUARDED: Final = "this session has no guardian, so a dead leader is replaced after the TTL: %s"
 
 
 class DeathWatches:
@@ -35,6 +41,7 @@ class DeathWatches:
         self._ttl = ttl
         self._clock = clock
         self._trees = trees
+        self._deferred: _DeferredGuardian | None = None
 
     async def add_resume_file(self, path: Path) -> SessionFile:
         """Raises InvalidInput and Unsupported."""
@@ -70,7 +77,12 @@ class DeathWatches:
             )
 
     async def add_guardian(self, *, required: bool) -> None:
-        """Raises Unsupported if it is `required`."""
+        """Raises Unsupported if it is `required`. Only then, or for a supervisor, does this wait for it to start."""
+        if not required and self._trees is None:
+            self._deferred = _DeferredGuardian(self._scheme)
+            self._stack.push_async_callback(self._deferred.close)
+            self.all.append(self._deferred)
+            return
         from incumbent.guardian.supervisor import Guardian
 
         try:
@@ -82,6 +94,11 @@ class DeathWatches:
             return
         self._stack.push_async_callback(guardian.close)
         self.all.append(_Guarded(guardian, self._scheme))
+
+    def start_guardian(self) -> None:
+        """Start a guardian that was deferred, without waiting for it."""
+        if self._deferred is not None:
+            self._deferred.start()
 
 
 @cache  # once in each process
@@ -104,7 +121,59 @@ class _Guarded:
         try:
             await self._guardian.watch(self._scheme, ref, release_delay)
         except IncumbentError as error:
-            log.warning("this session has no guardian, so a dead leader is replaced after the TTL: %s", error)
+            log.warning(UNGUARDED, error)
 
     async def forget(self, ref: Ref) -> None:
         await self._guardian.forget(ref)
+
+
+class _DeferredGuardian:
+    """A guardian that nobody waits for. It starts on request, or `GUARDIAN_DELAY_S` after the first session was opened."""
+
+    def __init__(self, scheme: str) -> None:
+        self._scheme = scheme
+        self._guardian: Guardian | None = None
+        self._waiting: dict[Ref, float] | None = {}  # the sessions and their release delays, until the start
+        self._timer: asyncio.TimerHandle | None = None
+
+    def start(self) -> None:
+        waiting, self._waiting = self._waiting, None
+        if waiting is None:
+            return
+        try:
+            with delaying_forks():
+                from incumbent.guardian.supervisor import Guardian
+
+                self._guardian = Guardian()
+        except (Unsupported, ImportError) as error:  # the package can be replaced while a process runs
+            log.warning("no guardian: %s", error)
+        for ref, release_delay in waiting.items():
+            self._tell(ref, release_delay)
+
+    async def watch(self, ref: Ref, release_delay: float) -> None:
+        if self._waiting is None:
+            self._tell(ref, release_delay)
+            return
+        self._waiting[ref] = release_delay
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(GUARDIAN_DELAY_S, self.start)
+
+    async def forget(self, ref: Ref) -> None:
+        if self._waiting is not None:
+            self._waiting.pop(ref, None)
+        elif self._guardian is not None:
+            await self._guardian.forget(ref)
+
+    async def close(self) -> None:
+        self._waiting = None
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._guardian is not None:
+            await self._guardian.close()
+
+    def _tell(self, ref: Ref, release_delay: float) -> None:
+        try:
+            if self._guardian is not None:
+                self._guardian.tell(self._scheme, ref, release_delay)
+        except IncumbentError as error:
+            log.warning(UNGUARDED, error)

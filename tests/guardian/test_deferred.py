@@ -1,0 +1,128 @@
+"""By default, the guardian starts in the background, and only for a process that needs it."""
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+
+import pytest
+
+import incumbent
+from incumbent.guardian import helper
+from incumbent.leadership.session import death_watches
+from incumbent.recipes import Lock, Membership, Semaphore
+from incumbent.system import native
+from tests.guardian.harness import PATIENCE_S, is_guardian
+
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
+
+TTL_S = 60
+"""Longer than a test waits, so only the guardian can have ended a session."""
+
+
+@pytest.fixture
+def url(tmp_path):
+    return f"local://{tmp_path}/e?detect_death=no"
+
+
+@pytest.fixture
+def helpers(monkeypatch):
+    """The helper processes that were started. Locks alone never start one."""
+    spawn, started = helper.spawn_module, []
+
+    def spawn_and_record(*arguments, **options):
+        started.append(spawn(*arguments, **options))
+        return started[-1]
+
+    monkeypatch.setattr(helper, "spawn_module", spawn_and_record)
+    monkeypatch.setattr(helper.siblings, "surroundings", bytes)  # so that no other test's helper is shared
+    monkeypatch.setattr(death_watches, "GUARDIAN_DELAY_S", 3600)
+    return started
+
+
+async def test_observers_and_short_locks_start_no_guardian(url, helpers):
+    async with incumbent.connect(url) as cluster:
+        await cluster.election("e").leader()
+        async with Lock(cluster, "l").hold(), Semaphore(cluster, "s", 2).hold():
+            pass
+    assert helpers == []
+
+
+@pytest.mark.parametrize(
+    "role",
+    [lambda cluster: cluster.election("e").campaign(), lambda cluster: Membership(cluster, "m").join()],
+)
+async def test_a_lasting_role_starts_one_at_once_and_closing_ends_it(url, helpers, role, caplog):
+    async with incumbent.connect(url) as cluster, role(cluster):
+        (process,) = helpers
+    assert not is_guardian(process.pid)
+    assert not caplog.records
+
+
+@pytest.mark.parametrize(
+    ("hold", "work"),
+    [
+        pytest.param('cluster.election("e", fenced=True).campaign()', "pass", id="leader, at once"),
+        pytest.param('Lock(cluster, "e", fenced=True).hold()', "time.sleep(1.5)", id="lock, later"),
+    ],
+)
+def test_a_crash_is_reported(url, hold, work):
+    program = f"""
+import os, time, incumbent
+from incumbent.recipes.blocking import Lock
+cluster = incumbent.blocking.connect({url!r}, ttl={TTL_S})
+with {hold}:
+    {work}
+    os.kill(os.getpid(), 9)
+"""
+    for _ in ("first holder", "successor"):
+        done = subprocess.run([sys.executable, "-c", program], timeout=PATIENCE_S, check=False)
+        assert done.returncode == -signal.SIGKILL
+
+
+async def test_work_that_blocks_the_loop_during_the_start_keeps_its_guardian(
+    url, helpers, monkeypatch, caplog
+):
+    monkeypatch.setattr(helper, "START_TIMEOUT_S", 0.5)
+    async with incumbent.connect(url, ttl=TTL_S) as cluster, cluster.election("e").campaign():
+        (process,) = helpers
+        time.sleep(0.5)
+        native.original("select", "select")([process.stdout], [], [], PATIENCE_S)
+        await asyncio.sleep(0.3)
+        assert is_guardian(process.pid)
+    assert not caplog.records
+
+
+async def test_a_helper_that_fails_to_start_is_logged(url, helpers, tmp_path, monkeypatch, caplog):
+    broken = tmp_path / "python"
+    broken.write_text("#!/bin/sh\nexit 3\n")
+    broken.chmod(0o700)
+    monkeypatch.setattr(sys, "executable", str(broken))
+    async with incumbent.connect(url) as cluster, cluster.election("e").campaign() as term:
+        async with asyncio.timeout(PATIENCE_S):
+            while "no guardian" not in caplog.text:
+                await asyncio.sleep(0.01)
+        assert term.is_valid
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_a_fork_waits_while_a_helper_is_spawned(monkeypatch):
+    """The child would inherit the pipe whose end Popen waits for, and block the renewals for as long as it lives."""
+    spawning, spawned = threading.Event(), threading.Event()
+
+    def popen(*_, **__):
+        spawning.set()
+        time.sleep(0.2)
+        spawned.set()
+
+    monkeypatch.setattr(native, "popen", popen)
+    thread = threading.Thread(target=helper.spawn_module, args=["incumbent.guardian"])
+    thread.start()
+    assert spawning.wait(PATIENCE_S)
+    if (pid := os.fork()) == 0:
+        os._exit(0 if spawned.is_set() else 1)
+    thread.join()
+    assert os.waitpid(pid, 0)[1] == 0
