@@ -12,6 +12,7 @@ TOLD: Final = (suite("tests/recipes/log/test_leader.py"),)
 OF_RECOVERY: Final = "tests/recipes/standby/test_recovery.py::"
 OF_REJECTIONS: Final = "tests/recipes/standby/test_rejections.py::"
 OF_STALLS: Final = "tests/recipes/standby/test_stalls.py::"
+OF_TURNS: Final = "tests/recipes/standby/test_snapshot_turns.py::"
 
 REPLICATION: Final[tuple[Mutant, ...]] = (
     Mutant(
@@ -69,6 +70,29 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
         "if is_latest:",
         "if True:",
         (suite(OF_REJECTIONS + "test_new_replica_with_corrected_code_skips_rejected_command"),),
+    ),
+    Mutant(
+        "snapshot turns: outputs are not compared",
+        "recipes/standby/replica.py",
+        "self._fresh_crc = crc32(output, self._fresh_crc)",
+        "pass",
+        (suite(OF_TURNS + "test_different_outputs_are_detected_without_a_dump"),),
+        promises=("P69",),
+    ),
+    Mutant(
+        "snapshot turns: the followers' dumps are not compared",
+        "recipes/standby/turns.py",
+        "self._is_disputed = True",
+        "pass",
+        (suite(OF_TURNS + "test_active_replica_decides_between_followers_whose_dumps_differ"),),
+        promises=("P69",),
+    ),
+    Mutant(
+        "snapshot turns: a follower's snapshot is stored during a replay",
+        "recipes/standby/replica.py",
+        "min(self.journal.stored, self.applied)",
+        "self.journal.stored",
+        (suite(OF_TURNS + "test_snapshot_is_not_stored_before_its_records_are_applied"),),
     ),
     Mutant(
         "a dropped follower may lead although it missed commits",

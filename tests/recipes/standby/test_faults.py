@@ -317,7 +317,7 @@ async def test_orders_do_not_wait_while_a_restarted_replica_catches_up(tmp_path)
         return wanted
 
     known = StandbyCell(epoch=2, leader="a", in_sync={"a": state.journal.process, "b": "b1"})
-    leader = active.ActiveReplica(state, "a", known, write, 10.0)
+    leader = active.ActiveReplica(state, "a", known, write, 10.0, TTL_S)
     tasks = [asyncio.create_task(work) for work in (state.run(), leader.keep_set())]
     leader.follower_joined(FrameStream(lambda *_: None), ReplicaJoins(1, "total", "b", "b2", 1, 2))
     for end in range(1, 200):
@@ -417,7 +417,7 @@ async def test_a_replica_that_ends_leaves_the_set_to_the_one_that_has_caught_up(
         return wanted
 
     known = StandbyCell(epoch=2, leader="a", in_sync={"a": journal.process, "b": "b1"})
-    leader = active.ActiveReplica(state, "a", known, write, 1.0)
+    leader = active.ActiveReplica(state, "a", known, write, 1.0, TTL_S)
     streams = {name: FrameStream(lambda *_: None) for name in "bc"}
     for name, stream in streams.items():
         leader.follower_joined(stream, ReplicaJoins(1, "total", name, f"{name}1", 1, 2))
@@ -446,7 +446,7 @@ async def test_a_follower_that_hangs_leaves_the_set_once(tmp_path):
         return wanted
 
     known = StandbyCell(epoch=2, leader="a", minimum=2, in_sync={"a": journal.process, "b": "b1"})
-    leader = active.ActiveReplica(state, "a", known, write, 0.1)
+    leader = active.ActiveReplica(state, "a", known, write, 0.1, TTL_S)
     tasks = [asyncio.create_task(work) for work in (state.run(), leader.keep_set())]
     leader.follower_joined(FrameStream(lambda *_: None), ReplicaJoins(1, "total", "b", "b1", 1, 2))
     await until(lambda: cells)

@@ -24,13 +24,13 @@ from incumbent.recipes.standby.frames import (
     ReplicaJoins,
     SessionCloses,
     SessionOpens,
-    SnapshotPart,
     Subscribes,
 )
 from incumbent.recipes.standby.rejections import OrderRejections
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import OrderAnswer, RecordKind, encode_record
 from incumbent.recipes.standby.streams import FrameStream
+from incumbent.recipes.standby.turns import SnapshotTurns
 from incumbent.system.clock import wall_ms
 from incumbent.text import get_logger
 
@@ -45,7 +45,6 @@ SET_LOOK_S: Final = 0.05
 BACKLOG_RECORDS_MAX: Final = 100_000
 """Records that are not applied yet, above which clients are not read."""
 OUTPUTS_SENT_MAX: Final = 1024
-PART_BYTES: Final = 256 * 1024
 
 
 class ActiveReplica:
@@ -58,6 +57,7 @@ class ActiveReplica:
         known: StandbyCell,
         write_set: Callable[[StandbyCell], Awaitable[StandbyCell]],
         patience_s: float,
+        ttl_s: float,
     ) -> None:
         self.epoch = known.epoch
         self._state = state
@@ -87,6 +87,7 @@ class ActiveReplica:
         self._takes_queries: dict[str, bool] = {}
         self._rejections = OrderRejections(state, self._append, self._query, self._began_s)
         state.on_stored, state.on_applied, state.on_digest = self._stored, self._applied, self._digest
+        self.turns = SnapshotTurns(state, lambda: self._known.in_sync, ttl_s)
         self._appended()
 
     async def keep_set(self) -> None:
@@ -95,6 +96,7 @@ class ActiveReplica:
         while True:
             self._change_rules()
             self._rejections.check(self._known, asyncio.get_running_loop().time())
+            self.turns.check(asyncio.get_running_loop().time())
             wanted = self._wanted()
             if wanted is None:
                 self._report_waiting()
@@ -146,7 +148,7 @@ class ActiveReplica:
     def end(self) -> None:
         """Another replica leads, or none."""
         self._state.on_stored, self._state.on_digest = lambda _: None, lambda _end, _crc: None
-        self._state.on_applied = lambda _: None
+        self._state.on_applied, self._state.on_position = lambda _: None, lambda _: None
         for stream in (*self._followers.values(), *self._paused):
             stream.close()
 
@@ -171,6 +173,7 @@ class ActiveReplica:
         self._leader.joined(joins.node, joins.process)
         self._rules_known[joins.node] = joins.rules_known
         self._takes_queries[joins.node] = joins.takes_queries
+        self.turns.joined(stream, joins)
 
     def follower_applied(self, node: str, result: ApplyReport) -> None:
         self._rejections.results[node] = result
@@ -199,6 +202,7 @@ class ActiveReplica:
     def follower_left(self, node: str, stream: FrameStream) -> None:
         if self._followers.get(node) is stream:
             del self._followers[node], self._rules_known[node]
+            self.turns.left(node)
             self._set_due.set()
 
     def _pump(self, node: str, *, notices: bool = False) -> None:
@@ -224,11 +228,8 @@ class ActiveReplica:
     async def _send_snapshot(self, stream: FrameStream) -> int:
         found = await self._state.journal.saved_snapshot()
         assert found is not None  # the log begins behind a snapshot
-        end, epoch, state = found
-        for at in range(0, max(len(state), 1), PART_BYTES):
-            await stream.writable()
-            stream.send(SnapshotPart(end, epoch, state[at : at + PART_BYTES], at + PART_BYTES >= len(state)))
-        return end
+        await stream.send_snapshot(*found)
+        return found[0]
 
     def _change_rules(self) -> None:
         """Use the newest rules that all have: those that follow, and those that may lead next although they are away."""
@@ -388,6 +389,7 @@ class ActiveReplica:
     def _digest(self, end: int, crc: int) -> None:
         for stream in self._followers.values():
             stream.send(ReplicaDigest(end, crc))
+        self.turns.dumped(end)
 
 
 def _answer_bytes(answer: OrderAnswer) -> int:

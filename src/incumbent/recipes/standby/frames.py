@@ -25,6 +25,7 @@ class ReplicaJoins(msgspec.Struct, frozen=True, array_like=True, tag="joins"):
     epoch: int
     rules_known: int = 1  # the newest version of the state machine's rules that the replica has
     takes_queries: bool = False  # release 0.2.0 closes the connection at an ApplyQuery
+    snapshot_every: int = 0  # 0 up to release 0.3.0, which closes the connection at a SnapshotTurn
 
 
 class ClientJoins(msgspec.Struct, frozen=True, array_like=True, tag="client"):
@@ -50,7 +51,7 @@ class JoinRefused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
 
 
 class SnapshotPart(msgspec.Struct, frozen=True, array_like=True, tag="part"):
-    """A part of the leader's snapshot of the records below `end`. Records from there on follow the last part."""
+    """A part of a snapshot of the records below `end`. A leader continues with the records from there on."""
 
     end: int
     epoch: int  # of the last record below
@@ -63,6 +64,35 @@ class ReplicaDigest(msgspec.Struct, frozen=True, array_like=True, tag="digest"):
 
     end: int
     crc: int
+
+
+class OutputsDigest(msgspec.Struct, frozen=True, array_like=True, tag="outputs digest"):
+    """The CRC-32 of the leader's outputs for the records between two snapshot positions."""
+
+    start: int
+    end: int
+    crc: int
+
+
+class SnapshotTurn(msgspec.Struct, frozen=True, array_like=True, tag="turn"):
+    """What a replica does at snapshot positions. At those that neither field covers, it waits."""
+
+    skip_below: int
+    dump_through: int
+
+
+class SnapshotReport(msgspec.Struct, frozen=True, array_like=True, tag="saved"):
+    """A follower has stored its own snapshot. It sends this only to a leader that has sent a SnapshotTurn."""
+
+    end: int
+    crc: int
+    dump_s: float
+
+
+class SnapshotQuery(msgspec.Struct, frozen=True, array_like=True, tag="fetch"):
+    """A follower that still has its snapshot of the records below `end` responds with SnapshotParts."""
+
+    end: int
 
 
 class ApplyQuery(msgspec.Struct, frozen=True, array_like=True, tag="query"):
@@ -115,7 +145,7 @@ class Outputs(msgspec.Struct, frozen=True, array_like=True, tag="outputs", gc=Fa
 StandbyFrame = (
     ReplicaJoins | ClientJoins | ReplicaLeads | JoinRefused | LogPosition | LogAcknowledged | LogCut | LogRecords
     | SnapshotPart | ReplicaDigest | SessionOpens | SessionCloses | Orders | Answers | Subscribes | Outputs
-    | ApplyQuery | ApplyReport
+    | ApplyQuery | ApplyReport | OutputsDigest | SnapshotTurn | SnapshotReport | SnapshotQuery
 )  # fmt: skip
 
 CODEC: Final = FrameCodec[StandbyFrame](StandbyFrame)

@@ -1,4 +1,4 @@
-"""Ends the term of an active replica that cannot commit, by the rule in `log.stall`."""
+"""Ends the term of an active replica that cannot commit, by the rule in `log.stall`, or is in a long dump."""
 
 from __future__ import annotations
 
@@ -18,6 +18,8 @@ logger = get_logger("incumbent.standby")
 
 STALL_CHECKS: Final = 10
 """How often in one TTL the active replica checks that it can commit."""
+DUMP_TTLS_MAX: Final = 0.3
+"""How long a dump may delay responses if a follower can take over. The handover must fit in the same TTL."""
 
 
 class CommitMonitor:
@@ -26,6 +28,26 @@ class CommitMonitor:
     def __init__(self, election: Election, ttl_s: float) -> None:
         self._election, self._ttl_s = election, ttl_s
         self._stall = StallWatch(ttl_s)
+        self._yielded_dump_s: float | None = None  # when the dump began that last ended a term
+
+    async def until_dump_is_long(self, active: ActiveReplica, state: ReplicaState) -> None:
+        """Return when this replica was elected during a dump or underestimated one, and another can serve.
+
+        It yields once for each dump, so that leadership does not circle while all replicas are dumping.
+        """
+        while True:
+            await asyncio.sleep(self._ttl_s / STALL_CHECKS)
+            since_s = state.dumping_since_s
+            if since_s is None or since_s == self._yielded_dump_s:
+                continue
+            is_long = asyncio.get_running_loop().time() - since_s > DUMP_TTLS_MAX * self._ttl_s
+            if is_long and await self._has_candidate(active.turns.substitutes()):
+                self._yielded_dump_s = since_s
+                election = self._election
+                logger.warning(
+                    "%s: %s steps down because its dump() is slow", election.name, election.candidate
+                )
+                return
 
     async def until_stalled(self, active: ActiveReplica, state: ReplicaState) -> None:
         """Return when nothing can be committed here, and a complete replica may do better."""

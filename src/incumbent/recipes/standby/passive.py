@@ -15,14 +15,21 @@ from incumbent.recipes.standby.frames import (
     ApplyQuery,
     ApplyReport,
     JoinRefused,
+    OutputsDigest,
     ReplicaDigest,
     ReplicaJoins,
     SnapshotPart,
+    SnapshotQuery,
+    SnapshotReport,
+    SnapshotTurn,
     StandbyFrame,
 )
 from incumbent.recipes.standby.host import StandbyHost
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.streams import FrameStream
+from incumbent.text import get_logger
+
+logger = get_logger("incumbent.standby")
 
 INBOX_FRAMES_MAX: Final = 64
 """Frames that were read and not taken, above which the connection is not read."""
@@ -46,20 +53,23 @@ class PassiveReplica:
         epoch = known.epoch
         journal, rules_known = state.journal, state.sequencer.rules_known
         self._joins = ReplicaJoins(
-            VERSION, name, node, journal.process, journal.head.history, epoch, rules_known, takes_queries=True
-        )
+            VERSION, name, node, journal.process, journal.head.history, epoch, rules_known,
+            takes_queries=True, snapshot_every=state.snapshot_every,
+        )  # fmt: skip
         self._follower = LogFollower(
             state.log, epoch=epoch, stored=state.journal.stored, committed=state.committed
         )
         self._inbox: asyncio.Queue[StandbyFrame | None] = asyncio.Queue()
         self._stream = FrameStream(self._take, on_closed=lambda _: self._inbox.put_nowait(None))
         self._parts: list[bytes] = []
+        self._takes_turns = False  # a leader that assigns turns sends the first one before any record
+        self._sending: asyncio.Task[None] | None = None  # this replica's snapshot
 
     async def follow(self, address: Address, host: StandbyHost) -> None:
         """Until the connection ends. Raises OSError when there is none, Refused, ProtocolViolation, StateDiverged."""
         await host.dial(self._stream, address)
         self._follower.stored = self._state.journal.stored  # a write may have ended meanwhile
-        self._state.on_stored = self._stored
+        self._state.on_stored, self._state.on_saved = self._stored, self._saved
         try:
             self._stream.send(self._joins)
             self._stream.send(self._follower.position)
@@ -69,7 +79,9 @@ class PassiveReplica:
                     self._stream.pause(reading=True)
             await host.check_closed(self._stream, address)
         finally:
-            self._state.on_stored = lambda _: None
+            self._state.on_stored, self._state.on_saved = lambda _: None, lambda _: None
+            if self._sending is not None:
+                self._sending.cancel()
             self._stream.close()
 
     def _take(self, stream: FrameStream, frame: StandbyFrame) -> None:
@@ -82,6 +94,8 @@ class PassiveReplica:
         match frame:
             case LogRecords():
                 follower.take(frame)
+                if not self._takes_turns:
+                    self._state.take_turn(None)
                 lineage = self._state.journal.head.lineage
                 if frame.changes > lineage.last.changes and frame.epoch == lineage.last.epoch:
                     self._state.journal.note(lineage=lineage.changed(frame.changes))
@@ -96,10 +110,18 @@ class PassiveReplica:
                 self._state.changed()
                 self._stream.send(follower.position)
             case ReplicaDigest():
-                self._state.leader_has(frame.end, frame.crc)
+                self._state.compare_states(frame.end, frame.crc, is_ours=False)
                 raised = self._state.raised
                 if self._leader_is_old and raised is not None and raised.offset < frame.end:
                     self._state.fail(raised.error)  # the only sign that such a leader has applied the order
+            case OutputsDigest():
+                self._state.compare_outputs(frame, is_ours=False)
+            case SnapshotTurn():
+                self._takes_turns = True
+                self._state.take_turn(frame)
+            case SnapshotQuery():
+                if self._sending is None or self._sending.done():
+                    self._sending = asyncio.ensure_future(self._send_snapshot(frame.end))
             case ApplyQuery():
                 if (outcome := self._state.outcome_at(frame.offset)) is not None:
                     self._stream.send(ApplyReport(frame.offset, outcome))
@@ -113,6 +135,20 @@ class PassiveReplica:
                 raise FollowerRefused(frame.problem, lasts=not frame.retry)
             case _:
                 raise ProtocolViolation(f"a follower received an unexpected {type(frame).__name__} message")
+
+    def _saved(self, report: SnapshotReport) -> None:
+        if self._takes_turns:
+            self._stream.send(report)
+
+    async def _send_snapshot(self, end: int) -> None:
+        """The leader does not wait for it. If it fails, the next round provides another one."""
+        try:
+            found = await self._state.journal.saved_snapshot()
+        except (IncumbentError, OSError) as error:
+            logger.warning("could not send a snapshot to the active replica: %s", error)
+            return
+        if found is not None and found[0] == end:
+            await self._stream.send_snapshot(*found)
 
     def _stored(self, end: int) -> None:
         self._follower.stored = end

@@ -2,16 +2,21 @@
 
 Long work is cut into slices, because a whole log applied in one turn of the event loop would cost a leader its lease.
 For the same reason `dump` and `load` run in a thread. Records are stored and committed meanwhile, but not applied.
+All replicas have the same snapshot positions, and `turns` decides which of them dumps there.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
+from zlib import crc32
 
 from incumbent.errors import InvariantViolated, StateDiverged
 from incumbent.recipes.log.journal import Journal, to_its_end
+from incumbent.recipes.standby.digests import DigestComparison
+from incumbent.recipes.standby.frames import OutputsDigest, SnapshotReport, SnapshotTurn
 from incumbent.recipes.standby.sequencer import (
     OrderAnswer,
     RecordKind,
@@ -19,6 +24,7 @@ from incumbent.recipes.standby.sequencer import (
     StateMachine,
     number_and_data,
 )
+from incumbent.recipes.standby.skipped import SkippedSnapshots
 from incumbent.recipes.tasks import first_end
 from incumbent.text import get_logger
 
@@ -28,10 +34,8 @@ SLICE_S: Final = 0.002
 """How long records are applied before others get the event loop."""
 SLICE_RECORDS: Final = 32
 """Records read from the log at one time."""
-DUMP_S_LONG: Final = 0.5
 SNAPSHOT_BYTES: Final = 256 << 20
-"""Of orders since the last snapshot. Then there is one although they are few, because memory holds them all."""
-DIGESTS_KEPT_MAX: Final = 64
+"""The size of the records after which there is an extra snapshot position, because memory holds them all."""
 
 
 class RaisedOrder(NamedTuple):
@@ -42,7 +46,7 @@ class RaisedOrder(NamedTuple):
 
 
 class ReplicaState:
-    """`on_stored`, `on_applied` and `on_digest` belong to the role that the replica has now."""
+    """The `on_` callbacks belong to the replica's current role."""
 
     def __init__(self, journal: Journal, machine: StateMachine, snapshot_every: int) -> None:
         self.journal = journal
@@ -52,15 +56,23 @@ class ReplicaState:
         self.on_stored: Callable[[int], None] = lambda _: None
         self.on_applied: Callable[[list[tuple[bytes, OrderAnswer]]], None] = lambda _: None
         self.on_digest: Callable[[int, int], None] = lambda _end, _crc: None
-        self._snapshot_every = snapshot_every
-        self._digests: dict[int, int] = {}  # end -> CRC-32 of the state after the records below
-        self._leaders: dict[int, int] = {}  # the same, as the leader said
+        self.on_position: Callable[[OutputsDigest], None] = lambda _: None
+        self.on_saved: Callable[[SnapshotReport], None] = lambda _: None
+        self.snapshot_every = snapshot_every
+        self.skipped = SkippedSnapshots()
+        self.is_waiting = False  # at a snapshot position, for its turn
+        self.dumping_since_s: float | None = None
+        self.dump_s = math.inf  # how long the next dump is expected to take
+        self._turn: SnapshotTurn | None = None
+        self._states, self._outputs = DigestComparison[int](), DigestComparison[tuple[int, int]]()
         self._due = asyncio.Event()
         self._pending = False  # a slice is scheduled
         self._failure: BaseException | None = None
-        self._snapshot: tuple[int, int, bytes] | None = None  # to be stored
-        self._fresh_bytes = 0  # of the records that were applied since the last snapshot
+        self._snapshot: tuple[int, bytes, SnapshotReport | None] | None = None  # to be stored
+        self._position = self.log.start  # the last snapshot position that was passed
+        self._fresh_bytes = self._fresh_crc = 0  # of the records since then, and of their outputs
         self._former_end = self.log.start  # of the snapshot before
+        self._newest_end = self.log.start  # of the newest snapshot, even if it is not stored yet
         self.raised: RaisedOrder | None = None
         self.is_loading = False  # the sequencer must not be read
         self.writing_since_s: float | None = None  # when the write in progress began
@@ -92,7 +104,11 @@ class ReplicaState:
         if saved is None:
             self._initial = await self._call_machine(self.sequencer.dump)
         else:
+            began_s = asyncio.get_running_loop().time()
             await self._load(saved[0], saved[2])
+            self.dump_s = (
+                asyncio.get_running_loop().time() - began_s
+            )  # the best estimate until the first dump
 
     async def run(self) -> None:
         """Write records and snapshots until cancelled. Raises StorageFailed, and the error given to `fail`."""
@@ -119,13 +135,18 @@ class ReplicaState:
             await self._snapshot_due.wait()
             self._snapshot_due.clear()
             async with self._snapshot_lock:
-                if self._failure is None and self._snapshot and self._snapshot[0] <= self.journal.stored:
-                    (end, epoch, state), self._snapshot = self._snapshot, None
+                # After a rollback, a follower's snapshot can be ahead of the records that are being replayed.
+                ready = min(self.journal.stored, self.applied)
+                if self._failure is None and self._snapshot and self._snapshot[0] <= ready:
+                    (end, state, report), self._snapshot = self._snapshot, None
+                    epoch = self.log.epoch_at(end - 1)
                     await to_its_end(self.journal.keep_snapshot(end, epoch, state))
                     del state  # it may be large, and the next one far away
                     self.log.forget(self._former_end)
                     self._former_end = end
                     self._rejections = {at: why for at, why in self._rejections.items() if at >= end}
+                    if report is not None:
+                        self.on_saved(report)
 
     async def _dump_and_roll_back(self) -> None:
         while True:
@@ -195,13 +216,16 @@ class ReplicaState:
                     self._on_raised(record, error)
                     break
                 self.applied += 1
-                if answer is not None and self.applied > self._answered:
-                    told.append(answer)
+                if answer is not None:
+                    for output in answer[1].outputs:
+                        self._fresh_crc = crc32(output, self._fresh_crc)
+                    if self.applied > self._answered:
+                        told.append(answer)
                 self._fresh_bytes += len(record)
-                if self.applied % self._snapshot_every == 0 or self._fresh_bytes >= SNAPSHOT_BYTES:
-                    self._must_dump = True
-                    self._machine_due.set()
-                if self._must_dump or loop.time() >= until:
+                if self.applied % self.snapshot_every == 0 or self._fresh_bytes >= SNAPSHOT_BYTES:
+                    self._reach_position()
+                    break
+                if loop.time() >= until:
                     break
         if self._can_apply():
             self._pending = True
@@ -212,7 +236,7 @@ class ReplicaState:
 
     def _can_apply(self) -> bool:
         is_sound = self._failure is None and self.raised is None and self._undo is None
-        return is_sound and not self._must_dump and self.applied < self._applicable
+        return is_sound and not (self.is_waiting or self._must_dump) and self.applied < self._applicable
 
     def _on_raised(self, record: bytes, error: Exception) -> None:
         if record[0] != RecordKind.ORDER or isinstance(error, InvariantViolated):
@@ -252,10 +276,11 @@ class ReplicaState:
     async def _load(self, end: int, state: bytes) -> None:
         self.is_loading = True
         await self._call_machine(self.sequencer.load, state)
-        self.applied = self._former_end = self._loaded_end = end
+        self.applied = self._former_end = self._newest_end = self._loaded_end = self._position = end
         self._snapshot = self.raised = self._undo = None
-        self._fresh_bytes = 0
-        self.is_loading = self._must_dump = False
+        self._fresh_bytes = self._fresh_crc = 0
+        self.skipped = SkippedSnapshots()
+        self.is_loading = self.is_waiting = self._must_dump = False
 
     def fail(self, error: Exception) -> None:
         """Stop this replica: `run` raises the error."""
@@ -266,37 +291,67 @@ class ReplicaState:
     @property
     def _next_snapshot(self) -> int:
         """All replicas take theirs at the same ends, so that they can be compared."""
-        return (self.applied // self._snapshot_every + 1) * self._snapshot_every
+        return (self.applied // self.snapshot_every + 1) * self.snapshot_every
+
+    def _reach_position(self) -> None:
+        outputs = OutputsDigest(self._position, self.applied, self._fresh_crc)
+        self.compare_outputs(outputs, is_ours=True)
+        self.on_position(outputs)
+        self.is_waiting = True
+        self._dump_or_skip()
+
+    def take_turn(self, turn: SnapshotTurn | None) -> None:
+        """Set what happens at snapshot positions. With None, this replica dumps at each one."""
+        self._turn = turn
+        if self.is_waiting:
+            self._dump_or_skip()
+            self.commit(self.committed, is_latest=False)
+
+    def _dump_or_skip(self) -> None:
+        end = self.applied
+        turn = self._turn or SnapshotTurn(0, end)
+        if end < turn.skip_below and not self.skipped.is_full:
+            self.skipped.add(self._position, end, self._fresh_bytes)
+        elif end < turn.skip_below or end <= turn.dump_through:
+            self._must_dump = True
+            self._machine_due.set()
+        else:
+            return
+        self.is_waiting, self._position = False, end
+        self._fresh_bytes = self._fresh_crc = 0
 
     async def _dump(self) -> None:
-        loop = asyncio.get_running_loop()
-        began = loop.time()
-        self._fresh_bytes = 0
-        state, crc = await self._call_machine(self.sequencer.snapshot)
-        self._must_dump = False
-        took = loop.time() - began
-        if took > DUMP_S_LONG:
-            logger.warning(
-                "dump() of the state machine took %.0f ms, and delayed responses for that long", took * 1000
-            )
-        self._snapshot = (self.applied, self.log.epoch_at(self.applied - 1), state)
-        self._snapshot_due.set()
-        _keep(self._digests, self.applied, crc)
-        self._compare(self.applied)
-        self.on_digest(self.applied, crc)
-
-    def leader_has(self, end: int, crc: int) -> None:
-        """The leader's digest came, before or after this replica's own."""
-        _keep(self._leaders, end, crc)
-        self._compare(end)
-
-    def _compare(self, end: int) -> None:
-        ours, theirs = self._digests.get(end), self._leaders.get(end)
-        if ours is None or theirs is None or ours == theirs:
+        if self._failure is not None:
             return
+        loop, end = asyncio.get_running_loop(), self.applied
+        self.dumping_since_s = began_s = loop.time()
+        state, crc = await self._call_machine(self.sequencer.snapshot)
+        self._must_dump, self.dumping_since_s, self.dump_s = False, None, loop.time() - began_s
+        self.keep_snapshot(end, state, SnapshotReport(end, crc, self.dump_s))
+        self.compare_states(end, crc, is_ours=True)
+        self.on_digest(end, crc)
+
+    def keep_snapshot(self, end: int, state: bytes, report: SnapshotReport | None = None) -> None:
+        """Store a snapshot in the background, unless there is a newer one. A follower's has no `report`."""
+        if end > self._newest_end:
+            self._snapshot, self._newest_end = (end, state, report), end
+            self.skipped.cover(end)
+            self._snapshot_due.set()
+
+    def compare_states(self, end: int, crc: int, *, is_ours: bool) -> None:
+        """Fail if this replica's dump of the records below `end` differs from the leader's."""
+        if self._states.differs(end, crc, is_ours=is_ours):
+            self._diverged(end, "dump() differs")
+
+    def compare_outputs(self, outputs: OutputsDigest, *, is_ours: bool) -> None:
+        """Fail if the outputs differ. This needs no dump, so it also works at skipped positions."""
+        if self._outputs.differs((outputs.end, outputs.start), outputs.crc, is_ours=is_ours):
+            self._diverged(outputs.end, "outputs differ")
+
+    def _diverged(self, end: int, difference: str) -> None:
         self.fail(
             StateDiverged(
-                f"after {end} records, the state machine's dump() differs from the leader's. Make apply() and "
+                f"after {end} records, the state machine's {difference} from the leader's. Make apply() and "
                 "dump() deterministic, then restart this replica; it will copy the leader's state"
             )
         )
@@ -311,9 +366,3 @@ class ReplicaState:
             await self.journal.install(end, epoch, state)
             self.committed = self._scanned = end
             await self._load(end, state)
-
-
-def _keep(digests: dict[int, int], end: int, crc: int) -> None:
-    digests[end] = crc
-    if len(digests) > DIGESTS_KEPT_MAX:
-        del digests[min(digests)]

@@ -20,6 +20,8 @@ from incumbent.recipes.standby.frames import (
     ReplicaLeads,
     SessionCloses,
     SessionOpens,
+    SnapshotPart,
+    SnapshotReport,
     StandbyFrame,
     Subscribes,
 )
@@ -110,6 +112,8 @@ class ReplicaServer:
                 active.follower_said(node, frame)
             case ApplyReport() if node and active is not None:
                 active.follower_applied(node, frame)
+            case SnapshotReport() | SnapshotPart() if node and active is not None:
+                active.turns.heard(node, frame)
             case SessionOpens() | SessionCloses() | Orders() | Subscribes() if stream in self._clients:
                 self._serve_client(stream, frame)
             case _:

@@ -427,13 +427,16 @@ class Standby:
                     return  # leave the queue, and look again
                 logger.info("standby %s: %s is active, token %d", self.name, self.node, term.token)
                 change = partial(self._change_set, term)
-                active = ActiveReplica(self._state, self.node, known, change, self._patience_s)
+                active = ActiveReplica(
+                    self._state, self.node, known, change, self._patience_s, self._context.ttl
+                )
                 self._last_written = known
                 self._server.begin_term(active)
                 await first_end(
                     active.keep_set(),
                     self._until_disputed(),
                     self._monitor.until_stalled(active, self._state),
+                    self._monitor.until_dump_is_long(active, self._state),
                     publish_lag(self._engine, term.claimed, active.lag),
                     self._publish_replicas(),
                 )

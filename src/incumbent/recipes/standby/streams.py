@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from incumbent.net.streams import MessageStream
-from incumbent.recipes.standby.frames import CODEC, StandbyFrame
+from incumbent.recipes.standby.frames import CODEC, SnapshotPart, StandbyFrame
+
+PART_BYTES: Final = 256 * 1024
 
 
 class FrameStream(MessageStream[StandbyFrame]):
@@ -20,3 +23,9 @@ class FrameStream(MessageStream[StandbyFrame]):
     ) -> None:
         super().__init__(CODEC, on_frame, on_closed=on_closed, on_drained=on_drained)
         self.follower = ""  # which replica the other side is, if it follows this one
+
+    async def send_snapshot(self, end: int, epoch: int, state: bytes) -> None:
+        """Send it in parts, as fast as the other side reads them."""
+        for at in range(0, max(len(state), 1), PART_BYTES):
+            await self.writable()
+            self.send(SnapshotPart(end, epoch, state[at : at + PART_BYTES], at + PART_BYTES >= len(state)))

@@ -1,0 +1,299 @@
+"""A slow dump does not stop responses while another replica is in sync."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from contextlib import asynccontextmanager
+
+import pytest
+
+from incumbent.errors import InvalidInput, ProtocolViolation, StateDiverged
+from incumbent.recipes.log.journal import Journal
+from incumbent.recipes.standby import monitor, skipped, turns
+from incumbent.recipes.standby.frames import SnapshotPart
+from incumbent.recipes.standby.replica import ReplicaState
+from incumbent.recipes.standby.sequencer import RecordKind, encode_record
+from incumbent.sim.run import run
+from incumbent.sim.run_config import Gear, RunConfig
+from tests.recipes.standby.replicas import Total, steady
+
+pytestmark = pytest.mark.slow
+EVERY = 10
+
+
+class Gated(Total):
+    """Its dumps block until `gate` is set."""
+
+    def __init__(self):
+        super().__init__()
+        self.gate, self.dumps = threading.Event(), []
+
+    def dump(self):
+        if self.total:
+            self.dumps.append(self.total)
+            self.gate.wait(60)
+        return super().dump()
+
+
+@pytest.fixture(autouse=True)
+def no_dump_is_quick(monkeypatch):
+    monkeypatch.setattr(turns, "QUICK_DUMP_TTLS", 0)
+
+
+@pytest.fixture
+def prompt_handover(monkeypatch):
+    monkeypatch.setattr(monitor, "STALL_CHECKS", 600)
+    monkeypatch.setattr(monitor, "DUMP_TTLS_MAX", 0.01)
+
+
+@asynccontextmanager
+async def gated(path, names, minimum=2):
+    """Yields the replicas, of which `a` leads, and a function that adds 1 a number of times."""
+    async with (
+        steady(path, "", snapshot_every=EVERY, minimum=minimum) as replicas,
+        replicas.client() as client,
+    ):
+        total = 0
+
+        async def add(times):
+            nonlocal total
+            async with asyncio.timeout(10):
+                for _ in range(times):
+                    total += 1
+                    assert await client.send(b"1") == (b"%d" % total,)
+            return total
+
+        try:
+            await replicas.start_in_order(names, Gated)
+            yield replicas, add
+        finally:
+            release(replicas, *replicas.machines)
+
+
+def release(replicas, *names):
+    for name in names:
+        replicas.machines[name].gate.set()
+
+
+def state_of(replicas, name):
+    return replicas.standbys[name]._state
+
+
+async def start_dump(replicas, add, name="b"):
+    await add(EVERY)
+    await replicas.until(lambda: replicas.machines[name].dumps)
+
+
+async def add_until(add, condition):
+    async with asyncio.timeout(20):
+        while not condition():
+            await add(1)
+
+
+@pytest.mark.parametrize("names", ["ab", "abc"])
+async def test_responses_continue_while_followers_dump_in_turn(tmp_path, names):
+    """P60. Every commit needs every follower, so one that dumps must still acknowledge records."""
+    async with gated(tmp_path, names, minimum=len(names)) as (replicas, add):
+        await start_dump(replicas, add)
+        for name in names[1:]:
+            await replicas.until(lambda: replicas.machines[name].dumps)  # noqa: B023
+            await add(2 * EVERY)
+            assert not any(replicas.machines[other].dumps for other in names if other > name)
+            release(replicas, name)
+        await replicas.until(lambda: state_of(replicas, "a")._former_end == EVERY)
+        await add_until(add, lambda: all(state_of(replicas, name).log.start > 4 * EVERY for name in names))
+        assert (replicas.active, replicas.machines["a"].dumps) == ("a", [])
+        total = await add(1)
+        await replicas.stop_all()
+        replicas.start("a", Gated())  # loads the snapshot that it received
+        for name in names[1:]:
+            await replicas.until(lambda: replicas.active == "a")
+            replicas.start(name, Gated())
+        assert await add(1) == total + 1
+
+
+async def test_next_follower_dumps_if_one_stops_during_its_dump(tmp_path):
+    async with gated(tmp_path, "abc") as (replicas, add):
+        await start_dump(replicas, add)
+        replicas.tasks["b"].cancel()
+        await replicas.until(lambda: replicas.machines["c"].dumps)
+        await add(EVERY)
+        release(replicas, "b", "c")
+        await replicas.stop("b")
+        await replicas.until(lambda: state_of(replicas, "a")._former_end)
+        replicas.start("b", Gated())
+        release(replicas, "b")
+        total = await add(1)
+        await replicas.until(lambda: replicas.machines["b"].total == total)
+        assert not replicas.machines["a"].dumps
+
+
+async def test_next_follower_dumps_if_one_hangs(tmp_path, monkeypatch):
+    async with gated(tmp_path, "abc") as (replicas, add):
+        release(replicas, "c")
+        await start_dump(replicas, add)
+        monkeypatch.setattr(turns, "TURN_S_MAX", 0.3)
+        await add_until(add, lambda: state_of(replicas, "a")._former_end)
+        assert not replicas.machines["a"].dumps
+
+
+async def test_active_replica_dumps_once_it_is_alone(tmp_path):
+    async with gated(tmp_path, "ab", minimum=1) as (replicas, add):
+        await start_dump(replicas, add)
+        replicas.tasks["b"].cancel()
+        await replicas.in_sync("a")
+        release(replicas, "a", "b")
+        await replicas.stop("b")
+        await add(EVERY)
+        await replicas.until(lambda: state_of(replicas, "a")._former_end)
+
+
+@pytest.mark.usefixtures("prompt_handover")
+async def test_waiting_follower_serves_if_the_active_replica_stops_during_a_dump(tmp_path, caplog):
+    """P71. The follower that dumps is the next candidate."""
+    async with gated(tmp_path, "abc") as (replicas, add):
+        await start_dump(replicas, add)
+        await replicas.stop("a")
+        await add(2 * EVERY)
+        assert replicas.active == "c"
+        assert "b steps down because its dump() is slow" in caplog.text
+
+
+@pytest.mark.usefixtures("prompt_handover")
+async def test_active_replica_steps_down_if_a_quick_dump_becomes_slow(tmp_path, monkeypatch):
+    monkeypatch.setattr(turns, "QUICK_DUMP_TTLS", 1)
+    async with gated(tmp_path, "ab") as (replicas, add):
+        release(replicas, "b")
+        await start_dump(replicas, add)
+        await replicas.until(lambda: state_of(replicas, "a").dump_s < 30)
+        replicas.machines["b"].gate.clear()
+        await add(3 * EVERY)
+        assert replicas.active == "b"
+        assert len(replicas.machines["a"].dumps) == 1
+
+
+async def test_replica_joins_during_a_dump(tmp_path):
+    """P71."""
+    async with gated(tmp_path, "ab") as (replicas, add):
+        release(replicas, "b")
+        await add_until(add, lambda: state_of(replicas, "a").log.start)
+        replicas.machines["b"].gate.clear()
+        await add_until(add, lambda: state_of(replicas, "b").dumping_since_s)
+        await replicas.start_in_order("c", Gated)  # needs a snapshot, and `a` has only those of `b`
+        total = await add(EVERY)
+        release(replicas, "b", "c")
+        await replicas.until(lambda: replicas.machines["c"].total == total)
+
+
+async def test_command_that_raises_waits_for_one_dump_only(tmp_path):
+    async with gated(tmp_path, "abc") as (replicas, add):
+        await start_dump(replicas, add)
+        rejected = asyncio.ensure_future(replicas.send(b"five"))
+        await replicas.until(lambda: state_of(replicas, "c").raised)
+        release(replicas, "b")
+        with pytest.raises(InvalidInput):
+            await rejected
+        release(replicas, "c")
+        await add(EVERY)
+
+
+@pytest.mark.parametrize("limit", ["SKIPPED_RECORDS_MAX", "SKIPPED_BYTES_MAX"])
+async def test_logs_stay_bounded_if_a_dump_never_ends(tmp_path, monkeypatch, limit):
+    monkeypatch.setattr(skipped, limit, 2 * EVERY if "RECORDS" in limit else 2 * EVERY * 33)
+    monkeypatch.setattr(turns, "TURN_S_MAX", 600)
+    async with gated(tmp_path, "ab") as (replicas, add):
+        release(replicas, "a")
+        await add(7 * EVERY)
+        await replicas.until(lambda: state_of(replicas, "a")._former_end >= 6 * EVERY)
+        assert len(replicas.machines["a"].dumps) == 2
+
+
+async def test_different_outputs_are_detected_without_a_dump(tmp_path):
+    """P69."""
+    async with gated(tmp_path, "ab", minimum=1) as (replicas, add):
+        release(replicas, "b")
+        replicas.machines["b"].total = 100
+        await add(EVERY)
+        with pytest.raises(StateDiverged, match="outputs differ"):
+            await asyncio.wait_for(replicas.tasks.pop("b"), 10)
+        assert not replicas.machines["b"].dumps
+        assert state_of(replicas, "a").journal.read_snapshot() is None
+
+
+@pytest.mark.parametrize("faulty", ["b", "c"])
+async def test_active_replica_decides_between_followers_whose_dumps_differ(tmp_path, caplog, faulty):
+    """P69. The outputs are equal."""
+    async with gated(tmp_path, "abc") as (replicas, add):
+        release(replicas, *"abc")
+        replicas.machines[faulty].dump = lambda: b"-1"
+        await add(EVERY)
+        await replicas.until(lambda: "the followers' states differ" in caplog.text)
+        await add(EVERY)
+        with pytest.raises(StateDiverged, match=r"dump\(\) differs"):
+            await asyncio.wait_for(replicas.tasks.pop(faulty), 10)
+        assert len(replicas.machines["a"].dumps) == 1
+        await add(EVERY)
+
+
+async def test_snapshot_that_is_unrequested_or_disputed_is_not_stored(tmp_path):
+    async with gated(tmp_path, "abc") as (replicas, add):
+        await start_dump(replicas, add)
+        active, part = replicas.standbys["a"]._server.active, SnapshotPart(EVERY, 1, b"junk", last=True)
+        with pytest.raises(ProtocolViolation, match="not requested"):
+            active.turns.heard("c", part)
+        active.turns._parts["c"], active.turns._digests[EVERY] = [], {1, 2}
+        active.turns.heard("c", part)
+        assert state_of(replicas, "a")._newest_end == 0
+
+
+async def test_replica_with_another_interval_takes_its_own_snapshots(tmp_path):
+    async with gated(tmp_path, "a") as (replicas, add):
+        replicas.start("b", Gated(), snapshot_every=7)
+        release(replicas, "a", "b")
+        await add(3 * EVERY)
+        await replicas.until(lambda: all(state_of(replicas, name)._former_end > 2 * EVERY for name in "ab"))
+
+
+async def test_snapshot_is_not_stored_before_its_records_are_applied(tmp_path):
+    """After a rollback, storing it would discard rejections that the replay still needs."""
+    state = await ReplicaState.open(await Journal.open(tmp_path / "a", "total", "a"), Total(), 1000)
+    writing = asyncio.create_task(state.run())
+
+    async def append(count):
+        state.log.append(1, [encode_record(RecordKind.APPLIED, 0)] * count)
+        state.changed()
+        while state.journal.stored < state.log.end:
+            await asyncio.sleep(0.01)
+
+    try:
+        async with asyncio.timeout(20):
+            await append(12)
+            state.keep_snapshot(10, b"newer")
+            state.keep_snapshot(5, b"older")
+            await append(1)
+            assert state._snapshot == (10, b"newer", None)
+            state.commit(12)
+            while not state._former_end:
+                await append(1)
+        assert state.journal.read_snapshot() == (10, 1, b"newer")
+    finally:
+        writing.cancel()
+        await asyncio.wait((writing,))
+        state.journal.close()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_simulated_faults_lose_nothing_when_only_followers_dump(monkeypatch):
+    """P60 P71."""
+    received, keep = [], ReplicaState.keep_snapshot
+
+    def counted(state, end, saved, report=None):
+        received.append(report is None)
+        keep(state, end, saved, report)
+
+    monkeypatch.setattr(ReplicaState, "keep_snapshot", counted)
+    for seed in range(12):
+        run(RunConfig(seed=seed, nodes=3, events=5_000, plan="all", gear=Gear.STANDBY))
+    assert any(received)
