@@ -22,6 +22,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 from bench.nodes import running
 from bench.report import case, parser, show
 from bench.rivals.sentinel import sentinels
+from bench.standby_replica import DUMP_S, TTL_S
 from tests.releases.trees import ROOT, env_of, released_tree, releases
 
 import incumbent
@@ -33,16 +34,19 @@ CLIENTS: Final = 4
 IN_FLIGHT: Final = 256  # of each client
 BATCH: Final = 1000
 SECONDS: Final = 5.0
+THINK_S: Final = 0.002
 
 
 class ReplicasOfTree(Replicas):
     """They run the source in `tree`."""
 
     tree = ROOT
+    program = ""  # a module to run instead of the matching engine
 
     async def start(self, name: str, *arguments: object) -> None:
         demos = "incumbent.demo" if (self.tree / "src/incumbent/demo").is_dir() else "incumbent.examples"
-        command = sys.executable, "-m", f"{demos}.processes", os.getpid(), f"{demos}.matching_engine.replica"
+        program = self.program or f"{demos}.matching_engine.replica"
+        command = sys.executable, "-m", f"{demos}.processes", os.getpid(), program
         self._running[name] = await asyncio.create_subprocess_exec(
             *map(str, (*command, *arguments)), env=env_of(self.tree)
         )
@@ -125,6 +129,43 @@ async def large_book(orders: int) -> list[dict[str, Any]]:
     ]
 
 
+async def response_times(directory: Path, names: str, tree: Path) -> list[float]:
+    """Of one command at a time, for long enough that every follower can finish a slow dump."""
+    replicas = ReplicasOfTree(f"local://{directory}/engine", directory, names, symbol=directory.name)
+    replicas.tree, replicas.program, times_ms = tree, "bench.standby_replica", []
+    try:
+        for name in names:
+            await replicas.begin(name)
+        async with replicas.client() as client:
+            await client.send(b"")
+            await asyncio.sleep(1.0)  # the other replicas join the set
+            until = time.monotonic() + len(names) * DUMP_S
+            while (began := time.monotonic()) < until:
+                await client.send(b"")
+                times_ms.append((time.monotonic() - began) * 1000)
+                await asyncio.sleep(THINK_S)
+        for name in names:
+            await replicas.kill(name)
+    finally:
+        await replicas.end()
+    return times_ms
+
+
+async def slow_dump(release: str) -> list[dict[str, Any]]:
+    """The longest pause of responses when a dump takes longer than the TTL, in this tree and in `release`."""
+    cases = []
+    with tempfile.TemporaryDirectory() as directory:
+        for names, kind in (("ab", "thread"), ("abc", "thread"), ("abc", "gil")):
+            title = f"{len(names)} replicas, dump of {DUMP_S} s{' with the GIL' if kind == 'gil' else ''}"
+            longest_ms = []
+            for label, tree in ((release, released_tree(release)), ("this tree", ROOT)):
+                times_ms = await response_times(Path(directory, f"{len(cases)}-{kind}"), names, tree)
+                longest_ms.append(max(times_ms))
+                ttls, ratio = longest_ms[-1] / 1000 / TTL_S, longest_ms[-1] / longest_ms[0]
+                cases.append(case(f"{label}: {title}", times_ms, ttls=round(ttls, 2), ratio=round(ratio, 3)))
+    return cases
+
+
 async def measure(kills: int) -> list[dict[str, Any]]:
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory)
@@ -169,8 +210,13 @@ def main() -> None:
         "--against", choices=releases("0.2.0"), help="compare throughput with this release"
     )
     arguments.add_argument("--rounds", type=int, default=3, help="of each, with --against")
+    arguments.add_argument(
+        "--slow-dump", action="store_true", help="compare the longest pause during slow snapshots instead"
+    )
     options = arguments.parse_args()
-    if options.against:
+    if options.slow_dump:
+        cases = slow_dump(options.against or "0.3.0")
+    elif options.against:
         cases = compare(options.against, options.rounds)
     else:
         cases = large_book(options.resting) if options.resting else measure(options.kills)
