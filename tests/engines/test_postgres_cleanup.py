@@ -103,7 +103,7 @@ async def test_a_delayed_join_stays_void_after_a_sweep(url: str, monkeypatch: py
     """P2: no process would claim for its member."""
     real, delayed = PostgresConnection.exchange, asyncio.Queue[bytes]()
 
-    async def hold_back(_link: PostgresConnection, statements: bytes) -> Row:
+    async def hold_back(_link: PostgresConnection, statements: bytes) -> list[Row]:
         delayed.put_nowait(statements)
         return await asyncio.Future()
 
@@ -120,7 +120,7 @@ async def test_a_delayed_join_stays_void_after_a_sweep(url: str, monkeypatch: py
         assert [page async for page in engine.list_groups()] == []
         link = await engine._hosts.connect()
         try:
-            assert b"left" in await real(link, statements)
+            assert b"left" in (await real(link, statements))[0]
         finally:
             await link.close()
         assert (await engine.roster("g")).members == ()
@@ -178,10 +178,10 @@ async def test_a_queued_call_does_not_time_out_while_the_server_answers(
     loop, real, skipped = asyncio.get_running_loop(), PostgresConnection.exchange, [0.0]
     real_time = loop.time
 
-    async def exchange(link: PostgresConnection, statements: bytes, end: bytes = b"COMMIT") -> Row:
-        row = await real(link, statements, end)
+    async def exchange(link: PostgresConnection, statements: bytes, end: bytes = b"COMMIT") -> list[Row]:
+        rows = await real(link, statements, end)
         skipped[0] += 1.0
-        return row
+        return rows
 
     # With several connections, the answers on the others would use up the time of a stalled one.
     monkeypatch.setattr("incumbent.engines.postgres.engine.CONNECTIONS_MAX", 1)

@@ -23,6 +23,7 @@ from incumbent.engines.postgres import connect
 from incumbent.engines.postgres.connection import PostgresConnection, Row
 from incumbent.engines.postgres.engine import PostgresEngine
 from incumbent.engines.postgres.history import HistoryNeed
+from incumbent.engines.postgres.pool import PostgresTransaction
 from incumbent.engines.postgres.queries import write_cells
 from incumbent.engines.postgres.settings import PostgresSettings
 from incumbent.errors import (
@@ -58,7 +59,7 @@ class Fault:
         self.plan: list[str] = []
         real = PostgresConnection.exchange
 
-        async def exchange(link: PostgresConnection, statements: bytes, end: bytes = b"COMMIT") -> Row:
+        async def exchange(link: PostgresConnection, statements: bytes, end: bytes = b"COMMIT") -> list[Row]:
             if not self.plan or end != b"COMMIT":
                 return await real(link, statements, end)
             if self.plan.pop(0) == "answer lost":
@@ -187,9 +188,8 @@ async def test_who_stops_before_the_answer_keeps_no_locks(url: str) -> None:
         _, claimed = await lead(engine)
         await stopped.read_cell("g", "c")
         (link,) = stopped._calls._idle
-        statements = stopped._calls._statements(
-            link, write_cells("g", [CellWrite("c", b"v", None)], None, HistoryNeed("", Position(0, ())), 0)
-        )
+        query = write_cells("g", [CellWrite("c", b"v", None)], None, HistoryNeed("", Position(0, ())), 0)
+        statements = stopped._calls._statements(link, PostgresTransaction([query]))
         link._connection.pgconn.send_query(statements)  # and nothing more of it runs, its own timer included
         async with asyncio.timeout(5):
             while (await engine.read_cell("g", "c")).value is None:

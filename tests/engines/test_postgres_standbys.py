@@ -137,7 +137,8 @@ async def test_a_retired_server_confirms_nothing_unless_the_url_overrides_it():
 async def test_after_a_timeout_the_next_call_uses_a_new_connection():
     with postgres(fsync="off") as server, balancer(server.addresses[PRIMARY]) as front:
         async with opened(f"postgresql://postgres@{front.host}/postgres?timeout=1") as engine:
-            await asyncio.gather(*(engine.roster("g") for _ in range(4)))
+            # These are not batched, so each opens a connection.
+            await asyncio.gather(*(engine.open_session(60.0, f"{n:032x}") for n in range(4)))
             assert front.forget() >= 4
             with pytest.raises(EngineUnavailable, match="no response"):
                 await engine.roster("g")

@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.mutants.mutant import Mutant, Suite, suite
 
+BATCHES: Final = "engines/postgres/batches.py"
 FUNCTIONS: Final = "engines/postgres/functions.py"
 
 
@@ -151,5 +152,27 @@ POSTGRES: Final[tuple[Mutant, ...]] = (
         "            pass\n",
         (on_postgres("standbys.py::test_connections_to_the_former_primary_are_replaced"),),
         promises=("P45",),
+    ),
+    Mutant(
+        "a PostgreSQL batch is repeated after its response was lost",
+        BATCHES,
+        "        if batch.refused:\n",
+        "        if True:\n",
+        (on_postgres("batches.py::test_a_lost_response_is_unknown_for_every_write"),),
+        promises=("P3",),
+    ),
+    Mutant(
+        "a PostgreSQL batch locks groups before sessions",
+        BATCHES,
+        " ORDER BY id FOR KEY SHARE;",
+        ";",
+        (on_postgres("batches.py::test_a_batch_does_not_deadlock_with_the_end_of_a_session"),),
+    ),
+    Mutant(
+        "a PostgreSQL batch sorts groups by their bytes",
+        BATCHES,
+        "SELECT unnest(%(joined)s::text[]) AS name",
+        'SELECT unnest(%(joined)s::text[]) COLLATE "C" AS name',
+        (on_postgres("batches.py::test_a_batch_does_not_deadlock_with_the_end_of_a_session"),),
     ),
 )

@@ -35,6 +35,7 @@ Row: TypeAlias = tuple[bytes | None, ...]
 CLOSE_TIMEOUT_S: Final = 1.0
 RETIRED_S_MAX: Final = 5.0
 """How long a connection to a retired server is used for reading. The next one may reach its successor."""
+_SUCCEEDED: Final = (ExecStatus.COMMAND_OK, ExecStatus.TUPLES_OK)
 _READ_ONLY: Final = b"default_transaction_read_only"
 _WHO: Final = (
     b"SELECT pg_backend_pid(), pg_is_in_recovery(), current_setting('default_transaction_read_only')"
@@ -85,9 +86,9 @@ class PostgresConnection:
         link = cls(connection)
         link.place = place
         try:
-            backend, follows, read_only = await link.exchange(_WHO, b"SELECT 1")
+            ((backend, follows, read_only),) = await link.exchange(_WHO, b"SELECT 1")
             if read_only == b"on":
-                (source,) = await link.exchange(_READ_ONLY_SOURCE, b"SELECT 1")
+                ((source,),) = await link.exchange(_READ_ONLY_SOURCE, b"SELECT 1")
                 link.retired = source not in _OWN_SOURCES
             if settings.role is not None:
                 await link._assume(settings.role, settings.schema)
@@ -115,7 +116,7 @@ class PostgresConnection:
 
     async def _assume(self, role: str, schema: str) -> None:
         """Run later transactions as `role`. It is set in each one, because a pool does not keep it."""
-        exists, has_access = await self.exchange(
+        ((exists, has_access),) = await self.exchange(
             _ROLE % (self.literal(schema), self.literal(role)), b"SELECT 1"
         )
         if exists == b"0":
@@ -144,13 +145,13 @@ class PostgresConnection:
         assert self._cursor.description is not None
         return dict(zip([column.name for column in self._cursor.description], row, strict=True))
 
-    async def exchange(self, statements: bytes, end: bytes = b"COMMIT") -> Row:
-        """Send statements of which one returns a row, and return that row once the last statement has answered with the tag `end`.
+    async def exchange(self, statements: bytes, end: bytes = b"COMMIT") -> list[Row]:
+        """Send statements, and return the single row of each one that has columns. The last one must report the tag `end`.
 
         Raises psycopg.Error. After an error or a cancellation the connection must be closed. psycopg's own methods cannot be
         cancelled while the server is silent."""
         connection = self._connection.pgconn
-        row: Row | None = None
+        rows = list[Row]()
         last: bytes | None = None
         connection.send_query(self._set_role + statements)
         while connection.flush():
@@ -163,14 +164,14 @@ class PostgresConnection:
             result = connection.get_result()
             if result is None:
                 break
-            if result.status == ExecStatus.TUPLES_OK:
-                row = tuple(map(result.get_value, repeat(0), range(result.nfields)))
-            elif result.status != ExecStatus.COMMAND_OK:
+            if result.status not in _SUCCEEDED:
                 raise error_from_result(result)
+            if result.nfields:
+                rows.append(tuple(map(result.get_value, repeat(0), range(result.nfields))))
             last = result.command_status
-        if row is None or last != end:
+        if not rows or last != end:
             raise psycopg.InterfaceError(f"the statements ended with {last!r}")
-        return row
+        return rows
 
     async def notifications(self, timeout_s: float) -> list[str]:
         """The payloads of new notifications; waits up to that time for the first. Raises psycopg.Error.

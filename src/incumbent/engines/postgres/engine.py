@@ -27,6 +27,7 @@ from incumbent.engines.api import (
 from incumbent.engines.checked import checked
 from incumbent.engines.inputs import check_name
 from incumbent.engines.postgres import queries
+from incumbent.engines.postgres.batches import BatchingPool
 from incumbent.engines.postgres.history import PostgresHistory
 from incumbent.engines.postgres.hosts import PostgresHosts, short_connection
 from incumbent.engines.postgres.observed import ObservedSessions
@@ -77,8 +78,8 @@ class PostgresEngine:
         self._settings = hosts.settings
         self._unused = False  # this engine created the schema, and has not read it yet
         self._clock = clock
-        self._calls = PostgresPool(hosts, CONNECTIONS_MAX)
-        # Renewals have a connection of their own, so no lock and no connection limit delays them.
+        self._calls = BatchingPool(hosts, CONNECTIONS_MAX)
+        # Renewals have a connection of their own, so no lock, batch or connection limit delays them.
         self._renewals = PostgresPool(hosts, 1, idle_s=math.inf)
         self._announcer = GroupAnnouncer()
         self._wakeups = wakeups(hosts, self._announcer)

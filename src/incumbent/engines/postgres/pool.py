@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, NamedTuple, NoReturn, TypeVar
 
 import psycopg
 
@@ -64,6 +64,14 @@ class PostgresReply:
     before: dict[str, int] = field(default_factory=dict)  # the same without this query's own change
 
 
+class RowLocks(NamedTuple):
+    """The rows that a query locks."""
+
+    session: bytes = b""
+    joined: str = ""  # a group, which is created if it is missing
+    left: str = ""  # a group, if it exists
+
+
 @dataclass(frozen=True, slots=True)
 class PostgresQuery(Generic[T]):
     """One operation, and how to read its reply."""
@@ -73,18 +81,27 @@ class PostgresQuery(Generic[T]):
     read: Callable[[PostgresReply], T]
     writes: bool = True
     sql: bytes | None = None  # with a %s for each value; None: the operation is one of `functions`
+    locks: RowLocks | None = None  # if given, the query may share a transaction: see `batches`
 
 
 ADOPT: Final[PostgresQuery[None]] = PostgresQuery("adopt" + WITH_PROMOTION, (), lambda _: None, writes=False)
 """Idempotent."""
 
 
-@dataclass(slots=True)
-class _Call:
-    """The progress of one call."""
+class PostgresTransaction:
+    """The queries of one round trip, and how far they have come."""
 
-    sent: bool = False
-    refused: bool = False  # the server refused it, so nothing was done
+    def __init__(self, queries: list[PostgresQuery[Any]]) -> None:
+        self.queries = queries
+        self.sent = False
+        self.refused = False  # the queries were rejected, so nothing was done
+
+    def start(self) -> None:
+        """Called when it is this transaction's turn. `queries` must not change afterwards."""
+
+    def statements(self, link: PostgresConnection) -> bytes:
+        """The SQL between BEGIN and COMMIT. It returns one row for each query."""
+        return b"; ".join([_statement(link, query) for query in self.queries])
 
 
 class PostgresPool:
@@ -136,27 +153,45 @@ class PostgresPool:
         if self._pending >= PENDING_MAX:
             raise Overloaded(f"{PENDING_MAX} calls are already waiting for the server; retry later")
         self._pending += 1
-        call, loop = _Call(), asyncio.get_running_loop()
-        asked_s = loop.time()
         try:
-            async with self._places:
-                # Waiting for a connection counts only while the server is silent, so a burst just takes longer.
-                deadline_s = max(asked_s, self._answered_s) + self._settings.timeout_s
-                if deadline_s <= loop.time():
-                    raise TimeoutError
-                async with asyncio.timeout_at(deadline_s):
-                    reply = await self._exchange(query, call)
-                self._answered_s = loop.time()
-                return reply
-        except TimeoutError as error:
-            words = f"{self._settings.shown}: no response in {self._settings.timeout_s} s{self._hosts.timeout_hint}"
-            raise _lost(query, call, words) from error
-        except psycopg.Error as error:
-            if call.refused:
-                raise translated(error) from error
-            raise _lost(query, call, f"no response: {error}") from error
+            return await self._send(query)
         finally:
             self._pending -= 1
+
+    async def _send(self, query: PostgresQuery[Any]) -> PostgresReply:
+        call = PostgresTransaction([query])
+        try:
+            (reply,) = await self._run(call)
+        except (TimeoutError, psycopg.Error) as error:
+            self._fail(query, call, error)
+        return reply
+
+    async def _run(self, call: PostgresTransaction) -> list[PostgresReply]:
+        loop = asyncio.get_running_loop()
+        asked_s = loop.time()
+        async with self._places:
+            call.start()
+            if not call.queries:
+                return []
+            # Waiting for a connection counts only while the server is silent, so a burst just takes longer.
+            deadline_s = max(asked_s, self._answered_s) + self._settings.timeout_s
+            if deadline_s <= loop.time():
+                raise TimeoutError
+            async with asyncio.timeout_at(deadline_s):
+                replies = await self._exchange(call)
+            self._answered_s = loop.time()
+            return replies
+
+    def _fail(self, query: PostgresQuery[Any], call: PostgresTransaction, error: BaseException) -> NoReturn:
+        """Raise what an error of `_run` means for this query."""
+        if isinstance(error, TimeoutError):
+            words = f"{self._settings.shown}: no response in {self._settings.timeout_s} s{self._hosts.timeout_hint}"
+            raise _lost(query, call, words) from error
+        if not isinstance(error, psycopg.Error):
+            raise error
+        if call.refused:
+            raise translated(error) from error
+        raise _lost(query, call, f"no response: {error}") from error
 
     def keep(self, link: PostgresConnection) -> None:
         """Use a connection that was opened elsewhere for later calls."""
@@ -176,16 +211,17 @@ class PostgresPool:
                 for _ in range(self._size):
                     await taken.enter_async_context(self._places)
 
-    async def _exchange(self, query: PostgresQuery[Any], call: _Call) -> PostgresReply:
+    async def _exchange(self, call: PostgresTransaction) -> list[PostgresReply]:
         link = await self._idle.take()
         self._busy.add(link)
         try:
-            statements = self._statements(link, query)
+            statements = self._statements(link, call)
             link.unreplicated = False
             call.sent = True
-            row = await link.exchange(statements)
+            rows = await link.exchange(statements)
         except BaseException as error:
-            call.refused = isinstance(error, psycopg.Error) and error.sqlstate is not None and link.usable
+            is_rejected = isinstance(error, psycopg.Error) and error.sqlstate is not None and link.usable
+            call.refused = is_rejected or not call.sent  # a value may have no literal
             self._busy.discard(link)
             if not call.refused:
                 self._idle.clear()  # a balancer may have forgotten those too
@@ -198,12 +234,10 @@ class PostgresPool:
             raise OutcomeUnknown(
                 "the commit stopped waiting for a standby, so it may not have been replicated"
             )
-        return _reply(row, link.place)
+        return [_reply(row, link.place) for row in rows]
 
-    def _statements(self, link: PostgresConnection, query: PostgresQuery[Any]) -> bytes:
-        values = tuple(map(link.literal, query.values))
-        sql = statement(query.operation, values) if query.sql is None else query.sql % values
-        return b"%s%s%s; COMMIT" % (link.begin.encode(), self._prologue, sql)
+    def _statements(self, link: PostgresConnection, call: PostgresTransaction) -> bytes:
+        return b"%s%s%s; COMMIT" % (link.begin.encode(), self._prologue, call.statements(link))
 
     async def _connect(self) -> PostgresConnection:
         if self.closed:
@@ -211,7 +245,14 @@ class PostgresPool:
         return await self._hosts.connect()
 
 
-def _lost(query: PostgresQuery[Any], call: _Call, words: str) -> EngineUnavailable | OutcomeUnknown:
+def _statement(link: PostgresConnection, query: PostgresQuery[Any]) -> bytes:
+    values = tuple(map(link.literal, query.values))
+    return statement(query.operation, values) if query.sql is None else query.sql % values
+
+
+def _lost(
+    query: PostgresQuery[Any], call: PostgresTransaction, words: str
+) -> EngineUnavailable | OutcomeUnknown:
     return OutcomeUnknown(words) if call.sent and query.writes else EngineUnavailable(words)
 
 

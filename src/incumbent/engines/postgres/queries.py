@@ -17,7 +17,13 @@ from incumbent.engines.postgres.functions import (
 )
 from incumbent.engines.postgres.history import HistoryNeed
 from incumbent.engines.postgres.observed import ObservedSession, ServerRun
-from incumbent.engines.postgres.pool import PostgresHeader, PostgresQuery, PostgresReply, RenewalCount
+from incumbent.engines.postgres.pool import (
+    PostgresHeader,
+    PostgresQuery,
+    PostgresReply,
+    RenewalCount,
+    RowLocks,
+)
 from incumbent.errors import (
     EngineError,
     IncarnationChanged,
@@ -151,7 +157,9 @@ def join(session: bytes, group: str, value: bytes, since: int) -> PostgresQuery[
     def read(reply: PostgresReply) -> Member | None:
         return _joined(reply, group)
 
-    return PostgresQuery("stand", (session, group, value, since, None, 0), read)
+    return PostgresQuery(
+        "stand", (session, group, value, since, None, 0), read, locks=RowLocks(session, group)
+    )
 
 
 def stand(
@@ -164,7 +172,8 @@ def stand(
         reply.before[group] = _number(reply.found[-1])
         return None if member is None else (member, _claimed(reply, member, cell))
 
-    return PostgresQuery("stand", (session, group, value, since, cell, AHEAD_MAX), read)
+    values = (session, group, value, since, cell, AHEAD_MAX)
+    return PostgresQuery("stand", values, read, locks=RowLocks(session, group))
 
 
 def _joined(reply: PostgresReply, group: str) -> Member | None:
@@ -182,7 +191,7 @@ def claim(member: Member, cell: str | None) -> PostgresQuery[Claimed | QueuedBeh
         return _claimed(reply, member, cell)
 
     values = (member.group, member.revision, cell, AHEAD_MAX)
-    return PostgresQuery("claim" + WITH_WRITE_CHECK, values, read, writes=False)
+    return PostgresQuery("claim" + WITH_WRITE_CHECK, values, read, writes=False, locks=RowLocks())
 
 
 def _claimed(reply: PostgresReply, member: Member, cell: str | None) -> Claimed | QueuedBehind:
@@ -215,7 +224,7 @@ def remove(member: Member) -> PostgresQuery[int | None]:
         reply.changes[member.group] = _number(reply.found[0])
         return reply.changes[member.group]
 
-    return PostgresQuery("remove", (member.group, member.revision), read)
+    return PostgresQuery("remove", (member.group, member.revision), read, locks=RowLocks(left=member.group))
 
 
 def roster(group: str) -> PostgresQuery[tuple[Roster, list[MemberSession]]]:
@@ -235,7 +244,7 @@ def roster(group: str) -> PostgresQuery[tuple[Roster, list[MemberSession]]]:
         token = _token(reply.head, members[0].order) if may_claim else None
         return Roster(changes, tuple(members), token), sessions
 
-    return PostgresQuery("roster", (group,), read, writes=False)
+    return PostgresQuery("roster", (group,), read, writes=False, locks=RowLocks())
 
 
 def peek(group: str) -> PostgresQuery[int]:
@@ -245,14 +254,16 @@ def peek(group: str) -> PostgresQuery[int]:
         reply.changes[group] = _number(reply.found[0])
         return reply.changes[group]
 
-    return PostgresQuery("peek", (group,), read, writes=False)
+    return PostgresQuery("peek", (group,), read, writes=False, locks=RowLocks())
 
 
 # --- cells ------------------------------------------------------------------------------------------------------------
 
 
 def read_cell(group: str, name: str) -> PostgresQuery[Cell]:
-    return PostgresQuery("read_cell", (group, name), lambda reply: _cell(*reply.found), writes=False)
+    return PostgresQuery(
+        "read_cell", (group, name), lambda reply: _cell(*reply.found), writes=False, locks=RowLocks()
+    )
 
 
 def write_cells(

@@ -1,6 +1,6 @@
 """The tables, and their creation. The first client creates tables and functions in one transaction.
 
-To avoid deadlocks, locks are taken in this order: sessions by id, groups by name, then members and cells.
+To avoid deadlocks, locks are taken in this order: sessions by id, groups by name, then members and cells (see also `batches`).
 
     session   a row for each live session. `beats` counts its renewals: a client that sees it unchanged for a TTL ends the session
     team      a row for each group in use (see `cleanup_sql`). `joins` numbers the members, `changes` counts everything that wakes a watch. Both
