@@ -21,6 +21,7 @@ from typing import Any, Final
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
+from bench.relay import delay_for, delayed_in_thread, round_trip_s
 from bench.report import case, parser, show
 from tests.servers.every import EVERY, on_each
 
@@ -48,6 +49,8 @@ RIVALS: Final = {
     "kubernetes": ("client-go's rules",),
 }
 """By engine; the first is what ours is compared with."""
+DISTANT: Final = ("postgresql", "redis", "etcd")
+"""The engines that are also measured through a relay."""
 
 
 class Contender:
@@ -178,6 +181,17 @@ def measure(engine: str, url: str, trials: int, *, cycles_only: bool = False) ->
     return list(rows.values())
 
 
+def measure_distant(engine: str, url: str, round_trip_ms: float) -> list[dict[str, Any]]:
+    """The uncontended cycle, with every recipe behind the same relay."""
+    delay_s = delay_for(round_trip_ms / 1e3)
+    with delayed_in_thread(url, delay_s) as far:
+        rows = measure(engine, far, 0, cycles_only=True)
+    measured_ms = round(1e3 * round_trip_s(delay_s), 2)
+    if min(row["p50_ms"] for row in rows) < 2e3 * delay_s:
+        raise SystemExit(f"{engine}: a cycle bypassed the relay")
+    return [row | {"round_trip_ms": measured_ms} for row in rows]
+
+
 def main() -> None:
     arguments = parser(__doc__)
     arguments.add_argument(
@@ -191,8 +205,22 @@ def main() -> None:
         action="store_true",
         help="measure only the uncontended acquire/release cycle, and its engine calls alone",
     )
+    arguments.add_argument(
+        "--round-trip-ms",
+        type=float,
+        help=f"like --cycles-only, through a relay with this round trip; for {', '.join(DISTANT)}",
+    )
     options = arguments.parse_args()
-    rows = on_each(options.engine, partial(measure, trials=options.trials, cycles_only=options.cycles_only))
+    if not options.round_trip_ms:
+        rows = on_each(
+            options.engine, partial(measure, trials=options.trials, cycles_only=options.cycles_only)
+        )
+    elif set(options.engine or ()) <= set(DISTANT):
+        rows = on_each(
+            options.engine or DISTANT, partial(measure_distant, round_trip_ms=options.round_trip_ms)
+        )
+    else:
+        arguments.error(f"--round-trip-ms works only with {', '.join(DISTANT)}")
     show("engines", rows, as_json=options.json)
 
 

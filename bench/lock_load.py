@@ -8,7 +8,8 @@ session is still open. `groups` is what `list_groups` sees, and `records` is the
 measures the storage of semaphores with one slot instead of locks.
 
 `--delay-ms` puts a relay before the servers for the last two. It has no effect on `local`. On the other
-engines, the benchmark fails if a cycle is too fast to have gone through the relay.
+engines, the benchmark fails if a cycle is too fast to have gone through the relay. `--release 0.3.0` repeats them
+with that release on the same servers, and reports each rate as a multiple of the release's.
 """
 
 from __future__ import annotations
@@ -17,57 +18,28 @@ import asyncio
 import gc
 import json
 import os
-import re
 import sqlite3
+import subprocess
 import sys
-import time
-from collections import defaultdict
-from collections.abc import AsyncIterator, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
-from functools import partial
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
-from unittest.mock import patch
 from urllib.parse import urlsplit
 from urllib.request import ProxyHandler, build_opener
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
+from bench.lock_rates import PACE, cycles
 from bench.nodes import memory_mib
 from bench.report import case, parser, show
+from tests.releases.trees import ROOT, env_of, released_tree, releases
 from tests.servers.every import EVERY, on_each
 
 import incumbent
 from incumbent.engines.api import ListingEngine
-from incumbent.recipes import Lock, Semaphore
-from incumbent.voter.client.voter_connection import VoterConnection
 
-PACE: Final = 20
-"""Paced requests in progress at a time."""
 SETTLE_S: Final = 1.0
 """Time for an engine's background cleanup before its storage is read."""
-LOOPBACK_PORT: Final = re.compile(r"(?<=127\.0\.0\.1:)\d+")
-_relays: Final = set[asyncio.Task[None]]()
-"""asyncio does not keep the task of a closed connection alive."""
-
-
-async def cycles(
-    cluster: incumbent.Cluster, prefix: str, numbers: range, at_once: int, *, semaphores: bool = False
-) -> list[float]:
-    """Lock and release each name. Returns the milliseconds that each took."""
-    took_ms = list[float]()
-
-    async def work(remaining: Iterator[int]) -> None:
-        for number in remaining:
-            began_s = time.monotonic()
-            name = f"{prefix}-{number}"
-            async with Semaphore(cluster, name, 1).hold() if semaphores else Lock(cluster, name).hold():
-                pass
-            took_ms.append(1e3 * (time.monotonic() - began_s))
-
-    remaining = iter(numbers)
-    await asyncio.gather(*(work(remaining) for _ in range(at_once)))
-    return took_ms
 
 
 def count_records(engine: str, url: str) -> int | None:
@@ -135,78 +107,10 @@ async def stored(engine: str, url: str, names: int, *, semaphores: bool) -> list
     return rows
 
 
-async def rates(engine: str, url: str, paced: int, burst: int, delay_s: float) -> list[dict[str, Any]]:
-    took_ms, took_s = defaultdict[str, list[float]](list), defaultdict[str, float](float)
-    # Half of the paced requests follow the burst, so that a drift in the machine's speed affects both alike.
-    parts = (
-        ("paced", range(paced // 2), PACE),
-        ("burst", range(burst), burst),
-        ("paced", range(paced // 2, paced), PACE),
-    )
-    async with (
-        delayed(url, delay_s) as far,
-        incumbent.connect(far, guardian=False) as cluster,
-        cluster.election("unrelated").campaign(),  # losing it ends the benchmark with LeadershipLost
-    ):
-        for name, numbers, at_once in parts:
-            began_s = time.monotonic()
-            took_ms[name] += await cycles(cluster, name, numbers, at_once)
-            took_s[name] += time.monotonic() - began_s
-    if engine != "local" and min(min(samples) for samples in took_ms.values()) < 2e3 * delay_s:
-        raise SystemExit(f"{engine}: a cycle bypassed the relay")
-    rows = [
-        case(f"{engine} {name}", samples, per_s=round(len(samples) / took_s[name], 1))
-        for name, samples in took_ms.items()
-    ]
-    rows[1]["burst_to_paced"] = round(rows[1]["per_s"] / rows[0]["per_s"], 2)
-    return rows
-
-
-@asynccontextmanager
-async def delayed(url: str, delay_s: float) -> AsyncIterator[str]:
-    """The URL of relays that delay every response of the servers in `url`, or in its kubeconfig."""
-    if not delay_s:
-        yield url
-        return
-    start, _, kubeconfig = url.partition("kubeconfig=")
-    text = await asyncio.to_thread(Path(kubeconfig).read_text) if kubeconfig else url
-    async with AsyncExitStack() as stack:
-        ports = dict[str, str]()
-        for port in set(LOOPBACK_PORT.findall(text)):
-            server = await asyncio.start_server(partial(relay, int(port), delay_s), "127.0.0.1", 0)
-            stack.callback(server.close)
-            ports[port] = str(server.sockets[0].getsockname()[1])
-        # A client of the built-in cluster learns the voters' own addresses, which would bypass the relays.
-        dial = VoterConnection.dial
-
-        def dial_relay(cluster: str, address: tuple[str, int], *more: Any, **options: Any) -> Any:
-            host, port = address
-            return dial(cluster, (host, int(ports.get(str(port), port))), *more, **options)
-
-        stack.enter_context(patch.object(VoterConnection, "dial", dial_relay))
-        text = LOOPBACK_PORT.sub(lambda found: ports[found[0]], text)
-        if kubeconfig:
-            await asyncio.to_thread(Path(f"{kubeconfig}-far").write_text, text)
-        yield f"{start}kubeconfig={kubeconfig}-far" if kubeconfig else text
-
-
-async def relay(
-    port: int, delay_s: float, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-) -> None:
-    async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter, delay_s: float) -> None:
-        loop = asyncio.get_running_loop()
-        with suppress(OSError):
-            while data := await source.read(1 << 16):
-                loop.call_later(delay_s, sink.write, data)  # without waiting: latency, not bandwidth
-        loop.call_later(delay_s, sink.close)
-
-    task = asyncio.current_task()
-    assert task is not None
-    _relays.add(task)
-    task.add_done_callback(_relays.discard)
-    with suppress(OSError, asyncio.CancelledError):
-        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
-        await asyncio.gather(copy(reader, far_writer, 0), copy(far_reader, writer, delay_s))
+def rates(tree: Path, *arguments: object) -> list[dict[str, Any]]:
+    """Run `lock_rates.py` with the library in this source tree."""
+    command = [sys.executable, "-m", "bench.lock_rates", *map(str, arguments)]
+    return json.loads(subprocess.run(command, env=env_of(tree), stdout=subprocess.PIPE, check=True).stdout)
 
 
 def main() -> None:
@@ -223,6 +127,7 @@ def main() -> None:
         default=0.0,
         help="added to each response in the burst and its comparison (0)",
     )
+    add("--release", choices=releases(), help="also measure the rates of this release, and show the ratios")
     options = arguments.parse_args()
     if 0 < options.names < 10 or not (options.names or options.burst):
         arguments.error("give at least 10 names, or a burst")
@@ -232,8 +137,13 @@ def main() -> None:
         if options.names:
             rows += asyncio.run(stored(engine, url, options.names, semaphores=options.semaphores))
         if options.burst:
-            paced = options.paced or options.burst
-            rows += asyncio.run(rates(engine, url, paced, options.burst, options.delay_ms / 1e3))
+            load = (engine, url, options.paced or options.burst, options.burst, options.delay_ms / 1e3)
+            ours = rates(ROOT, *load)
+            if options.release:
+                for row, theirs in zip(ours, rates(released_tree(options.release), *load), strict=True):
+                    row["release_per_s"] = theirs["per_s"]
+                    row["to_release"] = round(row["per_s"] / theirs["per_s"], 2)
+            rows += ours
         return rows
 
     show("lock_load", on_each(options.engine, measure), as_json=options.json)

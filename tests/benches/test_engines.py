@@ -45,6 +45,18 @@ def test_the_cycle_can_be_measured_alone(tmp_path: Path, monkeypatch: pytest.Mon
 
 
 @pytest.mark.slow
+def test_every_recipe_goes_through_the_relay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"WARM_S": 0.05, "ROUND_S": 0.05, "ROUNDS": 1}.items():
+        monkeypatch.setattr(engines, name, value)
+    monkeypatch.setattr("bench.relay.PINGS", 5)
+    monkeypatch.setattr(engines, "delay_for", lambda wanted_s: wanted_s)  # a busy machine would shorten it
+    with EVERY["redis"](tmp_path) as url:
+        rows = engines.measure_distant("redis", url, 20)
+    assert len(rows) == 3
+    assert all(row["p50_ms"] >= 40 and row["round_trip_ms"] >= 20 for row in rows)
+
+
+@pytest.mark.slow
 def test_a_paused_leader_is_replaced_only_after_its_ttl(tmp_path: Path) -> None:
     with EVERY["local"](tmp_path) as url:
         (paused_ms,) = engines.killed_ms(defaults.DEFAULTS, url, 1, pause=True)

@@ -21,6 +21,8 @@ def test_it_reports_storage_and_rates(engine):
         "10",
         "--delay-ms",
         "20",
+        "--release",
+        "0.3.0",
     )
     few, many, paced, burst = report["cases"]
     assert [row["n"] for row in report["cases"]] == [5, 45, 10, 20]
@@ -28,3 +30,4 @@ def test_it_reports_storage_and_rates(engine):
     assert many["groups"] == 0
     assert paced["p50_ms"] >= 20
     assert burst["burst_to_paced"] > 0
+    assert burst["to_release"] == round(burst["per_s"] / burst["release_per_s"], 2)
