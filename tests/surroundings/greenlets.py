@@ -345,8 +345,16 @@ def closes_in_a_signal_handler():
     until(lambda: closed)
 
 
+def _has_a_child():
+    with suppress(ChildProcessError):
+        return os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None
+    return False
+
+
 def dies():
     with Lock(cluster, "dead", fenced=True).hold():
+        until(_has_a_child)
+        take("later")  # a lock's guardian starts late, and by now it has been told about the session
         os.kill(os.getpid(), signal.SIGKILL)
 
 
