@@ -16,9 +16,11 @@ import pytest
 
 from incumbent import __version__
 from incumbent.check.leadership import ElectionFault
-from incumbent.cli import build_parser, cluster, elections, main, without_program
-from incumbent.cli.arguments import ELECTION_VERBS, GROUPS
-from incumbent.cli.check import ADVICE
+from incumbent.cli import GROUPS, build_parser, main, without_program
+from incumbent.cli.check.command import ADVICE
+from incumbent.cli.cluster import command as cluster
+from incumbent.cli.elections import ELECTION_VERBS
+from incumbent.cli.elections import command as elections
 
 ROOT = Path(__file__).parent.parent.parent
 LAYERS = [

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from incumbent import cli
-from incumbent.cli import cluster
+from incumbent.cli.cluster import command as cluster
 from incumbent.net.tls import TlsFiles
 from incumbent.voter.client.operator import Operator
 

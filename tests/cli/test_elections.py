@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 import incumbent
 from incumbent.cli import main
-from incumbent.cli.elections import WORDS, _record
+from incumbent.cli.elections.command import WORDS, _record
 from incumbent.cli.options import URL_VARIABLE
 from incumbent.leadership.results import ResultCode
 from incumbent.leadership.rules.history import NOT_KNOWN, Record

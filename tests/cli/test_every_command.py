@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from incumbent.cli import main
-from incumbent.cli.arguments import ELECTION_VERBS
+from incumbent.cli.elections import ELECTION_VERBS
 from tests.net.ports import free_addresses
 
 NEEDS_CANDIDATE = {"drain", "undrain", "remove", "anoint", "evict"}

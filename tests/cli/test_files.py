@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from incumbent.cli import main
-from incumbent.cli.settings import settings
+from incumbent.cli.serve.settings import settings
 
 HISTORY = (
     '{"event": "elected", "time_ns": 1, "election": "zoë", "candidate": "a", "process": "p", "token": 1, "deadline_ns": 9}\n'

@@ -10,7 +10,8 @@ import pytest
 
 import incumbent
 import incumbent.blocking
-from incumbent.cli import build_parser, listing, main
+from incumbent.cli import build_parser, main
+from incumbent.cli.listing import command as listing
 from incumbent.engines.api import CellWrite
 from incumbent.engines.local.directory import DATABASE
 from incumbent.engines.local.engine import LocalEngine

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from incumbent.cli.settings import read_rules, settings
+from incumbent.cli.serve.settings import read_rules, settings
 from incumbent.errors import InvalidInput
 from incumbent.node.limits import Limits
 from incumbent.voter.config import check_config

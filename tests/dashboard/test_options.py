@@ -49,6 +49,6 @@ def test_a_port_in_use_is_named_with_a_way_out(capsys):
 
 
 def test_a_missing_extra_is_named(monkeypatch, capsys):
-    monkeypatch.setattr("incumbent.cli.dashboard.find_spec", lambda name: None)
+    monkeypatch.setattr("incumbent.cli.dashboard.command.find_spec", lambda name: None)
     assert main(["dashboard", "local:///absent"]) == 2
     assert "pip install starlette uvicorn" in capsys.readouterr().err

@@ -2,7 +2,7 @@
 
 import pytest
 
-from incumbent.cli.settings import settings
+from incumbent.cli.serve.settings import settings
 from incumbent.engines.cluster import parse
 from incumbent.errors import InvalidInput
 from incumbent.kv.api import LeaseGrant, LeaseRevoke, PutKey

@@ -12,7 +12,7 @@ from random import Random
 import pytest
 
 import incumbent
-from incumbent.cli.elections import format_time
+from incumbent.cli.elections.command import format_time
 from incumbent.leadership.campaign import candidate, leader_policy
 from incumbent.recipes import Lock, Semaphore
 from incumbent.system.clock import wall_ms

@@ -16,12 +16,17 @@ from pathlib import Path
 from unittest import mock
 
 from incumbent import cli
-from incumbent.cli.options import OPTIONS
-from incumbent.cli.settings import settings
 from incumbent.engines import etcd, kubernetes, registry
 from incumbent.engines.url import EngineUrl
 from incumbent.errors import InvalidInput
 from tests.releases.processes import free_address
+
+if find_spec("incumbent.cli.settings"):  # up to 0.3.0
+    from incumbent.cli.options import OPTIONS
+    from incumbent.cli.settings import settings
+else:
+    from incumbent.cli.serve import OPTIONS
+    from incumbent.cli.serve.settings import settings
 
 SETTING_FIELDS = {
     "heartbeat_ms": "timing.heartbeat_ns",

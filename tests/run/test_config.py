@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from incumbent.cli import build_parser
-from incumbent.cli.run import load_config
+from incumbent.cli.run.command import load_config
 from incumbent.errors import InvalidInput
 from incumbent.run import run_all
 from incumbent.run.entries import read_entries

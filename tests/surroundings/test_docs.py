@@ -16,7 +16,7 @@ import yaml
 
 import incumbent
 from incumbent.cli import build_parser
-from incumbent.cli.options import OPTIONS
+from incumbent.cli.serve import OPTIONS
 from tests.examples import ROOT, blocks
 from tests.surroundings.programs import PACKAGES, SRC, installed
 

@@ -10,7 +10,7 @@ import pytest
 
 import incumbent
 from incumbent.cli import main
-from incumbent.cli.settings import settings
+from incumbent.cli.serve.settings import settings
 from incumbent.engines.cluster.layout import INCARNATION_KEY, cell_key, group_range, member_key, members_range
 from incumbent.errors import InvalidInput, NotAllowed
 from incumbent.ids import LeaseId, Revision

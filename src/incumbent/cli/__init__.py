@@ -1,17 +1,36 @@
-"""The command line: parse the arguments, run the command, turn errors into one line and an exit code."""
+"""The command line: parse the arguments, run the command, turn errors into one line and an exit code.
+
+Each command has a module or a folder here. A folder's `__init__.py` has the options and the help, and imports nothing
+slow, because `--help` and shell completion load all of them. Its `command.py` is imported when the command runs.
+"""
 
 from __future__ import annotations
 
 import argparse
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
 from io import TextIOWrapper
 from typing import Any, Final
 
-from incumbent.cli.arguments import GROUPS
+from incumbent.cli import (
+    certificates,
+    check,
+    cluster,
+    completion,
+    dashboard,
+    demo,
+    doctor,
+    elections,
+    guard,
+    listing,
+    run,
+    serve,
+    simulate,
+)
+from incumbent.cli.options import CliCommand
 from incumbent.errors import IncumbentError
 from incumbent.text import one_line
 
@@ -20,6 +39,18 @@ EXIT_ERROR: Final = 2
 EXIT_INTERRUPTED: Final = 130
 EXIT_CLOSED_PIPE: Final = 141
 """128 plus the signal's number, as in shells."""
+GROUPS: Final[Mapping[str, Sequence[CliCommand]]] = {
+    "Try it": (demo.DEMO,),
+    "Lead": (run.RUN, guard.GUARD),
+    "All elections": (listing.LIST, listing.PRUNE),
+    "Look at an election": elections.LOOK,
+    "Change an election": elections.CHANGE,
+    "Watch in a browser": (dashboard.DASHBOARD,),
+    "Examine an engine": (doctor.DOCTOR, doctor.ENGINE),
+    "Run the built-in cluster": (certificates.CERTIFICATES, serve.SERVE, cluster.CLUSTER),
+    "Verify": (check.CHECK, simulate.SIMULATE),
+    "Shell": (completion.COMPLETION,),
+}
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -33,7 +64,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     if not words:
         parser.print_help(sys.stderr)
         return EXIT_ERROR
-    arguments, unknown = parser.parse_known_args(words, argparse.Namespace(program=program))
+    arguments, unknown = parser.parse_known_args(words, argparse.Namespace(program=program, parser=parser))
     if unknown:
         hint = " (write -- before COMMAND)" if words[0] == "run" and not program else ""
         parser.error(f"unrecognized arguments: {' '.join(unknown)}{hint}")

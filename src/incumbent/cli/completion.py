@@ -6,6 +6,8 @@ import argparse
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from incumbent.cli.options import CliCommand
+
 SCRIPTS: Final = {
     "bash": """\
 _incumbent() {
@@ -33,12 +35,25 @@ complete -c incumbent -f -a '(__incumbent)'
 }
 
 
+def _completion(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("shell", choices=tuple(SCRIPTS), metavar="SHELL", help=", ".join(SCRIPTS))
+    # The script passes the words typed so far, and receives what can follow.
+    parser.add_argument("words", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
+
+
+COMPLETION: Final = CliCommand(
+    "completion",
+    "print a script that completes commands and options",
+    'eval "$(incumbent completion bash)"',
+    "incumbent.cli.completion:completion",
+    _completion,
+)
+
+
 def completion(arguments: argparse.Namespace) -> int:
     """Print the script, or what can follow the words that were typed."""
-    from incumbent.cli import build_parser
-
     if arguments.words:
-        print("\n".join(_candidates(build_parser(), arguments.words)))
+        print("\n".join(_candidates(arguments.parser, arguments.words)))
     else:
         print(SCRIPTS[arguments.shell], end="")
     return 0

@@ -3,18 +3,41 @@
 from __future__ import annotations
 
 import argparse
-import logging
 import sys
 from pathlib import Path
+from typing import Final
 
+from incumbent.cli.options import CliCommand
 from incumbent.errors import InvalidInput
-from incumbent.guardian.container import DIRECTORY_VARIABLE, guard_directory
-from incumbent.guardian.sidecar import Sidecar, logger
-from incumbent.system.interrupt import run_until_stopped
+
+
+def _guard(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "path",
+        nargs="?",
+        metavar="PATH",
+        help="the directory in the application's INCUMBENT_GUARD_DIR, or its resume= file "
+        "(default: $INCUMBENT_GUARD_DIR)",
+    )
+
+
+GUARD: Final = CliCommand(
+    "guard",
+    "run as a sidecar, so that a killed container's leader is replaced without waiting for the TTL",
+    "incumbent guard /run/incumbent",
+    "incumbent.cli.guard:guard",
+    _guard,
+)
 
 
 def guard(arguments: argparse.Namespace) -> int:
     """Guard until SIGINT or SIGTERM. Raises IncumbentError."""
+    import logging
+
+    from incumbent.guardian.container import DIRECTORY_VARIABLE, guard_directory
+    from incumbent.guardian.sidecar import Sidecar, logger
+    from incumbent.system.interrupt import run_until_stopped
+
     path = Path(arguments.path) if arguments.path else guard_directory()
     if path is None:
         raise InvalidInput(

@@ -1,15 +1,14 @@
-"""Reads options and addresses of the command line. It imports nothing slow, because every command needs it."""
+"""The options that several commands share. It imports nothing slow, because `--help` needs it."""
 
 from __future__ import annotations
 
+import argparse
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from incumbent.errors import InvalidInput
-from incumbent.ids import DEFAULT_PROTOCOL
 
 if TYPE_CHECKING:
     from incumbent.net.address import Address
@@ -18,8 +17,22 @@ DEFAULT_CLUSTER: Final = "incumbent"
 ENVIRONMENT_PREFIX: Final = "INCUMBENT_"
 URL_VARIABLE: Final = f"{ENVIRONMENT_PREFIX}URL"
 URL_BYTES_MAX: Final = 16 * 1024
-MS_MAX: Final = 60_000
-MS: Final = 1_000_000
+ELECTION_TIMEOUT_S: Final = 5.0
+SECONDS_MAX: Final = 3600.0
+URL_HELP: Final = (
+    f"the engine's URL; @FILE reads it from a file (default: ${URL_VARIABLE}). "
+    "Other users of this host can see a password on the command line"
+)
+
+
+class CliCommand(NamedTuple):
+    """``incumbent NAME``. `run` is ``module:function``, which is imported only when the command runs."""
+
+    name: str
+    help: str
+    example: str
+    run: str
+    add: Callable[[argparse.ArgumentParser], None]
 
 
 def parse_address(field: str, text: str) -> Address:
@@ -59,119 +72,49 @@ def url_reader(given: str | None) -> Callable[[], str] | None:
     return (lambda: find_url(url)) if url.startswith("@") and Path(url[1:]).is_file() else None
 
 
-def _text(field: str, value: Any) -> Any:
-    if not isinstance(value, str):
-        raise InvalidInput(field, f"{value!r:.20} is not a string", "put the value in quotes")
-    return value
+def add_url(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("url", nargs="?", default=None, metavar="URL", help=URL_HELP)
 
 
-def _address(field: str, value: Any) -> Any:
-    return parse_address(field, _text(field, value))
+def add_timeout(parser: argparse.ArgumentParser, text: str) -> None:
+    parser.add_argument(
+        "--timeout",
+        type=seconds_option,
+        default=ELECTION_TIMEOUT_S,
+        metavar="S",
+        help=f"{text} (default: {ELECTION_TIMEOUT_S:g})",
+    )
 
 
-def _peers(field: str, value: Any) -> Any:
-    items = value.split(",") if isinstance(value, str) else value
-    if not isinstance(items, list):
-        raise InvalidInput(field, "must be a list of strings", 'write peers = ["name=host:port", …]')
-    return dict(parse_named(field, _text(field, item)) for item in items if item)
+class _StoreClusterName(argparse.Action):
+    """Also records that the option was passed, so that even the default name overrides the one in a URL."""
+
+    def __call__(
+        self, _parser: argparse.ArgumentParser, namespace: argparse.Namespace, value: Any, *_: Any
+    ) -> None:
+        namespace.cluster, namespace.cluster_given = value, True
 
 
-def _milliseconds(field: str, value: Any) -> Any:
-    return _number(field, value, MS_MAX) * MS
+def add_cluster_name(parser: argparse.ArgumentParser) -> None:
+    parser.set_defaults(cluster_given=False)
+    parser.add_argument(
+        "--cluster",
+        action=_StoreClusterName,
+        default=os.environ.get(f"{ENVIRONMENT_PREFIX}CLUSTER", DEFAULT_CLUSTER),
+        metavar="NAME",
+        help=f"the cluster's name (default: {DEFAULT_CLUSTER})",
+    )
 
 
-def _count(field: str, value: Any) -> Any:
-    return _number(field, value, 1_000_000_000)
+def add_json(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--json", action="store_true", help="print one JSON object and nothing else")
 
 
-def _bytes(field: str, value: Any) -> Any:
-    return _number(field, value, 1 << 40)
-
-
-def _number(field: str, value: Any, most: int) -> int:
-    text = str(value)
-    if isinstance(value, bool) or not (text.isascii() and text.isdigit() and 0 < int(text) <= most):
-        raise InvalidInput(
-            field, f"{text[:20]!r} is not a whole number from 1 to {most}", "use a number in that range"
-        )
-    return int(text)
-
-
-def _flag(field: str, value: Any) -> Any:
-    if isinstance(value, bool):
-        return value
-    if value not in ("0", "1"):
-        raise InvalidInput(
-            field,
-            f"{str(value)[:20]!r} is not a boolean",
-            "write true or false in the file, and 1 or 0 in the environment",
-        )
-    return value == "1"
-
-
-@dataclass(frozen=True, slots=True)
-class Option:
-    """An option of `incumbent serve`: ``--data-dir``, ``INCUMBENT_DATA_DIR``, or ``data_dir = …`` in the file."""
-
-    name: str
-    help: str
-    read: Callable[[str, Any], Any] = _text
-    flag: bool = False
-
-    @property
-    def key(self) -> str:
-        return self.name.replace("-", "_")
-
-
-TLS_OPTIONS: Final = (
-    Option("tls-certificate", "PEM file: your certificate, followed by any intermediates"),
-    Option("tls-key", "PEM file: the certificate's key"),
-    Option("tls-ca", "PEM file: the CA certificates to trust"),
-)
-OPTIONS: Final = (
-    Option("cluster", f"the cluster's name (default: {DEFAULT_CLUSTER})"),
-    Option("node", "this node's name"),
-    Option("data-dir", "the directory for this node's log; created if it does not exist"),
-    Option("listen", "host:port to listen on, for both voters and clients", _address),
-    Option(
-        "advertise", "host:port that other nodes and clients use (default: the --listen address)", _address
-    ),
-    Option(
-        "peers",
-        "name=host:port,… of all voters, including this one, to form the cluster automatically",
-        _peers,
-    ),
-    Option("http", "host:port for liveness, readiness and metrics (default: none)", _address),
-    Option(
-        "heartbeat-ms", "interval of the leader's heartbeats, in milliseconds (default: 50)", _milliseconds
-    ),
-    Option(
-        "election-ms",
-        "shortest election timeout, in milliseconds; the longest is 1.5 times as long (default: 300)",
-        _milliseconds,
-    ),
-    Option(
-        "election-ms-max",
-        "raise the shortest election timeout to ten measured round trips, up to this limit (default: off)",
-        _milliseconds,
-    ),
-    Option(
-        "protocol",
-        f"the consensus protocol, the same on every node (default: {DEFAULT_PROTOCOL})",
-    ),
-    Option("priority", "the up-to-date voter with the highest priority leads (default: 0)", _count),
-    Option("snapshot-entries", "maximum number of commands between snapshots (default: 100000)", _count),
-    Option("snapshot-bytes", "maximum size of the commands between snapshots (default: 256 MiB)", _bytes),
-    Option("log-tail-entries", "log entries kept for lagging followers (default: 1024)", _count),
-    Option("history-changes", "changes kept for watches (default: 100000)", _count),
-    Option("history-bytes", "maximum size of the changes kept for watches (default: 64 MiB)", _bytes),
-    Option("sessions-max", "maximum number of sessions in the cluster (default: 20000)", _count),
-    Option(
-        "stored-bytes-max",
-        "size limit for cells, and separately for members; new keys are rejected at 5/6 of it (default: 96 MiB)",
-        _bytes,
-    ),
-    Option("watches-max", "maximum number of client watches on this node (default: 10000)", _count),
-    *TLS_OPTIONS,
-    Option("insecure", "allow a non-loopback address without TLS, including for --http", _flag, flag=True),
-)
+def seconds_option(text: str) -> float:
+    try:
+        seconds = float(text)
+    except ValueError:
+        seconds = -1.0
+    if not 0 <= seconds <= SECONDS_MAX:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number of seconds; use 0 to {SECONDS_MAX:g}")
+    return seconds

@@ -10,7 +10,7 @@ from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
 
-from incumbent.cli.elections import VERBS, WORDS, engine_faults, open_engine
+from incumbent.cli.elections.command import VERBS, WORDS, engine_faults, open_engine
 from incumbent.cli.options import find_url, parse_address
 from incumbent.dashboard.feed import DemoControls, FeedSources
 from incumbent.dashboard.reader import SharedReader

@@ -14,9 +14,9 @@ from typing import Any, Final
 
 import msgspec
 
-from incumbent.cli.elections import format_time, open_engine, recipe_problems
+from incumbent.cli.elections.command import format_time, open_engine, recipe_problems
+from incumbent.cli.elections.recipes import recipe_status
 from incumbent.cli.options import find_url
-from incumbent.cli.recipes import recipe_status
 from incumbent.durations import seconds
 from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster, connect

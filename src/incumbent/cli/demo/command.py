@@ -13,7 +13,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final
 
-from incumbent.cli.arguments import ELECTIONS, EXAMPLES
+from incumbent.cli.demo import ELECTIONS, EXAMPLES
 from incumbent.demo.election.controls import NodeControls
 from incumbent.demo.election.nodes import DemoFailed
 from incumbent.demo.election.resource import ELECTION
@@ -62,7 +62,7 @@ def demo(arguments: argparse.Namespace) -> int:
 
 def _web(arguments: argparse.Namespace) -> int:
     """Show the nodes on the dashboard, where the viewer injects the faults."""
-    from incumbent.cli.dashboard import listen_address, require_extra, serve_dashboard
+    from incumbent.cli.dashboard.command import listen_address, require_extra, serve_dashboard
     from incumbent.system.interrupt import run_until_stopped
 
     require_extra()

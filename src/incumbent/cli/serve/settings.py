@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from incumbent.cli.options import DEFAULT_CLUSTER, ENVIRONMENT_PREFIX, OPTIONS, TLS_OPTIONS
+from incumbent.cli.options import DEFAULT_CLUSTER, ENVIRONMENT_PREFIX
+from incumbent.cli.serve import OPTIONS, TLS_OPTIONS
 from incumbent.errors import InvalidInput
 from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.net.address import Address

@@ -12,13 +12,13 @@ from typing import Any, Final
 
 from incumbent.cli.options import (
     ENVIRONMENT_PREFIX,
-    TLS_OPTIONS,
     URL_VARIABLE,
     find_url,
     parse_address,
     parse_named,
 )
-from incumbent.cli.settings import read_rules
+from incumbent.cli.serve import TLS_OPTIONS
+from incumbent.cli.serve.settings import read_rules
 from incumbent.engines.cluster import parse_remote
 from incumbent.engines.cluster.backup import read_backup, restore, write_backup
 from incumbent.engines.url import read_url

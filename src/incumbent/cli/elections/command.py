@@ -16,8 +16,8 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from incumbent.cli.elections.recipes import RecipeStatus, recipe_status, remove, until_drained
 from incumbent.cli.options import find_url
-from incumbent.cli.recipes import RecipeStatus, recipe_status, remove, until_drained
 from incumbent.engines import registry
 from incumbent.engines.api import Engine
 from incumbent.engines.examination import Severity

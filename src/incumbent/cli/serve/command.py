@@ -11,7 +11,7 @@ import sys
 from contextlib import AsyncExitStack
 
 from incumbent.cli.options import ENVIRONMENT_PREFIX
-from incumbent.cli.settings import ServeSettings, settings
+from incumbent.cli.serve.settings import ServeSettings, settings
 from incumbent.server.http import StatusServer, warn_if_open
 from incumbent.server.voter import pages
 from incumbent.system.interrupt import call_on_signal

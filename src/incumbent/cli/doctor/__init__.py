@@ -1,0 +1,43 @@
+"""The options and help of ``incumbent doctor`` and ``incumbent engine``."""
+
+from __future__ import annotations
+
+import argparse
+from typing import Final
+
+from incumbent.cli.options import CliCommand, add_json, add_url
+
+
+def _doctor(parser: argparse.ArgumentParser) -> None:
+    add_url(parser)
+    parser.add_argument(
+        "--write",
+        action="store_true",
+        help="also measure renewals, commits and TTLs: opens a session and writes one small cell",
+    )
+    add_json(parser)
+
+
+def _engine(parser: argparse.ArgumentParser) -> None:
+    verbs = parser.add_subparsers(title="verbs", required=True, metavar="VERB")
+    text = "raise the incarnation after the engine's server was restored from a backup"
+    verb = verbs.add_parser("bump", help=text, description=text)
+    add_url(verb)
+    add_json(verb)
+    verb.set_defaults(verb="bump")
+
+
+DOCTOR: Final = CliCommand(
+    "doctor",
+    "check an engine's settings and latency, and suggest a TTL",
+    "incumbent doctor postgresql://localhost/app",
+    "incumbent.cli.doctor.command:doctor",
+    _doctor,
+)
+ENGINE: Final = CliCommand(
+    "engine",
+    "repair an engine whose server was restored from a backup",
+    "incumbent engine bump redis://localhost",
+    "incumbent.cli.doctor.command:engine",
+    _engine,
+)

@@ -1,0 +1,112 @@
+"""The options and help of the commands that show or change one election."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Callable
+from typing import Final
+
+from incumbent.cli.options import CliCommand, add_json, add_timeout, add_url, seconds_option
+
+
+def _with_candidate(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "candidate",
+        metavar="CANDIDATE",
+        help="the candidate's name; `drain` and `undrain` also accept a host",
+    )
+
+
+def _with_force(parser: argparse.ArgumentParser) -> None:
+    _with_candidate(parser)
+    parser.add_argument(
+        "--force", action="store_true", help="remove the candidate immediately, even if it leads"
+    )
+    parser.add_argument(
+        "--reason",
+        default="evicted",
+        metavar="REASON",
+        help="maintenance or faulty: reported to the leader's process, and shown by `incumbent history`",
+    )
+
+
+def _with_reason(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--reason",
+        "--why",
+        default="",
+        metavar="TEXT",
+        help="shown by `incumbent status` and `incumbent why`",
+    )
+
+
+def _with_successor(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--to", default=None, metavar="CANDIDATE", help="the successor (default: the most preferred)"
+    )
+    parser.add_argument(
+        "--warm",
+        type=seconds_option,
+        default=10.0,
+        metavar="S",
+        help="seconds for the successor to warm up (default: 10)",
+    )
+    parser.add_argument(
+        "--drain",
+        type=seconds_option,
+        default=5.0,
+        metavar="S",
+        help="seconds for the leader's work to end (default: 5)",
+    )
+
+
+def _with_nothing(_: argparse.ArgumentParser) -> None: ...
+
+
+def _election(verb: str, more: Callable[[argparse.ArgumentParser], None]) -> Callable[..., None]:
+    """``incumbent VERB [URL] ELECTION``, followed by the verb's own arguments."""
+
+    def add(parser: argparse.ArgumentParser) -> None:
+        add_url(parser)
+        parser.add_argument("election", metavar="ELECTION", help="the election's name")
+        more(parser)
+        add_timeout(parser, "give up if the engine does not respond for this many seconds")
+        add_json(parser)
+        parser.set_defaults(verb=verb)
+
+    return add
+
+
+def _verb(
+    name: str, text: str, more: Callable[[argparse.ArgumentParser], None] = _with_nothing, example: str = ""
+) -> CliCommand:
+    shown = f"incumbent {name} redis://localhost jobs {example}".rstrip()
+    return CliCommand(name, text, shown, "incumbent.cli.elections.command:operate", _election(name, more))
+
+
+LOOK: Final = (
+    _verb("status", "show the leader, the candidates and the operator settings"),
+    _verb("leader", "show the leader"),
+    _verb("candidates", "list the candidates in queue order"),
+    _verb("history", "list recent leaders, and why each stopped leading"),
+    _verb("why", "explain why there is no leader, or why this one leads"),
+)
+CHANGE: Final = (
+    _verb(
+        "pause",
+        "prevent new leaders; the current leader continues",
+        _with_reason,
+        '--reason "moving the database"',
+    ),
+    _verb("resume", "end a pause"),
+    _verb(
+        "drain", "prevent a candidate or a host from leading; a leader steps down", _with_candidate, "host-1"
+    ),
+    _verb("undrain", "allow a drained candidate or host to lead again", _with_candidate, "host-1"),
+    _verb("remove", "remove a stopped partition node or standby replica", _with_candidate, "host-1"),
+    _verb("anoint", "make a candidate the leader now", _with_candidate, "host-2"),
+    _verb("evict", "remove a candidate", _with_force, "host-1 --reason maintenance"),
+    _verb("resign", "ask the leader to step down"),
+    _verb("handover", "let a successor warm up, then make it the leader", _with_successor, "--to host-2"),
+)
+ELECTION_VERBS: Final = (*LOOK, *CHANGE)

@@ -1,0 +1,16 @@
+"""The help of ``incumbent simulate``. Its options and code are in `sim/`, which also runs by itself."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from incumbent.cli.options import CliCommand
+from incumbent.sim.options import add_arguments
+
+SIMULATE: Final = CliCommand(
+    "simulate",
+    "run the consensus algorithm through random faults in simulated time",
+    "incumbent simulate --seeds 100",
+    "incumbent.sim.command:simulate",
+    add_arguments,
+)
