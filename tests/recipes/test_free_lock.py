@@ -7,6 +7,7 @@ from functools import partial
 
 import pytest
 
+from incumbent import Preference
 from incumbent.engines.api import MEMBER_VALUE_BYTES_MAX, Waiting
 from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX
 from incumbent.leadership.rules.member_value import CandidateInfo, member_value
@@ -195,5 +196,33 @@ def test_a_slot_with_only_a_member_that_gives_up_is_not_taken():
             await asyncio.sleep(20 * TRIP_S)
             lab.store.remove(ahead.group, ahead.id, ahead.revision)
             assert (await trying).got == "x#1"
+
+    simulate(story, seed=1)
+
+
+@pytest.mark.parametrize("obstacle", ["drained", "ineligible"])
+@pytest.mark.parametrize("head_start_s", [0, TRIP_S, 1])
+@pytest.mark.parametrize("waits", [False, True])
+def test_a_try_does_not_give_up_behind_a_candidate_that_may_not_lead(obstacle, head_start_s, waits):
+    """As when cron fires on a drained host and on another one."""
+
+    async def story(sim):
+        lab = Lab(sim)
+        async with lab.connect(distant(lab, lambda: TRIP_S)) as one, lab.connect(distant(lab)) as other:
+            preference = Preference(eligible=lambda: obstacle != "ineligible")
+            held_back = one.election("job", candidate="a", preference=preference)
+            if obstacle == "drained":
+                await held_back.operations.drain("a")
+
+            async def campaign():
+                async with held_back.campaign() if waits else held_back.try_campaign(0) as term:
+                    assert term is None
+
+            async with asyncio.TaskGroup() as tasks:
+                first = tasks.create_task(campaign())
+                await asyncio.sleep(head_start_s)
+                async with other.election("job", candidate="b").try_campaign(0) as term:
+                    assert term is not None
+                first.cancel()
 
     simulate(story, seed=1)

@@ -28,9 +28,16 @@ PROGRESS = (
     Mutant(
         "free lock: a try gives up behind members that are giving up",
         "leadership/rules/giving_up.py",
-        " and not _gives_up(member)",
+        " and not _gives_up(member, control)",
         "",
         (suite(f"{OF_FREE_LOCK}::test_none_means_that_another_caller_got_it[few-lock]"),),
+    ),
+    Mutant(
+        "free lock: a try gives up behind a drained candidate",
+        "leadership/campaign/candidate.py",
+        "is_taken(ahead, state.control)",
+        "is_taken(ahead)",
+        (suite(f"{OF_FREE_LOCK}::test_a_try_does_not_give_up_behind_a_candidate_that_may_not_lead"),),
     ),
     Mutant(
         "free lock: a holder keeps the flag with which it was about to give up",

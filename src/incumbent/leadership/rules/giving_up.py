@@ -5,6 +5,7 @@ arrives. If it gave up behind any member, such candidates could keep turning eac
 
 1. A candidate that is not first sets `gives_up` in its member, and only then reads the queue.
 2. It gives up if a member in front has not set the flag. Otherwise it waits until they have left or cleared it.
+   A member that is drained or not eligible counts as having set it, because it is about to yield.
 3. It clears the flag before it leads, so nobody waits for a leader.
 
 A member without the flag leads, waits, or has yet to do step 1. In the last case it will itself give up only behind
@@ -17,14 +18,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from incumbent.engines.api import Entry
+from incumbent.leadership.rules.control import NOTHING_SAID, Control
 from incumbent.leadership.rules.member_value import read_member
+from incumbent.leadership.rules.preference import QueueEntry, obstacle
 
 
-def is_taken(members: Iterable[Entry]) -> bool:
-    """Return whether one of these members appears to be alive and is not giving up."""
-    return any(member.expires_in is None and not _gives_up(member) for member in members)
+def is_taken(members: Iterable[Entry], control: Control = NOTHING_SAID) -> bool:
+    """Return whether one of these members appears to be alive, and is neither giving up nor about to yield."""
+    return any(member.expires_in is None and not _gives_up(member, control) for member in members)
 
 
-def _gives_up(member: Entry) -> bool:
-    _, info, _ = read_member(member)
-    return info is not None and info.gives_up
+def _gives_up(member: Entry, control: Control) -> bool:
+    one = QueueEntry(member.id, member.order, *read_member(member))
+    return one.info is not None and (one.info.gives_up or obstacle(one, control) is not None)
