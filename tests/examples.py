@@ -49,11 +49,13 @@ def deployment_files() -> dict[Path, str]:
     """The units, settings and manifests that pages show in full."""
     page = ROOT / "docs/deployment.md"
     scheduler, voter = blocks(page, "ini")
+    rbac, deployment = blocks(page, "yaml")
     files = {
         "systemd/scheduler.service": scheduler,
         "systemd/incumbent.service": voter,
         "systemd/node.toml": blocks(page, "toml")[0],
-        "kubernetes/deployment.yaml": blocks(page, "yaml")[0],
+        "kubernetes/rbac.yaml": rbac,
+        "kubernetes/deployment.yaml": deployment,
         "kubernetes/leader-service.yaml": blocks(ROOT / "docs/frameworks/kubernetes.md", "yaml")[0],
     }
     return {ROOT / "examples" / name: text for name, text in files.items()}

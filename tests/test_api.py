@@ -242,22 +242,28 @@ def test_what_the_public_classes_offer(owner: type, names: list[str]) -> None:
 
 @pytest.mark.parametrize("module", EXPORTING)
 def test_every_public_name_is_in_the_reference(module: ModuleType) -> None:
-    """autodoc lists all of `__all__`, so a name can only be left out by an option."""
-    directive = re.compile(rf"^\.\. automodule:: {module.__name__}\n((?:   :.*\n)*)", re.MULTILINE)
     pages = {path.name: path.read_text() for path in (ROOT / "docs" / "api").glob("*.rst")}
-    ((page, options),) = [(name, found) for name, text in pages.items() for found in directive.findall(text)]
-    assert f"(../api/{page})" in (ROOT / "docs" / "reference" / "api.md").read_text()
-    assert re.fullmatch(r"   :members:\n(   :exclude-members: .*\n)?", options)
-    excluded = set(re.findall(r"\w+", options.rpartition(":")[2]))
-    elsewhere = {"blocking", *vars(incumbent.errors)}  # these have their own pages
+    overview = (ROOT / "docs" / "reference" / "api.md").read_text()
+    assert [page for page in pages if f"(../api/{page})" not in overview] == []
     assert "automodule:: incumbent.errors\n   :members:\n" in pages["exceptions.rst"]
-    assert excluded - elsewhere == set(re.findall(r"autoclass:: (\w+)", pages[page]))
+    elsewhere = {"blocking", *vars(incumbent.errors)}  # these have their own pages
+    listed, current = [], ""
+    for kind, name, options in re.findall(
+        r"^\.\. (\w+):: ([\w.]+).*\n((?:   :.*\n)*)", "".join(pages.values()), re.MULTILINE
+    ):
+        if kind.endswith("module"):
+            current = name
+        if current == module.__name__ and kind != "currentmodule":
+            listed += module.__all__ if (kind, options) == ("automodule", "   :members:\n") else [name]
+    assert sorted(listed) == sorted(
+        name for name in module.__all__ if module is not incumbent or name not in elsewhere
+    )
 
 
 @pytest.mark.slow
 def test_undocumented_name_and_broken_link_fail_the_manual(tmp_path: Path) -> None:
     (tmp_path / "sample.py").write_text('def bare(): ...\ndef described():\n    """Do it."""\n')
-    (tmp_path / "navigation.md").write_text("```{toctree}\napi\n```\n")
+    (tmp_path / "navigation.md").write_text("## Pages\n\n- api\n")
     (tmp_path / "api.rst").write_text("API\n===\n\n.. automodule:: sample\n   :members:\n")
     (tmp_path / "README.md").write_text("# Sample\n\n[Works](api.rst), [broken](missing.md).\n")
     (tmp_path / "conf.py").write_text(

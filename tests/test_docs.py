@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import re
+import tomllib
 from pathlib import Path
 
 from incumbent import errors
@@ -88,3 +89,18 @@ def test_every_link_to_a_heading_finds_it() -> None:
             if not there.exists() or anchor not in anchors(there):
                 dead.append(f"{page.relative_to(ROOT)}: {target}#{anchor}")
     assert dead == []
+
+
+def test_only_the_upgrade_notes_mention_earlier_releases() -> None:
+    pages = [page for page in PAGES if page.name not in ("upgrading.md", "CONTRIBUTING.md", "releasing.md")]
+    releases = "|".join(re.escape(path.name) for path in (ROOT / "tests/releases/recorded").glob("*.*.*"))
+    mention = re.compile(rf"(?<![\d.])({releases})(?!\.?\d)")
+    assert mention.search((ROOT / "docs/upgrading.md").read_text())
+    assert [page.name for page in pages if mention.search(page.read_text())] == []
+
+
+def test_the_installation_page_lists_every_extra_with_its_libraries() -> None:
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    rows = re.findall(r"^\| (`.*?) \|(.*?)\|", (ROOT / "docs/installation.md").read_text(), re.MULTILINE)
+    quoted = re.compile("`(.+?)`").findall
+    assert {extra: quoted(libraries) for names, libraries in rows for extra in quoted(names)} == extras

@@ -7,6 +7,7 @@ import re
 import shlex
 from collections.abc import Iterator
 from importlib import import_module
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -37,8 +38,8 @@ def commands(page: Path) -> Iterator[list[str]]:
     for block in blocks(page, "sh", "console"):
         for line in block.replace("\\\n", " ").splitlines():
             words = shlex.split(line.strip().removeprefix("$ ").rstrip("& "), comments=True)
-            if words[:1] == ["incumbent"]:
-                yield words[1:]
+            if words[:1] == ["incumbent"] and words[1:] != ["--version"]:  # which would exit
+                yield list(takewhile(lambda word: word != "|", words[1:]))
 
 
 def unknown_options(url: str) -> set[str]:

@@ -1,4 +1,4 @@
-"""The first screen of the README, as it is written: run the program twice, ask who leads, kill the leader."""
+"""The first screen of the README, as it is written: run the program twice, ask who leads, kill the leader, take a lock."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO
 
 import pytest
 
+import incumbent
+from incumbent.recipes import Lock
 from tests.examples import ROOT, blocks, programs
 
 README = ROOT / "README.md"
@@ -32,9 +34,8 @@ def first_line(stream: IO[str] | None) -> str:
 
 @pytest.mark.slow
 def test_the_first_screen(tmp_path: Path) -> None:
-    (program,) = programs(README)
+    program, _ = programs(README)
     shown = shape("".join(blocks(README, "console")))
-    assert "$ python worker.py" in shown
     assert "$ incumbent status local://$HOME/election scheduler\n" in shown
     command = [sys.executable, "-u", program.save(tmp_path)]
 
@@ -61,5 +62,20 @@ def test_the_first_screen(tmp_path: Path) -> None:
             lines.append(first_line(other.stdout))
             assert 0.9 < time.monotonic() - began_s < 4, "a second later, and not a TTL"
     assert {shape(line) for line in lines} == {"leading with token TOKEN\n"}
-    assert "leading with token TOKEN\n" in shown
     assert int(lines[0].split()[-1]) < int(lines[1].split()[-1])
+
+
+@pytest.mark.slow
+def test_the_lock_waits_for_its_holder(tmp_path: Path) -> None:
+    _, program = programs(README)
+    command, environment = [sys.executable, program.save(tmp_path)], os.environ | {"HOME": str(tmp_path)}
+    with incumbent.blocking.connect(tmp_path / "election") as cluster, ExitStack() as stack:
+        with Lock(cluster, "order-17").hold() as term:
+            process = stack.enter_context(
+                subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment)
+            )
+            while len(cluster.election(term.election).candidates()) < 2:
+                assert process.poll() is None
+                time.sleep(0.02)
+        assert int(first_line(process.stdout).removeprefix("shipping order 17 with token ")) > term.token
+    assert process.returncode == 0

@@ -1,5 +1,6 @@
 """A Sphinx extension: adds the navigation, and warns about public names that have no docstring."""
 
+import re
 import shutil
 import sys
 from pathlib import Path
@@ -20,8 +21,20 @@ REEXPORTED = {"incumbent.testing": "incumbent.engines.conformance"}
 
 
 def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
-    if page == app.config.root_doc:
-        source[0] += "\n" + Path(app.confdir, "navigation.md").read_text()
+    """The pages hold no toctrees themselves, so that they also read well on a code host."""
+    trees: dict[str, str] = {}
+    parents, caption = [app.config.root_doc], ""
+    for line in Path(app.confdir, "navigation.md").read_text().splitlines():
+        if line.startswith("## "):
+            caption = line.removeprefix("## ")
+        elif entry := re.fullmatch(r"( *)- (.+ <)?([^>]+)(>?)", line):
+            indent, title, name, end = entry.groups("")
+            parents[len(indent) // 2 + 1 :] = [name]
+            if parents[-2] == page:
+                key = "" if indent else f":caption: {caption}\n"
+                trees[key] = f"{trees.get(key, '')}{title}/{name}{end}\n"
+    for options, entries in trees.items():
+        source[0] += f"\n```{{toctree}}\n:hidden:\n{options}\n{entries}```\n"
 
 
 def find_docstring(

@@ -17,6 +17,7 @@ spec:
       containers:
         - name: scheduler
           image: example.com/scheduler
+          resources: {limits: {memory: 256Mi}}
           env:
             - {name: INCUMBENT_URL, value: "kubernetes://my-app"}
             - {name: INCUMBENT_GUARD_DIR, value: /run/leader}

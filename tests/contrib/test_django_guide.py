@@ -7,6 +7,7 @@ import os
 import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import reduce
 
 import pytest
 
@@ -153,10 +154,13 @@ import logging; logging.basicConfig()
 """
         + "import pymysql; pymysql.install_as_MySQLdb()\n" * (vendor == "mysql")
     }
-    for text in blocks(ROOT / "docs/frameworks/django.md", "python")[1:]:
-        name = text.split()[1]
-        if vendor == "mysql":  # as the guide says
-            text = text.replace("fencing.sql", "fencing.mysql").replace(', paramstyle="format"', "")  # noqa: PLW2901
+    guide = ROOT / "docs/frameworks/django.md"
+    changes = (
+        re.findall(r"^-(.*)\n\+(.*)", blocks(guide, "diff")[0], re.MULTILINE) if vendor == "mysql" else []
+    )
+    for block in blocks(guide, "python")[1:]:
+        name = block.split()[1]
+        text = reduce(lambda text, change: text.replace(*change), changes, block)
         files[f"bank/migrations/{name}" if name[0].isdigit() else f"bank/{name}"] = text
     (tmp_path / "bank/migrations").mkdir(parents=True)
     for name, text in files.items():

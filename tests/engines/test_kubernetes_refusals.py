@@ -29,7 +29,7 @@ from incumbent.testing.kubernetes import Fault, Harm
 from tests.closing import CloseLater
 from tests.engines.kubernetes_lab import KubernetesLab, claimed, joined, kubernetes_lab, leading
 
-PAGE = Path(__file__).parents[2] / "docs" / "engines" / "kubernetes.md"
+PAGE = Path(__file__).parents[2] / "docs" / "deployment.md"
 
 
 @pytest.fixture

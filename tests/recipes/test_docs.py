@@ -19,7 +19,9 @@ from incumbent.recipes.standby.check import check_state_machine
 from tests.examples import ROOT, run, sections
 
 SECTIONS = {
-    title.split()[0].strip(":"): blocks for title, blocks in sections(ROOT / "docs/recipes.md").items()
+    title.split()[0].strip(":"): blocks
+    for title, blocks in sections(ROOT / "docs/recipes.md").items()
+    if blocks
 }
 
 
@@ -32,53 +34,37 @@ class Pool(dict[str, Any]):
         raise Enough(value)
 
 
-class Calls:
-    """Remembers what an example calls of the reader's own."""
-
-    def __init__(self) -> None:
-        self.tokens: list[int] = []
-
-    async def __call__(self, fencing_token: int, **_: object) -> None:
-        self.tokens.append(fencing_token)
-
-    async def once(self, until: float, fencing_token: int) -> None:
-        raise Enough(until, fencing_token)
-
-    def copy(self, _: object, fencing_token: int) -> None:
-        self.tokens.append(fencing_token)
-
-    @staticmethod
-    def serve(key: bytes, epoch: int) -> None:
-        raise Enough(key, epoch)
+def serve(key: bytes, epoch: int) -> None:
+    raise Enough(key, epoch)
 
 
 def test_each_recipe_has_an_example() -> None:
     assert list(SECTIONS) == [
-        "Lock",
         "Semaphore",
         "Membership",
-        "Schedule",
         "Ring",
         "Cache",
         "Partitions",
         "Standby",
-        "Blocking",
     ]
-    assert [len(blocks) for blocks in SECTIONS.values()] == [1, 1, 1, 1, 1, 1, 1, 2, 1]
+    assert [len(blocks) for blocks in SECTIONS.values()] == [1, 1, 1, 1, 1, 2]
 
 
-@pytest.mark.parametrize(("section", "uses"), [("Lock", 2), ("Semaphore", 1)])
-async def test_what_is_held_for_a_while(section: str, uses: int, tmp_path: Path) -> None:
-    calls = Calls()
-    await run_on_a_directory(section, tmp_path, back_up=calls, transcode=calls)
-    assert len(calls.tokens) == uses
+async def test_a_semaphore(tmp_path: Path) -> None:
+    fences = []
+
+    async def transcode(fence: str, fencing_token: int) -> None:
+        fences.append(fence)
+
+    await run_on_a_directory("Semaphore", tmp_path, transcode=transcode)
+    assert fences == ["transcoders#0"]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("section", ["Membership", "Schedule", "Ring"])
+@pytest.mark.parametrize("section", ["Membership", "Ring"])
 async def test_what_goes_on(section: str, tmp_path: Path) -> None:
     with pytest.raises((Enough, ExceptionGroup)) as ended:
-        await run_on_a_directory(section, tmp_path, pool=Pool(), send_report=Calls().once, serve=Calls.serve)
+        await run_on_a_directory(section, tmp_path, pool=Pool(), serve=serve)
     error = ended.value
     while isinstance(error, ExceptionGroup):
         (error,) = error.exceptions
@@ -88,14 +74,7 @@ async def test_what_goes_on(section: str, tmp_path: Path) -> None:
 async def run_on_a_directory(section: str, directory: Path, **given: Any) -> None:
     (block,) = SECTIONS[section]
     async with incumbent.connect(f"local://{directory}/e") as cluster:
-        await run(block.replace("every=600", "every=0.5"), cluster=cluster, asyncio=asyncio, **given)
-
-
-async def test_blocking_code(tmp_path: Path) -> None:
-    calls = Calls()
-    (block,) = SECTIONS["Blocking"]
-    await run(block, incumbent=incumbent, url=f"local://{tmp_path}/e", pieces="ab", copy=calls.copy)
-    assert len(calls.tokens) == 2
+        await run(block, cluster=cluster, asyncio=asyncio, **given)
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ import pytest
 import incumbent.blocking
 from incumbent.fencing.sql import Check
 from incumbent.recipes import Lock
-from tests.examples import ROOT, programs, run, sections
+from tests.examples import ROOT, blocks, programs, run, sections
 from tests.servers.postgres import postgres
 
 LOCKS = ROOT / "docs/locks.md"
@@ -27,6 +27,17 @@ def test_copies_of_the_counter_take_turns(tmp_path):
     ]
     printed = [int(line) for copy in copies for line in copy.communicate(timeout=50)[0].split()]
     assert sorted(printed) == list(range(1, 61))
+
+
+async def test_the_example_of_try_hold(tmp_path):
+    tokens = []
+
+    async def back_up(fencing_token):
+        tokens.append(fencing_token)
+
+    with incumbent.blocking.connect(tmp_path) as cluster:
+        await run(blocks(LOCKS, "python")[1], Lock=Lock, cluster=cluster, back_up=back_up)
+    assert len(tokens) == 1
 
 
 async def test_the_example_of_max_hold(tmp_path):

@@ -43,7 +43,9 @@ INTERNAL_MEMBERS = re.compile(
 """Never documented, although they have no underscore."""
 SPECIAL_METHODS = {"__enter__", "__aenter__", "__iter__", "__aiter__", "__call__", "__bool__", "__len__"}
 IMPORT = re.compile(r"^\s*from (incumbent[\w.]*) import (\([^)]*\)|[\w, ]+)", re.MULTILINE)
-DIRECTIVE = re.compile(r"^\.\. auto(module|class|function):: ([\w.]+).*((?:\n   :.*)*)", re.MULTILINE)
+DIRECTIVE = re.compile(
+    r"^\.\. (?:auto|current)(module|class|function):: ([\w.]+).*((?:\n   :.*)*)", re.MULTILINE
+)
 INSTANCE_ATTRIBUTE = object()
 
 

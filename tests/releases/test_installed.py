@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+import uv
 
-from tests.examples import ROOT, programs
+from incumbent import __version__
+from tests.examples import ROOT, blocks, programs
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -61,7 +64,7 @@ def test_an_installed_release_works(environment: Path, tmp_path: Path) -> None:
     assert run(environment / "incumbent", "--version", cwd=tmp_path).startswith("incumbent ")
     report = json.loads(run(environment / "incumbent", "demo", "--rounds", "1", "--json", cwd=tmp_path))
     assert report["verdict"] == "ok"
-    (program,) = programs(ROOT / "README.md")
+    program, _ = programs(ROOT / "README.md")
     with subprocess.Popen(
         [environment / "python", "-u", program.save(tmp_path)],
         cwd=tmp_path,
@@ -74,3 +77,31 @@ def test_an_installed_release_works(environment: Path, tmp_path: Path) -> None:
             assert running.stdout.readline().startswith("leading with token ")
         finally:
             running.kill()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("tool", ["pip", "uv"])
+@pytest.mark.parametrize("source", ["git", "wheel"])
+def test_the_commands_of_the_installation_page(tool: str, source: str, tmp_path: Path) -> None:
+    if not (ROOT / ".git").exists():
+        pytest.skip("this is no clone")
+    pip_git, uv_git, build, pip_wheel, uv_wheel = blocks(ROOT / "docs/installation.md", "console")
+    shown = {
+        "git": {"pip": pip_git, "uv": uv_git},
+        "wheel": {"pip": build + pip_wheel, "uv": build + uv_wheel},
+    }
+    script = (
+        shown[source][tool].replace("$ ", "").replace("https://git.example.com/incumbent.git", ROOT.as_uri())
+    )
+    script = script.replace("REVISION", run("git", "rev-parse", "HEAD", cwd=ROOT).strip()).replace(
+        "VERSION", __version__
+    )
+    run(sys.executable, "-m", "venv", tmp_path / "env", cwd=tmp_path)
+    shutil.copy(uv.find_uv_bin(), tmp_path / "env/bin")
+    start, python = (
+        ("uv init --quiet --python env/bin/python --name shop", "uv run python")
+        if tool == "uv"
+        else ("", "python")
+    )
+    lines = ['PATH="$PWD/env/bin:$PATH"', "unset VIRTUAL_ENV", start, script, f"{python} -c 'import psycopg'"]
+    assert run("sh", "-ec", "\n".join(lines), cwd=tmp_path).endswith(f"incumbent {__version__}\n")

@@ -1,4 +1,4 @@
-"""The files on the page of production: units, a manifest, and servers whose workers lead."""
+"""The files of the deployment and framework pages: units, a manifest, and servers whose workers lead."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_a_unit_starts_a_voter_by_the_file_that_is_shown() -> None:
 
 
 def test_the_manifest_selects_its_own_pods() -> None:
-    (manifest,) = blocks(PAGE, "yaml")
+    _, manifest = blocks(PAGE, "yaml")
     spec = yaml.safe_load(manifest)["spec"]
     assert spec["selector"]["matchLabels"] == spec["template"]["metadata"]["labels"]
     pod = spec["template"]["spec"]
@@ -59,7 +59,7 @@ def test_the_manifest_selects_its_own_pods() -> None:
     ids=["gunicorn", "celery"],
 )
 def test_one_of_the_workers_leads(command: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    for text in blocks(PAGE, "python"):
+    for text in blocks(ROOT / "docs/frameworks.md", "python"):
         (tmp_path / text.split()[1]).write_text(text)
     (tmp_path / "web.py").write_text("def app(environ, start_response): ...\n")
     environment = os.environ | {
