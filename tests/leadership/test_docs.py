@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -10,7 +12,8 @@ from typing import Any
 import pytest
 
 import incumbent
-from tests.examples import ROOT, run, sections
+from tests.examples import ROOT, blocks, run, sections
+from tests.servers.packages import tool
 
 FAILOVER = sections(ROOT / "docs/failover.md")
 OPERATE = sections(ROOT / "docs/operate.md")
@@ -92,3 +95,43 @@ async def test_a_guarantee_that_is_required(tmp_path: Path) -> None:
     (block,) = sections(ROOT / "docs/engines/README.md")["What each engine declares"]
     with pytest.raises(incumbent.Unsupported, match="survives_failover"):
         await run(block, incumbent=incumbent, url=f"local://{tmp_path}/e")
+
+
+@pytest.mark.slow
+@pytest.mark.long
+async def test_a_host_is_taken_out_of_service_and_put_back(tmp_path: Path) -> None:
+    url, names = f"local://{tmp_path}/e", ("orders", "it's a name", "schedule/report")
+    path = os.pathsep.join(
+        [str(Path(sys.executable).parent), str(Path(tool("jq")).parent), os.environ["PATH"]]
+    )
+    drain, undrain = blocks(ROOT / "docs/operate.md", "sh")
+
+    async def follow(script: str) -> None:
+        environment = os.environ | {"INCUMBENT_URL": url, "PATH": path}
+        shell = await asyncio.create_subprocess_exec("sh", "-ec", script, cwd=tmp_path, env=environment)
+        assert await shell.wait() == 0
+
+    async def states(cluster: incumbent.Cluster) -> list[dict[str, tuple[bool, bool]]]:
+        found = [await cluster.election(name).candidates() for name in names]
+        return [{one.candidate: (one.leads, one.drained) for one in each} for each in found]
+
+    async def reach(cluster: incumbent.Cluster, expected: dict[str, tuple[bool, bool]]) -> None:
+        async with asyncio.timeout(30):
+            while await states(cluster) != [expected] * len(names):
+                await asyncio.sleep(0.05)
+
+    async with incumbent.connect(url) as a, incumbent.connect(url) as b, asyncio.TaskGroup() as tasks:
+
+        def start(cluster: incumbent.Cluster, candidate: str) -> list[asyncio.Task[Any]]:
+            elections = [cluster.election(name, candidate=candidate) for name in names]
+            return [tasks.create_task(each.run(lambda _: asyncio.Event().wait())) for each in elections]
+
+        running = start(a, "node-a")
+        await reach(a, {"node-a": (True, False)})
+        running += start(b, "node-b")
+        await follow(drain)
+        await reach(a, {"node-a": (False, True), "node-b": (True, False)})
+        await follow(undrain)
+        await reach(a, {"node-a": (False, False), "node-b": (True, False)})
+        for task in running:
+            task.cancel()

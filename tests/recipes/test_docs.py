@@ -16,12 +16,10 @@ import pytest
 import incumbent
 from incumbent.recipes.cache_ring import CacheRing
 from incumbent.recipes.standby.check import check_state_machine
-from tests.examples import ROOT, run, sections
+from tests.examples import ROOT, blocks, run, sections
 
 SECTIONS = {
-    title.split()[0].strip(":"): blocks
-    for title, blocks in sections(ROOT / "docs/recipes.md").items()
-    if blocks
+    title.split()[0].strip(":"): found for title, found in sections(ROOT / "docs/recipes.md").items() if found
 }
 
 
@@ -47,7 +45,7 @@ def test_each_recipe_has_an_example() -> None:
         "Partitions",
         "Standby",
     ]
-    assert [len(blocks) for blocks in SECTIONS.values()] == [1, 1, 1, 1, 1, 2]
+    assert [len(found) for found in SECTIONS.values()] == [1, 1, 1, 1, 1, 2]
 
 
 async def test_a_semaphore(tmp_path: Path) -> None:
@@ -69,6 +67,20 @@ async def test_what_goes_on(section: str, tmp_path: Path) -> None:
     while isinstance(error, ExceptionGroup):
         (error,) = error.exceptions
     assert isinstance(error, Enough)
+
+
+@pytest.mark.slow
+async def test_the_first_program_of_the_schedules_page(tmp_path: Path) -> None:
+    async def send_report(until: float, fencing_token: int) -> None:
+        raise Enough(until, fencing_token)
+
+    changes = (
+        ("etcd://10.0.0.1", f"local://{tmp_path}/e"),
+        ('cron="0 3 * * *", timezone="Europe/Berlin"', "every=0.5"),
+    )
+    program = blocks(ROOT / "docs/schedules.md", "python")[0]
+    with pytest.raises(Enough):
+        await run(program, *changes, ("asyncio.run(main())", "await main()"), send_report=send_report)
 
 
 async def run_on_a_directory(section: str, directory: Path, **given: Any) -> None:

@@ -86,22 +86,21 @@ def test_the_commands_of_the_installation_page(tool: str, source: str, tmp_path:
     if not (ROOT / ".git").exists():
         pytest.skip("this is no clone")
     pip_git, uv_git, build, pip_wheel, uv_wheel = blocks(ROOT / "docs/installation.md", "console")
-    shown = {
-        "git": {"pip": pip_git, "uv": uv_git},
-        "wheel": {"pip": build + pip_wheel, "uv": build + uv_wheel},
-    }
-    script = (
-        shown[source][tool].replace("$ ", "").replace("https://git.example.com/incumbent.git", ROOT.as_uri())
-    )
-    script = script.replace("REVISION", run("git", "rev-parse", "HEAD", cwd=ROOT).strip()).replace(
-        "VERSION", __version__
-    )
+    if tool == "pip":
+        script, python = pip_git if source == "git" else build + pip_wheel, "python"
+    else:
+        script = "uv init --python env/bin/python --name shop\n" + (
+            uv_git if source == "git" else build + uv_wheel
+        )
+        python = "uv run python"
+    for shown, real in {
+        "$ ": "",
+        "https://git.example.com/incumbent.git": f"file://localhost{ROOT}",
+        "REVISION": run("git", "rev-parse", "HEAD", cwd=ROOT).strip(),
+        "VERSION": __version__,
+    }.items():
+        script = script.replace(shown, real)
     run(sys.executable, "-m", "venv", tmp_path / "env", cwd=tmp_path)
     shutil.copy(uv.find_uv_bin(), tmp_path / "env/bin")
-    start, python = (
-        ("uv init --quiet --python env/bin/python --name shop", "uv run python")
-        if tool == "uv"
-        else ("", "python")
-    )
-    lines = ['PATH="$PWD/env/bin:$PATH"', "unset VIRTUAL_ENV", start, script, f"{python} -c 'import psycopg'"]
+    lines = ['PATH="$PWD/env/bin:$PATH"', "unset VIRTUAL_ENV", script, f"{python} -c 'import psycopg'"]
     assert run("sh", "-ec", "\n".join(lines), cwd=tmp_path).endswith(f"incumbent {__version__}\n")

@@ -63,6 +63,8 @@ ALL = CI | {
         )
         for version in programs.OTHERS
     },
+    "jq": partial(tool, "jq"),
+    f"kube-apiserver {apiservers.RELEASED}": partial(apiservers.program, apiservers.RELEASED),
     "actionlint": workflow.actionlint,
     "grpcio": etcd_baseline._grpc,
     "h2load": partial(debian, *etcd_baseline.H2LOAD_PACKAGES),

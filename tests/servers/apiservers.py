@@ -20,6 +20,8 @@ from tests.servers.packages import chosen, conda, go_source
 from tests.servers.process import ServerProcess
 
 VERSION: Final = "1.37"
+RELEASED: Final = "1.34.3"
+"""A version of the whole kube-apiserver, which knows every kind of object."""
 SOURCE: Final = Path(__file__).parent / "apiserver"
 LEASES: Final = "/apis/coordination.k8s.io/v1/namespaces/{}/leases"
 VERBS: Final = ("get", "list", "watch", "create", "update", "delete", "deletecollection")
@@ -86,14 +88,16 @@ class ApiServers(Ensemble):
     def _said(self, name: str) -> Path:
         return self._directory / f"{name}.out"
 
-    def ask(self, method: str, path: str, *, token: str = "") -> bytes:
+    def ask(self, method: str, path: str, *, token: str = "", body: object = None) -> bytes:
         """Raises OSError."""
         headers = {"Authorization": f"Bearer {token}"} if token else {}
-        request = urllib.request.Request(self.url + path, method=method, headers=headers)
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(
+            self.url + path, data, headers | {"Content-Type": "application/json"}, method=method
+        )
         tls = ssl.create_default_context(cafile=self.ca)
         with urllib.request.urlopen(request, timeout=ASK_TIMEOUT_S, context=tls) as reply:
-            body: bytes = reply.read()
-            return body
+            return bytes(reply.read())
 
     def empty(self) -> None:
         self.ask("DELETE", LEASES.format("default"), token=ADMIN)

@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from urllib.error import HTTPError
 
 import pytest
 import yaml
@@ -19,6 +20,7 @@ import yaml
 from incumbent.cli import main
 from tests.examples import ROOT, deployment_files
 from tests.net.ports import free_addresses
+from tests.servers.apiservers import ADMIN, RELEASED, api_servers
 
 EXAMPLES = ROOT / "examples"
 ENVIRONMENT = {
@@ -38,6 +40,32 @@ def test_the_deployment_uses_the_service_account_that_has_the_role() -> None:
     assert deployment["spec"]["template"]["spec"]["serviceAccountName"] == account["metadata"]["name"]
     assert binding["subjects"] == [{"kind": "ServiceAccount", **account["metadata"]}]
     assert binding["roleRef"]["name"] == role["metadata"]["name"]
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.timeout(180)
+def test_kubernetes_accepts_the_manifests(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As `kubectl apply --dry-run=server --validate=strict` checks them."""
+    monkeypatch.setenv("INCUMBENT_TEST_KUBERNETES", RELEASED)
+    manifests = [
+        each for path in EXAMPLES.glob("kubernetes/*.yaml") for each in yaml.safe_load_all(path.read_text())
+    ]
+    (*_, deployment) = (each for each in manifests if each["kind"] == "Deployment")
+    with api_servers(tmp_path) as servers:
+
+        def create(manifest) -> None:
+            group = ("/apis/" if "/" in manifest["apiVersion"] else "/api/") + manifest["apiVersion"]
+            path = f"{group}/namespaces/my-app/{manifest['kind'].lower()}s?dryRun=All&fieldValidation=Strict"
+            servers.ask("POST", path, token=ADMIN, body=manifest)
+
+        servers.ask("POST", "/api/v1/namespaces", token=ADMIN, body={"metadata": {"name": "my-app"}})
+        for manifest in manifests:
+            create(manifest)
+        deployment["spec"]["replica"] = 2
+        with pytest.raises(HTTPError, match="400") as rejected:
+            create(deployment)
+        rejected.value.close()
 
 
 def test_the_dockerfile_copies_files_of_the_build_context() -> None:
