@@ -196,6 +196,24 @@ def test_evict_spares_hung_work_whose_end_could_not_be_published():
     simulate(story, seed=1)
 
 
+async def test_why_names_a_drained_host_once_whether_or_not_it_is_in_the_queue(tmp_path):
+    async with incumbent.connect(tmp_path) as cluster:
+        election = cluster.election("e")
+
+        async def drained():
+            return [one.text for one in await election.operations.why() if one.code == "drained"]
+
+        await election.operations.drain(host := socket.gethostname())
+        assert await drained() == [f"{host} is drained until you run `incumbent undrain` for it."]
+        running = asyncio.create_task(election.run(lambda _: asyncio.sleep(0)))
+        while not await election.candidates():
+            await asyncio.sleep(0.01)
+        assert len(await drained()) == 1
+        await election.operations.undrain(host)
+        await asyncio.wait_for(running, 60)
+        assert await drained() == []
+
+
 async def test_a_drained_host_stays_drained_after_a_restart(tmp_path, caplog):
     host = socket.gethostname()
     async with incumbent.connect(tmp_path) as cluster:

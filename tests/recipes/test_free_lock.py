@@ -226,3 +226,20 @@ def test_a_try_does_not_give_up_behind_a_candidate_that_may_not_lead(obstacle, h
                 first.cancel()
 
     simulate(story, seed=1)
+
+
+@pytest.mark.parametrize("state", ["paused", "stopping"])
+def test_a_try_does_not_wait_for_a_drained_holder_that_stays(state):
+    async def story(sim):
+        lab = Lab(sim)
+        plant(lab, member_value("a", b"", CandidateInfo(ended="drained" if state == "stopping" else None)))
+        async with lab.connect(distant(lab)) as cluster:
+            operations = cluster.election("lock/x").operations
+            await operations.drain("a")
+            if state == "paused":
+                await operations.pause()
+            call = await try_lock(lab, cluster)
+        assert not call.got
+        assert call.ended - call.began < 10 * TRIP_S
+
+    simulate(story, seed=1)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from incumbent.leadership.rules.control import Control
+from incumbent.leadership.rules.control import Control, drained_names
 from incumbent.leadership.rules.history import LEASE_EXPIRED, NOT_KNOWN, PROCESS_DIED, Record, is_open
 from incumbent.leadership.rules.leader import find_leader
 from incumbent.leadership.rules.lease import Reason
@@ -118,6 +118,13 @@ def explain(
         state += _paused(control, has_leader=leader is not None)
     for one in queue:
         state += _about(one, control)
+    # The hosts of a cron job are not in the queue between its runs.
+    present = {name for one in queue for name in (one.candidate, host_of(one.candidate))}
+    state += (
+        Statement(StatementCode.DRAINED, f"{name} is drained until you run `incumbent undrain` for it.")
+        for name in drained_names(control)
+        if name not in present
+    )
     if (chosen := named(queue, control.successor, control)) is not None:
         state.append(Statement(StatementCode.NAMED, f"{chosen.candidate} was chosen to lead next."))
     following = next((q for q in queue if q != leader and obstacle(q, control) is None), None)

@@ -5,7 +5,7 @@ arrives. If it gave up behind any member, such candidates could keep turning eac
 
 1. A candidate that is not first sets `gives_up` in its member, and only then reads the queue.
 2. It gives up if a member in front has not set the flag. Otherwise it waits until they have left or cleared it.
-   A member that is drained or not eligible counts as having set it, because it is about to yield.
+   A member that is about to yield, because it is drained or not eligible, counts as having set it.
 3. It clears the flag before it leads, so nobody waits for a leader.
 
 A member without the flag leads, waits, or has yet to do step 1. In the last case it will itself give up only behind
@@ -30,4 +30,6 @@ def is_taken(members: Iterable[Entry], control: Control = NOTHING_SAID) -> bool:
 
 def _gives_up(member: Entry, control: Control) -> bool:
     one = QueueEntry(member.id, member.order, *read_member(member))
-    return one.info is not None and (one.info.gives_up or obstacle(one, control) is not None)
+    # Nobody yields during a pause, or while its work is still stopping.
+    yields = obstacle(one, control) is not None and control.paused is None and not one.ended
+    return yields or (one.info is not None and one.info.gives_up)
