@@ -105,6 +105,7 @@ interop: servers  ## test engines on old and new servers, and next to other libr
 	$(BIN)/python -m tests.interop $(ARGS)
 
 docs: setup  ## build the manual in build/docs; fails on a broken link or an undocumented public name
+	rm -rf build/docs
 	$(BIN)/sphinx-build --quiet --fail-on-warning --fresh-env --conf-dir docs/site . build/docs
 
 fix: $(VENV)/.test  ## format the code, and fix what the linter can

@@ -8,11 +8,13 @@ spec:
     metadata: {labels: {app: scheduler}}
     spec:
       serviceAccountName: my-app
+      securityContext: {runAsUser: 10001} # the guard must be able to read the application's files
       initContainers:
         - name: guard
           image: example.com/scheduler
           command: [incumbent, guard, /run/leader]
           restartPolicy: Always # a sidecar: it starts before the application, and stops after it
+          resources: {limits: {memory: 128Mi}}
           volumeMounts: [{name: leader, mountPath: /run/leader}]
       containers:
         - name: scheduler
