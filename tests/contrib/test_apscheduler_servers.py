@@ -75,10 +75,25 @@ def test_flask_recipe(tmp_path, option):
 
 
 PRELOADED = """
-import logging, os
+import atexit, logging, os, time
+passes = []
+
+@atexit.register  # the last handler to run
+def report(master=os.getpid(), sleep=time.sleep):
+    if os.getpid() != master:
+        passes.clear()
+        sleep(3)
+        print(f"{len(passes)} passes during the exit", flush=True)
+
 from incumbent.contrib.apscheduler import BackgroundScheduler
+
+class Counting(BackgroundScheduler):
+    def _process_jobs(self):
+        passes.append(None)
+        return super()._process_jobs()
+
 logging.basicConfig(level=logging.INFO)
-scheduler = BackgroundScheduler(os.environ["INCUMBENT_URL"], "jobs")
+scheduler = Counting(os.environ["INCUMBENT_URL"], "jobs")
 scheduler.add_jobstore("sqlalchemy", url="sqlite:///jobs.db")
 scheduler.add_job(print, "interval", seconds=1, id="job")
 scheduler.start()
@@ -100,3 +115,5 @@ def test_preloaded_gevent_workers_exit_without_a_crash(tmp_path):
             process.terminate()
             assert process.wait(30) == 0
     assert "SIGSEGV" not in server.log
+    # The crash needs the thread to wake up at a bad moment, so also check that it no longer wakes up at all.
+    assert re.findall(r"(\d+) passes during the exit", server.log) == ["0", "0"]
