@@ -79,7 +79,7 @@ def test_a_kubeconfig_in_yaml_is_read(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ('{\n"a": 1,\n}', "line 3"),
+        ('{\n"a": 1,\n"b" 2}', "line 3"),
         ("a: 1\nb: [", "line 2"),
         ("apiVersion: v1\nclusters:\n- name: dev\n\tcluster: {}\n", "line 4"),
         ("a: 1\nb: \x07\n", "line 2"),
