@@ -25,6 +25,7 @@ from tests.servers import (
 )
 from tests.servers.packages import debian, fetch_all, is_strict, tool
 from tests.surroundings import programs
+from tests.surroundings.test_gevent import GEVENT
 
 TEST = {
     f"Redis {redis.VERSION}": redis.program,
@@ -58,9 +59,10 @@ ALL = CI | {
     "RedBeat": partial(programs.installed, REDBEAT),
     "huey": partial(programs.installed, HUEY),
     **{
-        f"uvloop for Python {version}": lambda version=version: programs.installed(
-            WITH_UVLOOP, programs.other_python(version)
+        f"{name} for Python {version}": lambda packages=packages, version=version: programs.installed(
+            packages, programs.other_python(version)
         )
+        for name, packages in (("uvloop", WITH_UVLOOP), ("gevent", GEVENT + programs.CORE))
         for version in programs.OTHERS
     },
     "jq": partial(tool, "jq"),
