@@ -40,6 +40,7 @@ def harness(library: Path, directory: Path, seed: int, *more: str) -> dict[str, 
 
 @pytest.mark.long
 @pytest.mark.slow
+@pytest.mark.timeout(180)
 @pytest.mark.parametrize("seed", [2])
 def test_a_fault_at_any_call_loses_nothing_acknowledged(library: Path, tmp_path: Path, seed: int) -> None:
     """P51. Kills before, after and in the middle of every write, sync, renaming and deletion; errors and short writes there."""
@@ -50,6 +51,7 @@ def test_a_fault_at_any_call_loses_nothing_acknowledged(library: Path, tmp_path:
 
 @pytest.mark.long
 @pytest.mark.slow
+@pytest.mark.timeout(180)
 def test_a_log_that_writes_on_after_an_error_is_found(library: Path, tmp_path: Path) -> None:
     """The harness can fail."""
     found = harness(library, tmp_path, 1, "careless")
