@@ -91,10 +91,10 @@ class ApiServers(Ensemble):
     def ask(self, method: str, path: str, *, token: str = "", body: object = None) -> bytes:
         """Raises OSError."""
         headers = {"Authorization": f"Bearer {token}"} if token else {}
-        data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(
-            self.url + path, data, headers | {"Content-Type": "application/json"}, method=method
-        )
+        request = urllib.request.Request(self.url + path, method=method, headers=headers)
+        if body is not None:
+            request.data = json.dumps(body).encode()
+            request.add_header("Content-Type", "application/json")
         tls = ssl.create_default_context(cafile=self.ca)
         with urllib.request.urlopen(request, timeout=ASK_TIMEOUT_S, context=tls) as reply:
             return bytes(reply.read())
