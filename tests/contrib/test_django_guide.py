@@ -17,6 +17,7 @@ from tests.servers.mysql import PASSWORD, mysql
 from tests.servers.postgres import PRIMARY, USER, postgres
 from tests.surroundings.programs import PACKAGES, installed
 
+GUIDE = ROOT / "docs/frameworks/django.md"
 REQUESTS = 24
 FILES = {
     "bank/__init__.py": "",
@@ -37,6 +38,7 @@ class Migration(migrations.Migration):
     ]
 """,
     "urls.py": """
+import os
 import time
 from asgiref.sync import sync_to_async
 from django.db import connection, transaction
@@ -74,6 +76,13 @@ def lost(request):
         time.sleep(0.01)
     return response
 
+def paused(request):
+    response = lost(request)
+    open("paused", "w").close()
+    while os.path.exists("paused"):
+        time.sleep(0.01)
+    return response
+
 def stale(request):
     with connection.cursor() as cursor:
         cursor.execute("update incumbent_fence set token = 9223372036854775807")
@@ -86,7 +95,7 @@ def state(request):
 urlpatterns = [
     path("deposit/<int:pk>", views.deposit),
     path("interest/<int:pk>", plain_views.add_interest),
-    *(path(view.__name__, view) for view in (unfenced, asynchronous, lost, stale, state)),
+    *(path(view.__name__, view) for view in (unfenced, asynchronous, lost, paused, stale, state)),
 ]
 """,
     "bank/tests.py": """
@@ -154,11 +163,10 @@ import logging; logging.basicConfig()
 """
         + "import pymysql; pymysql.install_as_MySQLdb()\n" * (vendor == "mysql")
     }
-    guide = ROOT / "docs/frameworks/django.md"
     changes = (
-        re.findall(r"^-(.*)\n\+(.*)", blocks(guide, "diff")[0], re.MULTILINE) if vendor == "mysql" else []
+        re.findall(r"^-(.*)\n\+(.*)", blocks(GUIDE, "diff")[0], re.MULTILINE) if vendor == "mysql" else []
     )
-    for block in blocks(guide, "python")[1:]:
+    for block in blocks(GUIDE, "python")[1:]:
         name = block.split()[1]
         text = reduce(lambda text, change: text.replace(*change), changes, block)
         files[f"bank/migrations/{name}" if name[0].isdigit() else f"bank/{name}"] = text
@@ -180,16 +188,18 @@ def serving(project, host):
     address = re.compile(r"http://127\.0\.0\.1:(\d+)")
 
     def post(path):
-        with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+        # The timeout is shorter than MySQL's default wait for a row lock.
+        with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=45)) as connection:
             connection.request(
                 "POST", path, "amount=1", {"Content-Type": "application/x-www-form-urlencoded"}
             )
             response = connection.getresponse()
             return response.status, response.read().decode()
 
+    start = len(project.log)
     with project.running(*HOSTS[host].split(), PYTHONPATH=os.pathsep.join(map(str, paths))):
-        project.wait(lambda _: address.search(project.log))
-        port = int(address.search(project.log)[1])
+        project.wait(lambda _: address.search(project.log, start))
+        port = int(address.search(project.log, start)[1])
         yield post
 
 
@@ -219,6 +229,30 @@ def test_concurrent_requests_lose_no_update(project, host) -> None:
             savings += savings // 100
         assert post("/state") == (200, f"[{2 * REQUESTS}, {savings}, true, true]")
     assert "released before the transaction" not in project.log
+
+
+@pytest.mark.timeout(180)
+@pytest.mark.long
+@pytest.mark.parametrize(("vendor", "name"), [("mysql", "init_command"), ("postgresql", "options")])
+def test_timeout_limits_the_wait_for_a_request_paused_after_its_check(project, name) -> None:
+    option = re.search(f'`("{name}": .*?)`', GUIDE.read_text())[1]
+    with (project.directory / "settings.py").open("a") as settings:
+        settings.write(f'DATABASES["default"]["OPTIONS"] = {{{option}}}')
+    manage(project, "migrate")
+    marker = project.directory / "paused"
+    # Two servers, because a request in the paused one's own process would wait for the lock instead.
+    with (
+        ThreadPoolExecutor(1) as client,
+        serving(project, "threads") as other,
+        serving(project, "threads") as post,
+    ):
+        paused = client.submit(other, "/paused")
+        project.wait(lambda _: marker.exists())
+        assert post("/deposit/1")[0] == 500
+        project.wait(lambda _: "django.db.utils.OperationalError" in project.log)
+        marker.unlink()
+        assert paused.result() == (503, "Please try again.")
+        assert post("/deposit/1") == (200, '{"balance": 1}')
 
 
 @pytest.mark.timeout(180)
