@@ -84,6 +84,18 @@ async def test_a_drained_host_includes_candidates_of_an_earlier_release(version,
         await until(has_stepped_down)
 
 
+@pytest.mark.parametrize("version", releases())
+async def test_a_try_leads_behind_a_drained_candidate_of_an_earlier_release(version, tmp_path):
+    url = f"local://{tmp_path}"
+    async with workloads.connect(url) as cluster, worker(released_env(version)) as old:
+        election = cluster.election(workloads.ELECTION, fenced=True)
+        await election.operations.drain("old")
+        await old(workloads.keep_campaigning, url, "old")
+        await until(election.candidates)
+        async with election.try_campaign(0) as term:
+            assert term is not None
+
+
 async def take_turns(url, calls, kind, queue):
     """Each earlier release waits for the current one and the reverse, and unused names are pruned."""
     tokens, current, prefix = [], calls["current"], f"{kind}/"
