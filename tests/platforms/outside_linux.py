@@ -14,6 +14,7 @@ import pytest
 
 import incumbent
 from incumbent.demo.ports import reserve_port
+from incumbent.engines.mysql.settings import MysqlSettings
 from incumbent.errors import InvalidInput, Unsupported
 from tests.platforms.programs import CANDIDATE, PATIENCE_S, ROOT, command, running, until
 
@@ -151,3 +152,18 @@ async def test_what_is_not_ported_is_refused_in_one_sentence(tmp_path):
         "no-run",
         "no-resume",
     ]
+
+
+@pytest.mark.parametrize("url", ["mysql://%2Frun%2Fmy.sock/app", "mysql:///app?unix_socket=/run/my.sock"])
+def test_mysql_socket_is_rejected_only_on_windows(url):
+    if NAME == "Windows":
+        with pytest.raises(InvalidInput, match="not available on Windows"):
+            MysqlSettings.parse(url)
+    else:
+        assert MysqlSettings.parse(url).hosts[0].name == "/run/my.sock"
+
+
+def test_socket_in_a_mysql_option_file_is_ignored_only_on_windows(tmp_path):
+    (tmp_path / "my.ini").write_text("[client]\nsocket=/run/my.sock\n")
+    settings = MysqlSettings.parse(f"mysql:///app?read_default_file={tmp_path / 'my.ini'}").completed()
+    assert settings.hosts[0].name == ("localhost" if NAME == "Windows" else "/run/my.sock")

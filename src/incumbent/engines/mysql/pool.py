@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import socket
+import sys
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -183,7 +184,7 @@ class MysqlPool:
         raise min(errors, key=lambda error: isinstance(error, EngineUnavailable))  # a permanent one first
 
     async def _open(self, host: Host) -> MysqlConnection:
-        if host.name.startswith("/"):
+        if sys.platform != "win32" and host.name.startswith("/"):
             return await self._open_at(host, socket.AF_UNIX, host.name)
         *others, last = (
             partial(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -121,7 +122,8 @@ class MysqlSettings:
         elif not hosts:
             usual = (each for each in SOCKETS if "port" not in found and Path(each).exists())
             socket = found.get("unix_socket") or os.environ.get("MYSQL_UNIX_PORT") or next(usual, None)
-            hosts = (Host(socket or "localhost", None),)
+            # On Windows, an option file's socket is the name of a pipe, which clients don't use by default.
+            hosts = (Host(socket if socket and sys.platform != "win32" else "localhost", None),)
         if not (database := self.database or found.get("database")):
             raise _no_database()
         of_tls = {name: value for name, value in found.items() if name.startswith(("ssl", "tls"))}
@@ -161,6 +163,8 @@ def _hosts(hosts: tuple[Host, ...], socket: str | None) -> tuple[Host, ...]:
     hosts = tuple(
         Host(unquote(host.name), host.port) if host.name[:3].upper() == "%2F" else host for host in hosts
     )
+    if sys.platform == "win32" and (socket or any(host.name.startswith("/") for host in hosts)):
+        raise InvalidInput("url", "has a Unix socket, which is not available on Windows", "specify a host")
     if socket is None:
         return hosts
     if any(host.name not in ("localhost", "127.0.0.1") for host in hosts):
