@@ -8,6 +8,7 @@ really lacks what the reason names.
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 from functools import cache
@@ -17,7 +18,6 @@ import pytest
 
 from tests.servers.packages import ROOT, FetchFailed, NotAvailable, has_debian_packages, is_strict
 
-IPV6_ADDRESSES = Path("/proc/net/if_inet6")
 NOT_APPLICABLE = (
     "does not apply",
     "only Raft has witnesses",
@@ -32,6 +32,14 @@ NOT_APPLICABLE = (
 )
 
 
+def has_ipv6():
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        return False
+    return True
+
+
 @cache
 def accepted_reasons():
     git = ["git", "-C", ROOT, "cat-file", "-e", "d909ef1"]
@@ -42,7 +50,7 @@ def accepted_reasons():
         "C compiler": shutil.which("cc") or shutil.which("gcc"),
         "systemd": shutil.which("systemd-analyze"),
         "the system's Python": Path("/usr/bin/python3").exists(),
-        "no IPv6": IPV6_ADDRESSES.exists() and " lo" in IPV6_ADDRESSES.read_text(),
+        "no IPv6": has_ipv6(),
         "packages of Debian": has_debian_packages(),
         "clone": shutil.which("git") and not subprocess.run(git, capture_output=True, check=False).returncode,
     }
