@@ -45,6 +45,7 @@ def test_ending_a_large_session_does_not_move_the_keys_for_each_member():
 
 
 @pytest.mark.long
+@pytest.mark.peak
 @pytest.mark.linux
 @pytest.mark.timeout(1500)
 async def test_the_voters_outlive_a_process_that_is_killed_with_10_000_locks(tmp_path):

@@ -164,6 +164,7 @@ def until(condition: Callable[[], bool]) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.peak
 @pytest.mark.linux
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("version", VERSIONS)

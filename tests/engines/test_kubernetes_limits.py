@@ -107,6 +107,7 @@ async def test_a_server_error_moves_the_next_request_to_a_new_connection(lab):
 
 
 @pytest.mark.long
+@pytest.mark.peak
 @pytest.mark.linux
 @pytest.mark.timeout(1500)
 async def test_the_api_server_outlives_a_process_that_is_killed_after_asking_for_10_000_locks(tmp_path):

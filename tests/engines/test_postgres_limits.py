@@ -30,6 +30,7 @@ async def test_a_shared_pool_is_reported_and_a_separate_one_works():
 
 
 @pytest.mark.long
+@pytest.mark.peak
 @pytest.mark.linux
 @pytest.mark.timeout(900)
 async def test_a_process_with_very_many_locks_is_killed():

@@ -54,6 +54,7 @@ async def test_the_end_of_a_large_session_is_bounded_and_frees_every_group(
 
 
 @pytest.mark.long
+@pytest.mark.peak
 @pytest.mark.linux
 @pytest.mark.timeout(600)
 async def test_a_process_with_very_many_locks_is_killed(server: Redis, url: str) -> None:

@@ -163,6 +163,7 @@ async def test_pins_are_limited_and_their_room_is_reused(
 
 
 @pytest.mark.long
+@pytest.mark.peak
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("count", "length", "fit"), [(100_000, 0, 20_000), (10_000, 1024, 600)])
 async def test_the_servers_survive_a_process_that_is_killed_at_the_limit(

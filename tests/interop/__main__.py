@@ -127,9 +127,10 @@ def main() -> int:
     }
     available = [each for each in chosen if each not in results]
     with ThreadPoolExecutor(AT_ONCE) as threads:
-        parallel = list(threads.map(lambda each: step(each, "not timing", directory), available))
+        parallel = list(threads.map(lambda each: step(each, "not timing and not peak", directory), available))
     for server, found in zip(available, parallel, strict=True):
-        serial = step(server, "timing", directory)
+        # `make test-long` runs the peak tests on the default servers.
+        serial = step(server, "timing or peak" if server.chosen else "timing", directory)
         results[server] = result = Result.of(server, [*found, *serial])
         if options.write and result.passed and not result.failed:
             page.write({server: result})
