@@ -11,7 +11,7 @@ import pytest
 
 from incumbent.engines.api import CellWrite, Member
 from incumbent.engines.kubernetes import leases as names
-from incumbent.engines.kubernetes.client import Conflict
+from incumbent.engines.kubernetes.client import Conflict, Leases
 from incumbent.engines.kubernetes.ender import make_ender
 from incumbent.engines.kubernetes.ending import mark
 from incumbent.engines.registry import bump
@@ -217,6 +217,52 @@ async def test_an_annotation_by_hand_is_no_renewal_and_no_loss(lab: KubernetesLa
         await lab.leases.update(names.changed(lease, annotations={"team": "b"}))
     lab.clock.move(2)
     assert not (await other.roster("e")).members
+
+
+def stall_next(monkeypatch, verb, *, executed):
+    """Hold up the next list, or the next update of the election's Lease. Returns two events: reached, and go on."""
+    reached, go_on, send = asyncio.Event(), asyncio.Event(), getattr(Leases, verb)
+
+    async def stalling(leases, subject, **options):
+        if reached.is_set() or (verb == "update" and names.name_of(subject) != "e"):
+            return await send(leases, subject, **options)
+        response = await send(leases, subject, **options) if executed else None
+        reached.set()
+        await go_on.wait()
+        return response or await send(leases, subject, **options)
+
+    monkeypatch.setattr(Leases, verb, stalling)
+    return reached, go_on
+
+
+@pytest.mark.parametrize(("verb", "executed"), [("update", False), ("update", True), ("list", True)])
+async def test_a_slow_call_does_not_stop_the_renewals_of_the_next_term(
+    lab: KubernetesLab, monkeypatch, verb, executed
+) -> None:
+    """P22: otherwise a Go candidate would take the Lease from a valid leader."""
+    engine = await lab.engine(timeout_s=30)
+    session, first = await leading(engine)
+    reached, go_on = stall_next(monkeypatch, verb, executed=executed)
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(engine.renew(session) if verb == "update" else engine.claim(first.member))
+        await reached.wait()
+        await engine.leave(first.member)
+        await claimed(engine, await engine.join(session, "e", "again", b""))
+        go_on.set()
+    before = await lab.leases.get("e")
+    await engine.renew(session)
+    assert (await lab.leases.get("e"))["spec"]["renewTime"] > before["spec"]["renewTime"]
+
+
+async def test_a_renewal_that_met_a_conflict_leaves_no_write_running(lab: KubernetesLab, monkeypatch) -> None:
+    engine = await lab.engine(timeout_s=30)
+    session, lead = await leading(engine)
+    await lab.leases.update(names.changed(await session_lease(lab, lead.member), annotations={"team": "a"}))
+    _, go_on = stall_next(monkeypatch, "update", executed=False)
+    async with asyncio.TaskGroup() as tasks:
+        done, _ = await asyncio.wait([tasks.create_task(engine.renew(session))], timeout=0.2)
+        go_on.set()
+    assert not done
 
 
 async def test_a_half_ended_session_is_ended_by_who_meets_it(lab: KubernetesLab) -> None:

@@ -99,6 +99,22 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
         promises=("P18", "P33"),
     ),
     Mutant(
+        "a slow renewal forgets the election of the next term",
+        PLACE + "engine.py",
+        "        if name not in held or holder_of(held[name]) != holder:",
+        "        if name not in held:",
+        (ENGINE,),
+        promises=("P22",),
+    ),
+    Mutant(
+        "a slow claim replaces the election of the next term",
+        CLAIMS,
+        "max(held.get(name, election), election, key=version_of)",
+        "election",
+        (ENGINE,),
+        promises=("P22",),
+    ),
+    Mutant(
         "a guard compares no token",
         PLACE + "cell_store.py",
         " or token_of(election) != claimed.token",

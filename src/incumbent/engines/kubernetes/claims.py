@@ -146,7 +146,9 @@ class Claims:
         """The claim, from an `election` that shows the member as the holder. So the cell in it is at least as new as the claim."""
         assert election is not None
         session = session_of_member(member.group, member.id) or ""
-        self.held.setdefault(session, {})[name_of(election)] = election
+        held, name = self.held.setdefault(session, {}), name_of(election)
+        # A slow response can arrive after the session has won the election again.
+        held[name] = max(held.get(name, election), election, key=version_of)
         beside = None if cell is None else await self._cells.beside(leases, election, cell)
         return Claimed(member, token, beside)
 

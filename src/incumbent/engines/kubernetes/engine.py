@@ -182,10 +182,14 @@ class KubernetesEngine:
         async def act(leases: Leases) -> None:
             held = self._claims.held.get(reference.name, {})
             shared = [lease for name, lease in held.items() if not name.startswith(ELECTION)]
-            await asyncio.gather(
+            # Wait for every write, so that none outlives this attempt and conflicts with the next.
+            for error in await asyncio.gather(
                 self._renew_session(leases, reference),
                 *(self._renew_election(leases, reference.name, lease) for lease in shared),
-            )
+                return_exceptions=True,
+            ):
+                if error is not None:
+                    raise error
 
         # It is cancelled with its caller. The next renewal makes up for it.
         await self._calls.ask(act, urgent=True)
@@ -224,18 +228,22 @@ class KubernetesEngine:
         """Renew an election's Lease. If another candidate holds it, nothing is renewed; the next claim finds that out, and the
         session goes on."""
         lease: Lease | None = known
-        holder = holder_of(known)
-        held = self._claims.held.get(session, {})
-        while lease is not None and holder_of(lease) == holder:
+        name, holder = name_of(known), holder_of(known)
+        updated = None
+        while updated is None and lease is not None and holder_of(lease) == holder:
             try:
-                held[name_of(lease)] = await leases.update(renewed(lease))
+                updated = await leases.update(renewed(lease))
             except Conflict:
-                lease = await leases.find(name_of(lease))
+                lease = await leases.find(name)
             except NotThere:
                 break
-            else:
-                return
-        held.pop(name_of(known), None)
+        held = self._claims.held.get(session, {})
+        if name not in held or holder_of(held[name]) != holder:
+            return  # the session has left the election in the meantime, and may have won it again
+        if updated is None:
+            del held[name]
+        else:
+            held[name] = updated
 
     async def end_session(self, ref: Ref) -> bool:
         """Returns True also when an answer was lost and the next attempt found the session ended."""
