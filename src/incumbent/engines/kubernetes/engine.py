@@ -183,13 +183,13 @@ class KubernetesEngine:
             held = self._claims.held.get(reference.name, {})
             shared = [lease for name, lease in held.items() if not name.startswith(ELECTION)]
             # Wait for every write, so that none outlives this attempt and conflicts with the next.
-            for error in await asyncio.gather(
+            for outcome in await asyncio.gather(
                 self._renew_session(leases, reference),
                 *(self._renew_election(leases, reference.name, lease) for lease in shared),
                 return_exceptions=True,
             ):
-                if error is not None:
-                    raise error
+                if isinstance(outcome, BaseException):
+                    raise outcome
 
         # It is cancelled with its caller. The next renewal makes up for it.
         await self._calls.ask(act, urgent=True)
