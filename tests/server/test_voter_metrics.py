@@ -7,6 +7,7 @@ from incumbent.server.voter import exposition
 from incumbent.system.clock import BoottimeClock
 from incumbent.voter.loop.metrics import PEAK_S, Timings
 from tests.engines.cluster_service import steady_cluster
+from tests.releases.processes import until
 
 S = 1_000_000_000
 
@@ -27,6 +28,7 @@ async def test_two_scrapers_see_the_same_peak_and_exact_totals(tmp_path):
     async with steady_cluster(tmp_path) as cluster:
         voter = cluster.voters["a"]
         writes = voter.status().driver.metrics.writes
+        await until(lambda: sum(writes.counts))  # the other two can elect a leader before this voter writes
         writes.add(12_345_678_500_000_000, BoottimeClock().now_ns())
         for _ in range(2):
             families = text_string_to_metric_families("\n".join(exposition(voter)))
