@@ -25,6 +25,7 @@ from incumbent.server.board import Board
 from incumbent.server.http import CONNECTIONS_MAX, StatusServer, warn_if_open
 from incumbent.server.labels import NAMES_MAX
 from incumbent.server.terms import METRICS, pages
+from tests.skips import has_ipv6
 
 S = 1_000_000_000
 
@@ -274,9 +275,7 @@ def test_other_methods_of_load_balancers_get_the_same_status(server, board, meth
 
 
 def test_it_listens_on_ipv6(board):
-    try:
-        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
-    except OSError:
+    if not has_ipv6():
         pytest.skip("this machine has no IPv6 loopback address")
     with StatusServer(pages(board), ("::1", 0)) as server:
         assert get(server, "/livez") == (200, "ok\n")
