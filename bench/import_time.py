@@ -1,7 +1,8 @@
 """Measures the time of `import incumbent` beyond a bare interpreter, of its first use, and of commands.
 
 Each sample starts two interpreters, one bare and one that imports, and takes the difference, so that a machine that
-slows down in the middle slows both. Samples may be slightly negative where the difference is nothing.
+slows down in the middle slows both. Samples may be slightly negative where the difference is nothing. `to_bare` is the
+ratio of the two interpreters' run times.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from statistics import median
 from tempfile import TemporaryDirectory
 
 ROOT = Path(__file__).parent.parent
@@ -46,9 +48,10 @@ def main() -> None:
         for name, template in CASES.items():
             code = template.replace("{directory}", directory)
             run_ms(code)  # once for the bytecode
-            samples = [run_ms(code) - run_ms("pass") for _ in range(options.n)]
+            pairs = [(run_ms(code), run_ms("pass")) for _ in range(options.n)]
+            ratio = round(median(whole / bare for whole, bare in pairs), 2)
             more = {"budget_ms": BUDGET_MS} if name == "import incumbent" else {}
-            cases.append(case(name, samples, **more))
+            cases.append(case(name, [whole - bare for whole, bare in pairs], to_bare=ratio, **more))
     show("import_time", cases, as_json=options.json)
 
 

@@ -293,18 +293,30 @@ def test_importing_brings_neither_a_codec_nor_an_engine_nor_asyncio() -> None:
     assert done.stdout.strip() == "[]"
 
 
-@pytest.mark.slow
-@pytest.mark.timing
-def test_importing_costs_at_most_its_budget() -> None:
-    """At most 60 ms over a bare interpreter; the median of a few, since other work may run beside."""
-    script = [sys.executable, str(ROOT / "bench" / "import_time.py"), "--json", "-n", "5"]
-    report = json.loads(subprocess.run(script, capture_output=True, text=True, check=True).stdout)
-    assert report["bench"] == "import_time"
-    assert report["machine"]["cores"] >= 1
-    first = report["cases"][0]
-    assert first["name"] == "import incumbent"
-    assert first["p50_ms"] <= first["budget_ms"] == 60.0
-    assert first["p50_ms"] <= first["p99_ms"] <= first["max_ms"]
+IMPORT_LINES_MAX = 1000
+TRACED_IMPORT = """
+import __future__, collections.abc, importlib.machinery, json, sys, typing, warnings
+
+before, lines = set(sys.modules), 0
+
+def trace(frame, event, _):
+    global lines
+    lines += event == "line"
+    return None if frame.f_code.co_filename.startswith("<frozen") else trace
+
+sys.settrace(trace)
+import incumbent
+sys.settrace(None)
+print(json.dumps([sorted(set(sys.modules) - before), lines]))
+"""
+
+
+def test_importing_loads_three_modules_and_runs_little_code():
+    """Counts the work beyond a few standard modules. `bench/import_time.py` measures the time."""
+    path = f"import sys; sys.path[0] = {str(Path(incumbent.__file__).parents[1])!r}"
+    modules, lines = json.loads(subprocess.check_output([sys.executable, "-S", "-c", path + TRACED_IMPORT]))
+    assert modules == ["incumbent", "incumbent._moved", "incumbent.errors"]
+    assert 0 < lines <= IMPORT_LINES_MAX
 
 
 @pytest.mark.slow
