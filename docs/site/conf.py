@@ -1,11 +1,13 @@
 """Sphinx settings. The source directory is the repository's root, so links work here and on a code host."""
 
+import gc
 import sys
 from pathlib import Path
 
 import incumbent
 
 sys.path.insert(0, str(Path(__file__).parent))
+gc.set_threshold(100_000)  # the build creates many objects that stay alive
 
 project = html_title = "incumbent"
 version = release = incumbent.__version__
