@@ -40,7 +40,6 @@ GATE = (
     "engines/test_zookeeper_partitions.py",
     "engines/test_zookeeper_processes.py",
     "incidents/test_incidents.py::*[local-hang]",
-    "incidents/test_incidents.py::*[postgresql-outage]",
     "torture/",
     # Compatibility with earlier releases.
     "engines/*[*0.?.0",
@@ -56,20 +55,23 @@ GATE = (
 """The long tests in `.ci/run`."""
 DEFERRED = (
     # `make test-current` runs these on the current servers.
+    "engines/test_conformance_kubernetes.py::test_the_kubernetes_engine_conforms[",
     "engines/test_kubernetes_leadership.py",
     "engines/test_postgres_conformance.py::*_behind_pgbouncer[",
     *(f"engines/test_{engine}_processes.py" for engine in ("kubernetes", "postgres", "redis")),
     # The same checks run on another configuration in a shorter tier.
     "engines/test_cluster_conformance_voters.py::*[paxos-",
     "engines/test_cluster_conformance_voters.py::*[zab-",
-    "engines/test_etcd_conformance.py::*_many_at_once[older]",
+    "engines/test_etcd_conformance.py::*_many_at_once[",
+    "engines/test_etcd_failures.py::*_are_outlived[19]",
     "engines/test_etcd_moves.py::*[3.4",
     "engines/test_redis_conformance.py::*[forgetful-",
     "engines/test_zookeeper_conformance.py::*[one-",
     "engines/test_zookeeper_partitions.py::*_the_follower[3.2]",
     "engines/test_zookeeper_processes.py::*_keeps_one_leader[follower-",
     "engines/test_zookeeper_restored.py::*_is_raised[emptied]",
-    *(f"engines/test_resuming.py::*_its_own_ttl[{engine}]" for engine in ("kubernetes", "zookeeper")),
+    *(f"engines/test_resuming.py::*_its_own_ttl[{engine}]" for engine in ("etcd", "kubernetes", "zookeeper")),
+    "engines/test_short_lived_clients.py::test_a_*_holder_*[kubernetes",
     "engines/test_short_lived_clients.py::test_a_dead_holder_is_recognised[*-0.?.0]",
     *(
         f"recipes/test_interrupted.py::*[{form}]"
@@ -77,10 +79,14 @@ DEFERRED = (
     ),
     *(f"sim/test_explore.py::*_safe[{protocol}]" for protocol in ("paxos", "zab")),
     "surroundings/test_surroundings.py::*_main_thread_has_ended[zookeeper]",
-    *(f"torture/engines/test_slices.py::*[{engine}]" for engine in ("kubernetes", "zookeeper")),
+    *(
+        f"torture/engines/test_slices.py::*[{engine}]"
+        for engine in ("kubernetes", "postgresql", "redis", "zookeeper")
+    ),
     *(f"torture/partitions/test_slices.py::*[{engine}]" for engine in ("etcd", "zookeeper")),
     *(f"torture/test_systems.py::*-{engine}]" for engine in ("etcd", "zookeeper")),
-    "voter/test_upgrade.py::test_a_rolling_restart_",
+    *(f"releases/test_mixed.py::*_one_by_one[{protocol}-" for protocol in ("paxos", "zab")),
+    "voter/test_upgrade.py::test_a_rolling_",
     *(
         f"{file}::*[mysql"
         for file in (
@@ -96,14 +102,14 @@ DEFERRED = (
     # The same checks run with other seeds.
     "consensus/test_wandering.py::test_nothing_promised_is_broken[?0]",
     "contrib/differential/*[??]",
+    *(f"contrib/differential/*[{seed}]" for seed in range(5, 10)),
     "leadership/test_overlap.py::*_never_overlap[??]",
-    *(f"node/test_chaos.py::*[{seed}]" for seed in range(3, 10)),
+    *(f"node/test_chaos.py::*[{seed}]" for seed in range(2, 10)),
     # The same checks run with other releases.
     "releases/test_listing.py::*[0.2.0",
     "releases/test_lock_names_etcd_zookeeper.py::*0.2.0]",
     "releases/test_mixed.py::*0.2.0]",
-    "releases/test_stored_engines.py::test_disk_over_the_limit_*[0.1.0",
-    "releases/test_stored_engines.py::test_disk_over_the_limit_*[0.2.0",
+    "releases/test_mixed.py::*_one_by_one[raft-0.1.0]",
     # The fault-injection tests run the same demos.
     "recipes/partition_logs/test_message_log.py::test_no_message_is_lost_or_doubled_while_brokers_fail",
     "recipes/partition_logs/test_tutorial.py",
@@ -120,6 +126,7 @@ DEFERRED = (
     "consensus/paxos/test_chance.py::test_every_reason_is_given_by_some_walk",
     "consensus/test_wandering.py::test_a_fault_is_found",
     "engines/test_conformance_pauses.py",
+    "engines/test_zookeeper_partitions.py::test_a_write_alone_would_be_no_renewal",
     "leadership/test_overlap.py::test_the_weather_is_bad_enough",
     "mutants/test_mutants.py::test_a_harm",
     "mutants/test_mutants.py::test_a_killer_",
@@ -133,6 +140,7 @@ DEFERRED = (
     "contrib/test_celery_schedules.py::test_thousand_tasks_due_together_are_all_sent",
     "dashboard/test_browser.py::test_the_benchmark_runs",
     "leadership/test_many.py::test_many_",
+    "releases/test_stored_engines.py::test_disk_over_the_limit_",
     "sim/test_fast.py::test_a_hundred_and_one_voters_elect_and_commit",
     "voter/test_crowds.py",
     "voter/test_remote.py::test_ten_thousand_connections_disturb_nobody",
