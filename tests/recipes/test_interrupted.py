@@ -4,6 +4,7 @@ These tests raise at each line in turn that the calling thread runs. Afterwards 
 exception and the context manager are still referenced, as they are by an error reporter.
 """
 
+import gc
 import itertools
 import random
 import signal
@@ -24,6 +25,14 @@ PATIENCE_S = 10
 
 class TimeLimit(Exception):
     pass
+
+
+@pytest.fixture(autouse=True)
+def no_garbage_collection():
+    """Python ignores an exception in the collector's callbacks, and Hypothesis installs one."""
+    gc.disable()
+    yield
+    gc.enable()
 
 
 @pytest.fixture
