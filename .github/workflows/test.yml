@@ -32,7 +32,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, test-slow, test-timing, test-current, docs]
+        target: [test, docs-and-servers, test-slow, test-timing, test-current]
     uses: ./.github/workflows/debian.yml
     with:
       name: ${{ matrix.target }}
