@@ -96,6 +96,7 @@ def test_the_evidence_of_a_promise_is_printed(capsys: pytest.CaptureFixture[str]
         command.main(["--evidence", "P999"])
 
 
+@pytest.mark.slow
 def test_a_page_that_is_out_of_date_is_noticed(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -102,6 +102,7 @@ def test_a_slot_that_becomes_free_anywhere_is_given_to_the_one_who_waits_longest
     simulate(story, seed=1)
 
 
+@pytest.mark.slow
 def test_holders_that_are_cut_off_are_followed_and_never_joined() -> None:
     """A holder that loses its lease has ended before the next one begins, and its slot is used again."""
 

@@ -196,6 +196,7 @@ class World:
                 assert value in (None, self.truth[slot]), "an old value is served"
 
 
+@pytest.mark.slow
 def test_chance_finds_no_slot_with_two_owners_and_no_old_value():
     """P67."""
     for seed in range(300):
