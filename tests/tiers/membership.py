@@ -66,9 +66,10 @@ DEFERRED = (
     "engines/test_etcd_failures.py::*_are_outlived[19]",
     "engines/test_etcd_moves.py::*[3.4",
     "engines/test_redis_conformance.py::*[forgetful-",
-    "engines/test_zookeeper_conformance.py::*[one-",
+    "engines/test_zookeeper_conformance.py::*[three-",
     "engines/test_zookeeper_partitions.py::*_the_follower[3.2]",
     "engines/test_zookeeper_processes.py::*_keeps_one_leader[follower-",
+    "engines/test_zookeeper_processes.py::*_keeps_one_leader[leader-19]",
     "engines/test_zookeeper_restored.py::*_is_raised[emptied]",
     *(f"engines/test_resuming.py::*_its_own_ttl[{engine}]" for engine in ("etcd", "kubernetes", "zookeeper")),
     "engines/test_short_lived_clients.py::test_a_*_holder_*[kubernetes",
@@ -86,6 +87,9 @@ DEFERRED = (
     *(f"torture/partitions/test_slices.py::*[{engine}]" for engine in ("etcd", "zookeeper")),
     *(f"torture/test_systems.py::*-{engine}]" for engine in ("etcd", "zookeeper")),
     *(f"releases/test_mixed.py::*_one_by_one[{protocol}-" for protocol in ("paxos", "zab")),
+    *(f"releases/test_mixed.py::*_and_a_semaphore[{engine}]" for engine in ("kubernetes", "zookeeper")),
+    "security/*[zookeeper]",
+    "voter/test_operating.py::test_two_of_three_disks_are_wiped_",
     "voter/test_upgrade.py::test_a_rolling_",
     *(
         f"{file}::*[mysql"
@@ -105,6 +109,7 @@ DEFERRED = (
     *(f"contrib/differential/*[{seed}]" for seed in range(5, 10)),
     "leadership/test_overlap.py::*_never_overlap[??]",
     *(f"node/test_chaos.py::*[{seed}]" for seed in range(2, 10)),
+    "recipes/test_partition_chance.py::*[1000]",
     # The same checks run with other releases.
     "releases/test_listing.py::*[0.2.0",
     "releases/test_lock_names_etcd_zookeeper.py::*0.2.0]",
@@ -122,6 +127,12 @@ DEFERRED = (
     "dashboard/test_browser.py::test_a_job_is_red_",
     "dashboard/test_browser.py::test_an_outage_of_postgresql_",
     "dashboard/test_browser.py::test_the_demo_shows_",
+    # These are slow, and the code that they cover seldom changes.
+    "dashboard/test_browser.py::test_an_operator_needs_only_the_keyboard",
+    "dashboard/test_browser.py::test_both_themes_are_accessible[dark]",
+    "engines/test_etcd_moves.py::test_sessions_outlast_a_pause_",
+    "engines/test_postgres_moves.py::test_tokens_rise_over_a_major_upgrade_",
+    "recipes/partition_logs/test_faults.py::test_brokers_that_die_together_",
     # These check that other tests, and their tools, are thorough and reliable.
     "consensus/paxos/test_chance.py::test_every_reason_is_given_by_some_walk",
     "consensus/test_wandering.py::test_a_fault_is_found",
