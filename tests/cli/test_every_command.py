@@ -73,6 +73,7 @@ def no_settings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ENGINE_COMMANDS)
+@pytest.mark.slow
 def test_a_wrong_url_is_one_line(capsys: pytest.CaptureFixture[str], name: str) -> None:
     for url in WRONG_URLS:
         said_plainly(capsys, [word.format(url=url) for word in ENGINE_COMMANDS[name]])

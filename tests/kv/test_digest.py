@@ -35,6 +35,7 @@ def restored(machine: Machine) -> Machine:
 
 @settings(max_examples=150, deadline=None)
 @given(LOGS)
+@pytest.mark.slow
 def test_it_is_the_same_however_one_got_there(log: list[tuple[Command, Term, bool]]) -> None:
     """Taken now and then or never, and by a machine that began with a snapshot."""
     one, other = Driven(), Driven()
@@ -48,6 +49,7 @@ def test_it_is_the_same_however_one_got_there(log: list[tuple[Command, Term, boo
 
 @settings(max_examples=150, deadline=None)
 @given(LOGS, LOGS)
+@pytest.mark.slow
 def test_two_states_have_one_digest_only_when_they_are_the_same(
     first: list[tuple[Command, Term, bool]], second: list[tuple[Command, Term, bool]]
 ) -> None:

@@ -179,6 +179,7 @@ def test_who_dies_in_the_work_leaves_its_tick_as_promised(at_least_once: bool) -
     simulate(story, seed=5)
 
 
+@pytest.mark.slow
 def test_no_tick_is_started_twice_while_leaders_come_and_go() -> None:
     async def story(sim: Simulation) -> None:
         lab = Lab(sim)

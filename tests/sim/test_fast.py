@@ -183,6 +183,7 @@ def test_what_a_run_raises_is_kept_with_its_command() -> None:
 # --- what it prints --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_summaries_add_up_and_survive_json() -> None:
     one, two = run_batch(slice_of(0, 2)), run_batch(slice_of(2, 2))
     one.fail(RunConfig(seed=9, skipped=(3, 4)), ValueError("x"))

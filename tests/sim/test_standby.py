@@ -26,6 +26,7 @@ def config(seed: int, *, events: int = 5_000, plan: str = "all") -> RunConfig:
     return RunConfig(seed=seed, nodes=(3, 3, 5)[seed % 3], events=events, plan=plan, gear=Gear.STANDBY)
 
 
+@pytest.mark.slow
 def test_one_seed_takes_the_same_way_each_time() -> None:
     """P64 P70."""
     first, again = (run(config(3, events=1_500)) for _ in range(2))

@@ -177,6 +177,7 @@ def test_a_crashed_process_has_no_effect_any_more() -> None:
     world.close()
 
 
+@pytest.mark.slow
 def test_a_paused_process_does_nothing_until_it_goes_on() -> None:
     world, _ = build(RunConfig(seed=1, nodes=3, plan="none", gear=Gear.WHOLE))
     world.run_for(2_000 * MS)

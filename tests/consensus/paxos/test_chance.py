@@ -9,6 +9,7 @@ from tests.consensus.paxos.chance import Walk, run
 
 
 @pytest.mark.parametrize("first", range(0, 40, 10))
+@pytest.mark.slow
 def test_nothing_that_chance_does_breaks_the_cluster(first: int) -> None:
     total = run(first, 10)
     assert total["chosen"] > 100
