@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import dataclasses
 import inspect
-import json
 import pickle
 import pydoc
 import re
@@ -295,7 +294,7 @@ def test_importing_brings_neither_a_codec_nor_an_engine_nor_asyncio() -> None:
 
 IMPORT_LINES_MAX = 1000
 TRACED_IMPORT = """
-import __future__, collections.abc, importlib.machinery, json, sys, typing, warnings
+import __future__, collections.abc, importlib.machinery, sys, typing, warnings
 
 before, lines = set(sys.modules), 0
 
@@ -307,14 +306,15 @@ def trace(frame, event, _):
 sys.settrace(trace)
 import incumbent
 sys.settrace(None)
-print(json.dumps([sorted(set(sys.modules) - before), lines]))
+print([sorted(set(sys.modules) - before), lines])
 """
 
 
 def test_importing_loads_three_modules_and_runs_little_code():
     """Counts the work beyond a few standard modules. `bench/import_time.py` measures the time."""
     path = f"import sys; sys.path[0] = {str(Path(incumbent.__file__).parents[1])!r}"
-    modules, lines = json.loads(subprocess.check_output([sys.executable, "-S", "-c", path + TRACED_IMPORT]))
+    output = subprocess.check_output([sys.executable, "-S", "-c", path + TRACED_IMPORT], text=True)
+    modules, lines = ast.literal_eval(output)
     assert modules == ["incumbent", "incumbent._moved", "incumbent.errors"]
     assert 0 < lines <= IMPORT_LINES_MAX
 
