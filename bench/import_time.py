@@ -11,13 +11,12 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from statistics import median
 from tempfile import TemporaryDirectory
 
 ROOT = Path(__file__).parent.parent
 sys.path.insert(0, str(ROOT))
 
-from bench.report import case, parser, show  # noqa: E402  - the path comes first
+from bench.report import case, parser, percentile, show  # noqa: E402  - the path comes first
 
 BUDGET_MS = 60.0
 CASES = {
@@ -49,7 +48,7 @@ def main() -> None:
             code = template.replace("{directory}", directory)
             run_ms(code)  # once for the bytecode
             pairs = [(run_ms(code), run_ms("pass")) for _ in range(options.n)]
-            ratio = round(median(whole / bare for whole, bare in pairs), 2)
+            ratio = round(percentile(sorted(whole / bare for whole, bare in pairs), 50), 2)
             more = {"budget_ms": BUDGET_MS} if name == "import incumbent" else {}
             cases.append(case(name, [whole - bare for whole, bare in pairs], to_bare=ratio, **more))
     show("import_time", cases, as_json=options.json)
