@@ -127,7 +127,7 @@ DEFERRED = (
     "dashboard/test_browser.py::test_a_job_is_red_",
     "dashboard/test_browser.py::test_an_outage_of_postgresql_",
     "dashboard/test_browser.py::test_the_demo_shows_",
-    # These are slow, and the code that they cover seldom changes.
+    # These don't fit into the time limit of `.ci/run`.
     "dashboard/test_browser.py::test_an_operator_needs_only_the_keyboard",
     "dashboard/test_browser.py::test_both_themes_are_accessible[dark]",
     "engines/test_etcd_moves.py::test_sessions_outlast_a_pause_",
