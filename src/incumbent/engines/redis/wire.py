@@ -14,16 +14,14 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final
 
+from incumbent.net.dialing import connect_to_any
 from incumbent.net.sockets import configure_socket
-from incumbent.system.threads import connect_by_name
 
 ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024
 """A cell has up to 1 MiB, and one answer holds all members of a group."""
 TIMEOUT_S: Final = 5.0
 UNREAD_MAX: Final = 1000
 """Messages received and not read yet. With more, reading from the socket pauses."""
-NEXT_ADDRESS_S: Final = 0.25
-"""A name may have several addresses. After this time without a connection the next address is tried too (RFC 8305)."""
 
 _CODE_IN_SCRIPT: Final = re.compile(r"Error running script .*?: -([A-Z]+) ")
 """Redis 6 puts the error of a command into the text of the script's error."""
@@ -181,17 +179,15 @@ async def connect(
 
 async def _connect(host: str, port: int, tls: ssl.SSLContext | None, name: str, timeout_s: float) -> Wire:
     loop = asyncio.get_running_loop()
-    _, wire = await connect_by_name(
-        lambda at: loop.create_connection(
-            lambda: Wire(timeout_s),
-            at,
-            port,
-            ssl=tls,
-            server_hostname=None if tls is None else name,
-            happy_eyeballs_delay=NEXT_ADDRESS_S,
-        ),
-        host,
-    )
+    # Not asyncio's `happy_eyeballs_delay`, which uvloop lacks.
+    sock = await connect_to_any(host, port)
+    try:
+        _, wire = await loop.create_connection(
+            lambda: Wire(timeout_s), sock=sock, ssl=tls, server_hostname=None if tls is None else name
+        )
+    except BaseException:
+        sock.close()
+        raise
     return wire
 
 

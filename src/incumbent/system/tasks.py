@@ -1,0 +1,30 @@
+"""Starts tasks in the same way on every event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from contextvars import Context
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+
+def start_task(
+    work: Coroutine[Any, Any, T], *, name: str | None = None, context: Context | None = None
+) -> asyncio.Task[T]:
+    """Like `asyncio.create_task`, but `work` never begins before the caller has yielded to the event loop.
+
+    An application's task factory may be eager. The task would then see the caller's state half updated.
+    """
+    loop = asyncio.get_running_loop()
+    if loop.get_task_factory() is None:
+        return loop.create_task(work, name=name, context=context)
+    task = loop.create_task(_after_yielding(work), name=name, context=context)
+    task.add_done_callback(lambda _: work.close())  # it may be cancelled before it begins
+    return task
+
+
+async def _after_yielding(work: Coroutine[Any, Any, T]) -> T:
+    await asyncio.sleep(0)
+    return await work
