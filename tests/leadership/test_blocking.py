@@ -13,9 +13,9 @@ import pytest
 import incumbent
 from incumbent import blocking
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, Unsupported
-from incumbent.leadership.blocking.portal import LOOK_S, Portal
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.term import Term
+from incumbent.system.portal import LOOK_S, Portal
 from tests.leadership.test_real_time import run_script
 
 TTL_S = 30.0

@@ -17,9 +17,9 @@ from incumbent import UNKNOWN, Reason
 from incumbent.engines import registry
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, NotAllowed, Unsupported
 from incumbent.leadership import dropped_generators, hold
-from incumbent.leadership.blocking import portal
 from incumbent.leadership.campaign import active_term
 from incumbent.recipes import Lock, Membership, Schedule, Semaphore, blocking, held_term, locked
+from incumbent.system import portal
 from tests.leadership.test_blocking import in_thread, until
 
 TTL_S = 30

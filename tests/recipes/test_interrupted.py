@@ -15,9 +15,9 @@ from contextlib import contextmanager
 import pytest
 
 import incumbent.blocking
-from incumbent.leadership.blocking import portal
 from incumbent.recipes import held_term, locked
 from incumbent.recipes.blocking import Lock, Semaphore
+from incumbent.system import portal
 
 TTL_S = 60
 PATIENCE_S = 10

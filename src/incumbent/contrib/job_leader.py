@@ -25,7 +25,6 @@ from incumbent.engines.registry import check_url
 from incumbent.errors import IncumbentError, InvalidInput, LeadershipLost, NotAllowed, Unsupported
 from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, connect, portal_of
 from incumbent.leadership.blocking.calling_thread import CallingThread
-from incumbent.leadership.blocking.portal import Job
 from incumbent.leadership.connect import context_of
 from incumbent.leadership.election import RELEASE_DELAY_S, Election
 from incumbent.leadership.rules.lease import RELEASED, Reason
@@ -33,6 +32,8 @@ from incumbent.leadership.support.engine_status import TOLD_AGAIN_S, in_words
 from incumbent.leadership.support.instruments import declare_election
 from incumbent.leadership.term import Term
 from incumbent.system.backoff import Backoff
+from incumbent.system.portal import Job
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -393,7 +394,7 @@ class JobLeader:
         here.run_job(self._campaign)
 
     async def _stand_by(self, election: Election) -> None:
-        reporting = asyncio.create_task(self._report_leaders(election))
+        reporting = start_task(self._report_leaders(election))
         try:
             while not (self._stopped.is_set() or self._problem()):  # noqa: ASYNC110  - callbacks must be polled
                 await asyncio.sleep(STANDBY_LOOK_S)

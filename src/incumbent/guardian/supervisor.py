@@ -39,6 +39,7 @@ from incumbent.guardian.wire import (
 from incumbent.system.backoff import Backoff
 from incumbent.system.capabilities import why_no_guardian
 from incumbent.system.process import process_start_ticks
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -88,9 +89,9 @@ class Guardian:
         self._last_id = 0
         self._given_up = False
         self._closing = False
-        self._keeper = asyncio.create_task(
-            self._keep(), name="incumbent keeps its guardian", context=Context()
-        )
+        self.launched = asyncio.Event()
+        """Set once commands reach a helper even if this process dies, or once no helper can be started."""
+        self._keeper = start_task(self._keep(), name="incumbent keeps its guardian", context=Context())
         self._keeper.add_done_callback(self._on_keeper_done)
 
     @classmethod
@@ -179,6 +180,7 @@ class Guardian:
         self._linked = helper
         for watch in self._watches.values():
             helper.send(watch)
+        self.launched.set()
 
     async def _start_helper(self) -> HelperProcess:
         self._helper = await HelperProcess.start(_with_trees(self._hello, self._trees), self._on_linked)
@@ -228,6 +230,7 @@ class Guardian:
                 exc_info=error,
             )
         self._given_up = True
+        self.launched.set()
         self._fail_answers("the guardian has stopped")
 
     async def _listen(self, helper: HelperProcess) -> str:

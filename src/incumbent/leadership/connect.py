@@ -324,7 +324,7 @@ async def _connected(
         if world is None:
             world = _real_environment(stack)
         scheme = "" if url is None else url.scheme
-        watches = DeathWatches(stack, scheme, ttl=ttl, clock=world.clock, trees=trees)
+        watches = DeathWatches(stack, scheme, ttl=ttl, world=world, trees=trees)
         session_file = None if resume is None else await watches.add_resume_file(resume)
         if engine is None:
             assert url is not None

@@ -21,6 +21,7 @@ from incumbent.leadership.context import ClientContext
 from incumbent.leadership.rules.lease import Reason
 from incumbent.leadership.session.keepalive import SessionKeepalive
 from incumbent.system.backoff import Backoff
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -86,7 +87,7 @@ class LastingMember:
         assert self._task is not None
         wanted = self._wanted
         while self._told < wanted:
-            news = asyncio.ensure_future(self._news.wait())
+            news = start_task(self._news.wait())
             try:
                 await asyncio.wait({news, self._task}, return_when=asyncio.FIRST_COMPLETED)
             finally:
@@ -101,8 +102,8 @@ class LastingMember:
 
     async def _run(self) -> None:
         backoff = Backoff(self._context.environment.rng)
-        self._context.sessions.start_guardian()
         try:
+            await self._context.sessions.start_guardian()
             while not self._is_over():
                 keepalive = await self._context.sessions.live(0.0)
                 keepalive.attach(self)

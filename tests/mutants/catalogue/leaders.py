@@ -428,7 +428,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a block in a thread is left when it is cancelled",
-        "leadership/blocking/portal.py",
+        "system/portal.py",
         "                self.cancelled = True\n                self.on_cancelled()",
         "                raise",
         (suite("tests/leadership/test_blocking.py"),),

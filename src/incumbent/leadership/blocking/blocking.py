@@ -22,7 +22,6 @@ from incumbent.leadership import election as elections
 from incumbent.leadership import operations as operate
 from incumbent.leadership.blocking.calling_thread import CallingThread, run_until_cancelled
 from incumbent.leadership.blocking.connection import Connection, Connections, Opener, open_connections
-from incumbent.leadership.blocking.portal import Portal
 from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
 from incumbent.leadership.blocking.shared_hold import blocks_of
 from incumbent.leadership.campaign.work import BlockingWork, LeaderWork
@@ -36,6 +35,7 @@ from incumbent.leadership.supervision.options import Healthy
 from incumbent.leadership.support.environment import Environment
 from incumbent.leadership.support.sigterm import end_on_sigterm
 from incumbent.leadership.term import Term
+from incumbent.system.portal import Portal
 
 AT_EXIT_S_MAX: Final = 2.0
 """How long the end of the program waits for blocks in daemon threads, and for the engine."""

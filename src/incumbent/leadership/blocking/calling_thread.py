@@ -8,9 +8,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
-from incumbent.leadership.blocking.portal import BlockFailed, Job, Outlasted, Portal, Work
-from incumbent.leadership.supervision.body import error_of
+from incumbent.leadership.supervision.body import BlockFailed, error_of
 from incumbent.system import native
+from incumbent.system.portal import Job, Outlasted, Portal, Work
 
 T = TypeVar("T")
 

@@ -13,7 +13,6 @@ from random import Random
 from typing import Final, Protocol
 
 from incumbent.errors import EngineUnavailable
-from incumbent.leadership.blocking.portal import Portal
 from incumbent.leadership.campaign.wait_limit import POSTPONE_S_MIN, WaitLimit
 from incumbent.leadership.connect import Cluster, unconnected
 from incumbent.leadership.support.engine_status import EngineStatus, in_words
@@ -21,6 +20,8 @@ from incumbent.leadership.support.environment import TRANSIENT, log, until_answe
 from incumbent.system import native
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.fork import FORK_WAIT_S_MAX, before_fork, call_in_child
+from incumbent.system.portal import Portal
+from incumbent.system.tasks import start_task
 
 _open: Final = set["Connection"]()
 """Keeps connections alive whose program has no reference to them. A forked child keeps its parent's too, because
@@ -127,7 +128,7 @@ class Connection:
         self.check_open()
         if (attempt := self._attempt) is None:
             attempt = self._attempt = self.portal.loop.create_future()
-            self._serving = asyncio.create_task(self._serve(attempt), context=Context())
+            self._serving = start_task(self._serve(attempt), context=Context())
         await asyncio.wait([attempt])
         return attempt.result()
 

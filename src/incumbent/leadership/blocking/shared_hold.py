@@ -19,15 +19,15 @@ from typing import Any, Final, TypeVar, cast
 
 from incumbent.errors import Unsupported
 from incumbent.leadership.blocking.connection import Connection
-from incumbent.leadership.blocking.portal import BlockFailed, Job, Outlasted, Portal
 from incumbent.leadership.dropped_generators import collecting, is_in_generator
 from incumbent.leadership.hold import Hold, HoldRequest, Key, current_task
 from incumbent.leadership.statements import Presence, statement_frame, tracked_exit
-from incumbent.leadership.supervision.body import BodyDied, error_of
+from incumbent.leadership.supervision.body import BlockFailed, BodyDied, error_of
 from incumbent.leadership.support.cancellation import Cancellation
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term, body_of
 from incumbent.system import native
+from incumbent.system.portal import Job, Outlasted, Portal
 
 T_co = TypeVar("T_co", covariant=True)
 GENERATOR_WAIT_S: Final = 0.2

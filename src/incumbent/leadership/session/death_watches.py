@@ -5,7 +5,7 @@ Each is imported when it is used, because short processes pay for every import.
 
 from __future__ import annotations
 
-import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import cache
 from pathlib import Path
@@ -14,10 +14,12 @@ from typing import TYPE_CHECKING, Final
 from incumbent.engines.api import Ref
 from incumbent.errors import IncumbentError, InvalidInput, Unsupported
 from incumbent.guardian import container
+from incumbent.leadership.rules.lease import NS_PER_S
 from incumbent.leadership.session.pool import DeathWatch
-from incumbent.leadership.support.environment import log
-from incumbent.ports import Clock
+from incumbent.leadership.support.environment import Environment, log
+from incumbent.system import native
 from incumbent.system.fork import OwningProcess, delaying_forks
+from incumbent.system.portal import Portal
 
 if TYPE_CHECKING:
     from incumbent.guardian.supervisor import Guardian
@@ -33,13 +35,13 @@ class DeathWatches:
     """What is added is closed with `stack`."""
 
     def __init__(
-        self, stack: AsyncExitStack, scheme: str, *, ttl: float, clock: Clock, trees: TreeProofs | None
+        self, stack: AsyncExitStack, scheme: str, *, ttl: float, world: Environment, trees: TreeProofs | None
     ) -> None:
         self.all: list[DeathWatch] = []
         self._stack = stack
         self._scheme = scheme
         self._ttl = ttl
-        self._clock = clock
+        self._world = world
         self._trees = trees
         self._deferred: _DeferredGuardian | None = None
 
@@ -48,7 +50,11 @@ class DeathWatches:
         from incumbent.leadership.session.session_file import SessionFile
 
         session_file = await SessionFile.open(
-            path, ttl=self._ttl, clock=self._clock, scheme=self._scheme, supervisor=self._trees is not None
+            path,
+            ttl=self._ttl,
+            clock=self._world.clock,
+            scheme=self._scheme,
+            supervisor=self._trees is not None,
         )
         self._stack.callback(session_file.close)
         self.all.append(session_file)
@@ -79,7 +85,7 @@ class DeathWatches:
     async def add_guardian(self, *, required: bool) -> None:
         """Raises Unsupported if it is `required`. Only then, or for a supervisor, does this wait for it to start."""
         if not required and self._trees is None:
-            self._deferred = _DeferredGuardian(self._scheme)
+            self._deferred = _DeferredGuardian(self._scheme, self._world)
             self._stack.push_async_callback(self._deferred.close)
             self.all.append(self._deferred)
             return
@@ -95,10 +101,10 @@ class DeathWatches:
         self._stack.push_async_callback(guardian.close)
         self.all.append(_Guarded(guardian, self._scheme))
 
-    def start_guardian(self) -> None:
-        """Start a guardian that was deferred, without waiting for it."""
+    async def start_guardian(self) -> None:
+        """Launch a guardian that was deferred, without waiting until it is ready."""
         if self._deferred is not None:
-            self._deferred.start()
+            await self._deferred.start()
 
 
 @cache  # once in each process
@@ -128,55 +134,85 @@ class _Guarded:
 
 
 class _DeferredGuardian:
-    """A guardian that nobody waits for. It starts on request, or `GUARDIAN_DELAY_S` after the first session was opened."""
+    """A guardian that starts on request, or `GUARDIAN_DELAY_S` after the first session was opened.
 
-    def __init__(self, scheme: str) -> None:
-        self._scheme = scheme
+    The application may block its event loop, so the timer and the guardian are on threads of ours.
+    """
+
+    def __init__(self, scheme: str, world: Environment) -> None:
+        self._scheme, self._world = scheme, world
         self._owner = OwningProcess()
+        self._untold = dict[Ref, float]()  # sessions and their release delays
+        self._lock = native.new_lock()
+        self._may_launch, self._was_created = True, False
+        self._shared_portal = Portal.current()  # a blocking cluster already has one
+        self._portal: Portal | None = None  # set by the launch
         self._guardian: Guardian | None = None
-        self._waiting: dict[Ref, float] | None = {}  # the sessions and their release delays, until the start
-        self._timer: asyncio.TimerHandle | None = None
 
-    def start(self) -> None:
-        if not self._owner.is_current:
-            return  # a forked child inherits the timer, and its exit would end the parent's sessions
-        waiting, self._waiting = self._waiting, None
-        if waiting is None:
-            return
-        try:
-            with delaying_forks():
-                from incumbent.guardian.supervisor import Guardian
-
-                self._guardian = Guardian()
-        except (Unsupported, ImportError) as error:  # the package can be replaced while a process runs
-            log.warning("no guardian: %s", error)
-        for ref, release_delay in waiting.items():
-            self._tell(ref, release_delay)
+    async def start(self) -> None:
+        self._launch()
+        if self._guardian is None or not self._guardian.launched.is_set():
+            await self._call(lambda guardian: guardian.launched.wait())
 
     async def watch(self, ref: Ref, release_delay: float) -> None:
-        if self._waiting is None:
-            self._tell(ref, release_delay)
-            return
-        self._waiting[ref] = release_delay
-        if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(GUARDIAN_DELAY_S, self.start)
+        if self._may_launch and not self._untold:
+            due_ns = self._world.clock.now_ns() + round(GUARDIAN_DELAY_S * NS_PER_S)
+            self._world.deadlines.set(self, due_ns, self._launch)
+        self._untold[ref] = release_delay
+        await self._call()
 
     async def forget(self, ref: Ref) -> None:
-        if self._waiting is not None:
-            self._waiting.pop(ref, None)
-        elif self._guardian is not None:
-            await self._guardian.forget(ref)
+        self._untold.pop(ref, None)
+        await self._call(lambda guardian: guardian.forget(ref))
 
     async def close(self) -> None:
-        self._waiting = None
-        if self._timer is not None:
-            self._timer.cancel()
-        if self._guardian is not None:
-            await self._guardian.close()
-
-    def _tell(self, ref: Ref, release_delay: float) -> None:
+        self._world.deadlines.clear(self)
+        with self._lock:
+            self._may_launch = False
         try:
-            if self._guardian is not None:
-                self._guardian.tell(self._scheme, ref, release_delay)
-        except IncumbentError as error:
-            log.warning(UNGUARDED, error)
+            await self._call(lambda guardian: guardian.close())
+        finally:
+            if self._portal is not None and self._portal is not self._shared_portal:
+                self._portal.close()
+
+    def _launch(self) -> None:
+        """Thread-safe, and short enough for the timer's thread."""
+        if not self._owner.is_current:
+            return  # the exit of a forked child would end the parent's sessions
+        with self._lock:
+            if self._may_launch:
+                self._may_launch = False
+                try:
+                    self._portal = self._shared_portal or Portal()
+                    self._portal.soon(self._catch_up)
+                except (Unsupported, OSError) as error:
+                    log.warning("no guardian: %s", error)
+
+    async def _call(self, action: Callable[[Guardian], Awaitable[object]] | None = None) -> None:
+        """After the launch, update the guardian on its event loop, and run `action` there."""
+
+        async def run() -> None:
+            self._catch_up()
+            if self._guardian is not None and action is not None:
+                await action(self._guardian)
+
+        if self._portal is not None and self._owner.is_current:
+            await self._portal.call_async(run())
+
+    def _catch_up(self) -> None:
+        if not self._was_created:
+            self._was_created = True
+            try:
+                with delaying_forks():
+                    from incumbent.guardian.supervisor import Guardian
+
+                    self._guardian = Guardian()
+            except (Unsupported, ImportError) as error:  # the package can be replaced while a process runs
+                log.warning("no guardian: %s", error)
+        for ref, release_delay in self._untold.copy().items():
+            self._untold.pop(ref, None)
+            try:
+                if self._guardian is not None:
+                    self._guardian.tell(self._scheme, ref, release_delay)
+            except IncumbentError as error:
+                log.warning(UNGUARDED, error)

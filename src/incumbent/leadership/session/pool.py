@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Protocol
 
 from incumbent.engines.api import Engine, Ref, Session
@@ -43,10 +43,10 @@ class SessionPool:
         *,
         ttl: float,
         death_watches: Sequence[DeathWatch],
-        start_guardian: Callable[[], object] = bool,
+        start_guardian: Callable[[], Awaitable[None]],
     ) -> None:
         self.start_guardian = start_guardian
-        """Call this before using a session for a lasting role, so that even an early crash is reported."""
+        """Await this before using a session for a lasting role, so that even an early crash is reported."""
         self._engine = engine
         self._environment = environment
         self._tasks = tasks

@@ -36,6 +36,13 @@ class WorkEnded(Exception):
     """Whether it returned."""
 
 
+class BlockFailed(WorkEnded):
+    """The application's code raised an exception that stays in its thread: a KeyboardInterrupt would end the event loop."""
+
+    def __init__(self, error: str | None) -> None:
+        self.error = error
+
+
 class BodyDied(WorkEnded):
     """The program has dropped a block without leaving it."""
 

@@ -8,9 +8,9 @@ from typing import Self, TypeVar
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput, OutcomeUnknown
-from incumbent.leadership.blocking.portal import Portal
 from incumbent.net.tls import TlsFiles
 from incumbent.recipes.partition_logs import client
+from incumbent.system.portal import Portal
 
 T = TypeVar("T")
 

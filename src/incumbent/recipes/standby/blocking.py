@@ -9,10 +9,10 @@ from typing import Self
 
 from incumbent.durations import Duration, seconds
 from incumbent.errors import EngineUnavailable, OutcomeUnknown
-from incumbent.leadership.blocking.portal import Portal
 from incumbent.net.tls import TlsFiles
 from incumbent.recipes.standby.client import StandbyClient, StandbyResponse
 from incumbent.recipes.standby.sequencer import StandbyOutput
+from incumbent.system.portal import Portal
 
 
 class BlockingStandbyClient:

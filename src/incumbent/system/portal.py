@@ -15,7 +15,6 @@ from functools import partial
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from incumbent.errors import EngineUnavailable, Unsupported
-from incumbent.leadership.supervision.body import WorkEnded
 from incumbent.system.background import BackgroundLoop, BackgroundThread, Inbox, new_inbox
 from incumbent.system.fork import call_in_child
 from incumbent.system.timers import Timers
@@ -27,13 +26,7 @@ LOOK_S: Final = 0.5
 """How often to check whether a block can still be left."""
 STOP_S_MAX: Final = 5.0
 """How long closing waits for the event loop's thread. It is a daemon, so Python can exit without it."""
-
-
-class BlockFailed(WorkEnded):
-    """The application's code raised an exception that stays in its thread: a KeyboardInterrupt would end the event loop."""
-
-    def __init__(self, error: str | None) -> None:
-        self.error = error
+_running: Final[dict[asyncio.AbstractEventLoop, Portal]] = {}
 
 
 class Portal:
@@ -53,6 +46,11 @@ class Portal:
                 f"no thread can be started ({error}); connect before the main thread ends"
             ) from error
         call_in_child(self)
+
+    @staticmethod
+    def current() -> Portal | None:
+        """Return the portal on whose event loop the caller runs."""
+        return _running.get(asyncio.get_running_loop())
 
     def on_forked(self) -> None:
         self._pid = 0
@@ -121,6 +119,7 @@ class Portal:
 
     def _run(self) -> None:
         asyncio.set_event_loop(self.loop)
+        _running[self.loop] = self
         try:
             self.loop.run_forever()
             tasks = asyncio.all_tasks(self.loop)
@@ -130,6 +129,7 @@ class Portal:
             self.loop.run_until_complete(self.loop.shutdown_asyncgens())
         finally:
             self.closed = True
+            del _running[self.loop]
             self.loop.close()
             for job in tuple(self.jobs):
                 job.finish()
