@@ -32,6 +32,7 @@ from incumbent.leadership.support.instruments import declare_election
 from incumbent.leadership.term import Term
 from incumbent.recipes.schedule import Schedule, policy_of, ticks_of
 from incumbent.recipes.ticks import Missed, Tick, Ticks
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 __all__ = ["leader_lifespan", "schedule_lifespan"]
@@ -188,7 +189,7 @@ def _lifespan(
     async def lifespan(_app: object) -> AsyncIterator[None]:
         declare_election(election)
         started: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        task = asyncio.create_task(campaign(started), name=f"incumbent-lifespan-{election}")
+        task = start_task(campaign(started), name=f"incumbent-lifespan-{election}")
         try:
             with suppress(TimeoutError):
                 await asyncio.wait_for(started, STARTUP_WAIT_S)

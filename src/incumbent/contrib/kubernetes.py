@@ -35,6 +35,7 @@ from incumbent.errors import (
 )
 from incumbent.leadership.support.environment import until_answered
 from incumbent.leadership.term import Term
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 __all__ = ["leader_endpoint"]
@@ -74,7 +75,7 @@ async def leader_endpoint(
     endpoints = _Endpoints(ApiServer(open_access(settings)), name, term.token, timeout_s)
     try:
         await until_answered(lambda: endpoints.write(address), Random())
-        repairing = asyncio.create_task(endpoints.repair(address, term), name=f"incumbent-endpoint-{name}")
+        repairing = start_task(endpoints.repair(address, term), name=f"incumbent-endpoint-{name}")
         try:
             yield
         finally:

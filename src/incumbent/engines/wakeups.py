@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 from weakref import WeakValueDictionary
 
 from incumbent.errors import EngineError, WatchLost
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -51,7 +52,7 @@ class Wakeups:
             return
         if self._listener is None or self._listener.done():
             self._ready = asyncio.get_running_loop().create_future()
-            self._listener = asyncio.create_task(self._hear(self._listen, self._ready))
+            self._listener = start_task(self._hear(self._listen, self._ready))
         assert self._ready is not None
         await asyncio.shield(self._ready)
 

@@ -19,6 +19,7 @@ from incumbent.system.capabilities import why_no_watchdog
 from incumbent.system.fork import call_in_child
 from incumbent.system.linux import os
 from incumbent.system.process import process_start_ticks
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -51,7 +52,7 @@ class WatchdogClient:
         """
         client = cls()
         await client._start()
-        client._keeper = asyncio.create_task(client._keep(), name="incumbent keeps its watchdog")
+        client._keeper = start_task(client._keep(), name="incumbent keeps its watchdog")
         return client
 
     def on_forked(self) -> None:

@@ -35,6 +35,7 @@ from incumbent.leadership.statements import (
 from incumbent.leadership.supervision.body import BodyDied
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term
+from incumbent.system.tasks import start_task
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -277,7 +278,7 @@ class _LoopUser:
             loop.call_later(DROPPED_LOOK_S, self._on_task_done)
         elif self.leave():
             log.error("%s: a block was dropped without being left, so it is released", self._name)
-            task = loop.create_task(self._release())
+            task = start_task(self._release())
             _abandoned.add(task)
             task.add_done_callback(_abandoned.discard)
 

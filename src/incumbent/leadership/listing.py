@@ -11,6 +11,7 @@ from incumbent.engines.api import Engine, ListingEngine, StoredGroup
 from incumbent.engines.inputs import check_name
 from incumbent.errors import NotAllowed, OutcomeUnknown, Unsupported
 from incumbent.leadership.rules.summary import KIND_BY_CELL, SUMMARY_CELLS, ElectionSummary, summary_of
+from incumbent.system.tasks import start_task
 
 T = TypeVar("T")
 
@@ -97,7 +98,7 @@ async def for_each_group(
             except NotAllowed:
                 continue
 
-    workers = [asyncio.create_task(work()) for _ in range(min(READERS_MAX, len(groups)))]
+    workers = [start_task(work()) for _ in range(min(READERS_MAX, len(groups)))]
     try:
         await asyncio.gather(*workers)
     finally:

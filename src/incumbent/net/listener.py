@@ -13,6 +13,7 @@ from incumbent.net.connection_slots import ConnectionSlots
 from incumbent.net.streams import MessageStream
 from incumbent.net.tls import Tls, accept
 from incumbent.system import readiness
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.recipes")
@@ -85,7 +86,7 @@ class StreamListener:
         sock.setblocking(False)
         stream = self._make()
         self._silent.add(stream, sock, address[0])
-        task = asyncio.ensure_future(self._introduce(stream, sock))
+        task = start_task(self._introduce(stream, sock))
         self._introducing[task] = sock
         task.add_done_callback(self._introduced)
 

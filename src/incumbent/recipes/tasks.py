@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine
 
+from incumbent.system.tasks import start_task
+
 
 async def first_end(*parts: Coroutine[None, None, None]) -> None:
     """Run all until one ends, and raise what it raised."""
-    tasks = [asyncio.ensure_future(part) for part in parts]
+    tasks = [start_task(part) for part in parts]
     try:
         ended, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         for task in ended:

@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import math
 import selectors
-from collections.abc import Callable, Coroutine, Generator, Hashable, Mapping
+from collections.abc import Callable, Coroutine, Hashable, Mapping
 from random import Random
 from typing import Any, Final, TypeVar
 from weakref import WeakSet
@@ -156,15 +156,9 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         super().__init__(_JumpingSelector(clock))
         self._sim_clock = clock
         self._tasks: WeakSet[asyncio.Task[Any]] = WeakSet()
-        self.set_task_factory(self._make_task)
 
-    def _make_task(
-        self,
-        _: asyncio.AbstractEventLoop,
-        work: Coroutine[Any, Any, T] | Generator[Any, None, T],
-        **options: Any,
-    ) -> asyncio.Task[T]:
-        task = asyncio.Task(work, loop=self, **options)
+    def create_task(self, *arguments: Any, **options: Any) -> asyncio.Task[Any]:
+        task: asyncio.Task[Any] = super().create_task(*arguments, **options)
         self._tasks.add(task)
         return task
 

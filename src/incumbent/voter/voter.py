@@ -28,6 +28,7 @@ from incumbent.storage.identity import Identity, open_identity
 from incumbent.storage.log import DIRECTORY, RaftLog, log_exists
 from incumbent.storage.segments import ADVICE
 from incumbent.system.clock import BoottimeClock
+from incumbent.system.tasks import start_task
 from incumbent.system.threads import in_thread
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.cluster_formation import ClusterFormation
@@ -66,7 +67,7 @@ class Voter:
         self._config = config
         self._formation = formation
         self._network = formation.network
-        self._task = asyncio.create_task(driver.run(), name=f"incumbent drives {me}")
+        self._task = start_task(driver.run(), name=f"incumbent drives {me}")
         self._task.add_done_callback(self._on_driver_done)
 
     @classmethod
@@ -127,16 +128,14 @@ class Voter:
             formation.calls.driver = formation.operator_server.driver = driver
             voter = cls(config, me, formation, driver)
             reporter.client = voter.client()
-            telling = asyncio.create_task(
-                formation.calls.tell_followers(driver), name="incumbent tells who leads"
-            )
+            telling = start_task(formation.calls.tell_followers(driver), name="incumbent tells who leads")
             stack.callback(telling.cancel)
-            levelling = asyncio.create_task(
+            levelling = start_task(
                 keep_level(driver, formation.network.heard), name="incumbent looks who reads what"
             )
             stack.callback(levelling.cancel)
             if config.allow:
-                checking = asyncio.create_task(
+                checking = start_task(
                     warn_of_unused_rules(reporter.client, config.allow, config.node),
                     name="incumbent checks the rules",
                 )
@@ -274,9 +273,7 @@ class DigestReporter:
 
     def report(self, report: ReportDigest) -> None:
         if self.client is not None and (self._telling is None or self._telling.done()):
-            self._telling = asyncio.create_task(
-                self._tell(self.client, report), name="incumbent reports a digest"
-            )
+            self._telling = start_task(self._tell(self.client, report), name="incumbent reports a digest")
 
     async def close(self) -> None:
         if self._telling is not None:

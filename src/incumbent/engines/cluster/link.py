@@ -11,6 +11,7 @@ from typing import Protocol, runtime_checkable
 
 from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import NO_LEASE, Command, Query, Range, Result
+from incumbent.system.tasks import start_task
 from incumbent.voter.transport.changed_keys import ChangedKeys
 
 
@@ -52,14 +53,14 @@ class KeyListingLink(Protocol):
 
 async def any_of(watches: Sequence[AsyncIterator[None]]) -> AsyncIterator[None]:
     """Yield when any of the watches does. Ends when the first one ends."""
-    waiting = {asyncio.ensure_future(_next(watch)): watch for watch in watches}
+    waiting = {start_task(_next(watch)): watch for watch in watches}
     try:
         while True:
             await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
             for woken in [task for task in waiting if task.done()]:
                 watch = waiting.pop(woken)
                 woken.result()
-                waiting[asyncio.ensure_future(_next(watch))] = watch
+                waiting[start_task(_next(watch))] = watch
             yield None
     finally:
         for task in waiting:

@@ -27,6 +27,7 @@ from incumbent.engines.transactions.lost_answers import until_known
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded, SessionGone
 from incumbent.ids import LeaseId
 from incumbent.kv.api import Compare, Condition, Is, OperationResult, PutKey, Range, Txn
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger: Final = get_logger("incumbent")
@@ -205,7 +206,7 @@ class SessionLeases:
         return lease
 
     def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        task = asyncio.create_task(work, name="incumbent maintains an etcd lease")
+        task = start_task(work, name="incumbent maintains an etcd lease")
         self._tasks.add(task)
         task.add_done_callback(self._on_done)
         return task

@@ -11,6 +11,7 @@ from incumbent.engines.etcd.refusals import EtcdRefusal, Json, RefusalReason, re
 from incumbent.engines.etcd.settings import EtcdSettings
 from incumbent.engines.password import Password
 from incumbent.errors import EngineUnavailable, NotAllowed, OutcomeUnknown
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 LOGIN_S_MAX: Final = 30.0
@@ -41,7 +42,7 @@ class Login:
         if self._token is not None:
             return self._token
         if self._asking is None:
-            self._asking = asyncio.create_task(self._log_in(), name="incumbent-etcd-login")
+            self._asking = start_task(self._log_in(), name="incumbent-etcd-login")
             self._asking.add_done_callback(self._on_answer)
         try:
             async with asyncio.timeout(timeout_s):

@@ -14,6 +14,7 @@ from typing import Final
 
 from incumbent.engines.etcd.wire import ANY_KEY, KeyEvent
 from incumbent.errors import WatchLost
+from incumbent.system.tasks import start_task
 
 RECENT_MAX: Final = 4096
 """Keys whose last change is remembered, for watches that start from an earlier revision."""
@@ -33,7 +34,7 @@ class SharedWatch:
         self._complete_after = after
         self._recent = OrderedDict[bytes, int]()
         self._subscribers: dict[bytes, set[_Subscriber]] = {}
-        self.task = asyncio.create_task(self._read(events), name="incumbent-etcd-shared-watch")
+        self.task = start_task(self._read(events), name="incumbent-etcd-shared-watch")
 
     async def watch(self, topics: Sequence[bytes], after: int) -> AsyncGenerator[None, None]:
         """A topic is a key, to wake for its deletion, or a prefix with a final slash, to wake for changes one level below."""

@@ -29,6 +29,7 @@ from incumbent.errors import EngineError, OutcomeUnknown, WatchLost
 from incumbent.ids import Revision
 from incumbent.kv.api import Range, Txn
 from incumbent.net.http import LOST, HttpConnection, ResponseHead
+from incumbent.system.tasks import start_task
 
 OWN_STREAMS_MAX: Final = 64
 """Watches with a connection of their own. Further ones share a stream, if the user may read everything below the root."""
@@ -187,7 +188,7 @@ class EtcdWatches:
     def _keep_pulse(self, endpoint: Address) -> None:
         pulse = self._pulses.get(endpoint)
         if pulse is None or pulse.done():
-            self._pulses[endpoint] = asyncio.create_task(self._pulse(endpoint), name="incumbent-etcd-pulse")
+            self._pulses[endpoint] = start_task(self._pulse(endpoint), name="incumbent-etcd-pulse")
 
     async def _pulse(self, endpoint: Address) -> None:
         while self._streams[endpoint] and not self._gateway.closed:

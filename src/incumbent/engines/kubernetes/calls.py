@@ -15,6 +15,7 @@ from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.ports import report_retry
 from incumbent.system.backoff import Backoff
 from incumbent.system.fork import OwningProcess
+from incumbent.system.tasks import start_task
 
 T = TypeVar("T")
 CONFLICT_PAUSE_S_MIN: Final = 0.002
@@ -130,7 +131,7 @@ class Calls:
         async def run() -> T:
             return await act()
 
-        task = asyncio.create_task(run())
+        task = start_task(run())
         self._tasks.add(task)
         task.add_done_callback(self._on_done)
         return task

@@ -29,6 +29,7 @@ from incumbent.system import native
 from incumbent.system.backoff import Backoff
 from incumbent.system.helper_call import helper_mark
 from incumbent.system.process_control import kill_group
+from incumbent.system.tasks import start_task
 from incumbent.system.threads import in_thread
 from incumbent.text import get_logger
 
@@ -185,7 +186,7 @@ class PluginRunner:
         if self._stop.is_set():
             raise EngineUnavailable("this client is closed")
         if self._task is None:
-            self._task = asyncio.create_task(self._refresh(), name="incumbent-kubernetes-credentials")
+            self._task = start_task(self._refresh(), name="incumbent-kubernetes-credentials")
         if self._current is not None and not (afresh and self._rejected.is_set()):
             return self._current
         try:

@@ -42,6 +42,7 @@ from incumbent.engines.kubernetes.snapshot import incarnation_of
 from incumbent.errors import EngineUnavailable, IncumbentError, WatchLost
 from incumbent.system.backoff import Backoff
 from incumbent.system.recent import Recent
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 WATCH_S: Final = 10
@@ -120,7 +121,7 @@ class Informer:
     async def start(self) -> None:
         """Read all Leases once, then follow their changes. Raises the API server's refusals."""
         await self._relist()
-        self._task = asyncio.create_task(self._run(), name="incumbent-kubernetes-watch")
+        self._task = start_task(self._run(), name="incumbent-kubernetes-watch")
 
     async def close(self) -> None:
         self._closed = True

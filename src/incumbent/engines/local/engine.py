@@ -38,6 +38,7 @@ from incumbent.system import readiness
 from incumbent.system.capabilities import why_no_proof_of_death
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.fork import OwningProcess
+from incumbent.system.tasks import start_task
 from incumbent.system.threads import DaemonExecutor
 
 T = TypeVar("T")
@@ -246,7 +247,7 @@ class LocalEngine:
             return
         self._has_mail = True
         if self._finder is None or self._finder.done():
-            self._finder = self._loop.create_task(self._find_changes(), name="incumbent finds changes")
+            self._finder = start_task(self._find_changes(), name="incumbent finds changes")
 
     async def _find_changes(self) -> None:
         while self._has_mail:

@@ -20,6 +20,7 @@ import psycopg
 from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.hosts import PostgresHosts
 from incumbent.engines.postgres.pool import PostgresPool, PostgresQuery, PostgresReply, PostgresTransaction
+from incumbent.system.tasks import start_task
 
 QUERIES_PER_BATCH_MAX: Final = 64
 QUERIES_PER_SMALL_BATCH: Final = 8
@@ -122,7 +123,7 @@ class BatchingPool(PostgresPool):
             batch = self._latest[query.writes] = PostgresBatch(self._timeout_ms)
             waiting = batch.add(query)
             # It has its own task, so that a cancelled caller does not interrupt the others.
-            task = batch.task = asyncio.create_task(self._run(batch), name="incumbent-batch")
+            task = batch.task = start_task(self._run(batch), name="incumbent-batch")
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
             task.add_done_callback(batch.finish)

@@ -50,6 +50,7 @@ from incumbent.errors import (
 )
 from incumbent.ports import Clock
 from incumbent.system.clock import BoottimeClock
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -113,7 +114,7 @@ class PostgresEngine:
             except BaseException:
                 await engine.close()
                 raise
-        engine._expiry_task = asyncio.create_task(engine._run_expiry(), name="incumbent-silence")
+        engine._expiry_task = start_task(engine._run_expiry(), name="incumbent-silence")
         return engine
 
     @property

@@ -24,6 +24,7 @@ from incumbent.engines.records.restores import VerifiedStore
 from incumbent.engines.records.sessions import RecordSessions
 from incumbent.engines.records.store import VersionedRecord
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -50,8 +51,8 @@ class RecordCleanup:
         """Only clients with a session clean up in the background."""
         self._opened.set()
         self._tasks = self._tasks or [
-            asyncio.create_task(self._patrol_forever(), name="incumbent-patrol"),
-            asyncio.create_task(self._expire_forever(), name="incumbent-expiry"),
+            start_task(self._patrol_forever(), name="incumbent-patrol"),
+            start_task(self._expire_forever(), name="incumbent-expiry"),
         ]
 
     async def note(self, stored: GroupVersion) -> None:

@@ -14,6 +14,7 @@ from incumbent.engines.records.model import QueuePlace, group_key, session_key
 from incumbent.engines.records.restores import VerifiedStore
 from incumbent.engines.records.sessions import RecordSessions
 from incumbent.errors import WatchLost
+from incumbent.system.tasks import start_task
 
 PAUSE_S_MIN: Final = 0.001
 """The shortest pause between polls, for each member in front."""
@@ -58,7 +59,7 @@ class GroupPoller:
         if self._closed:
             raise WatchLost("this engine is closed")
         loop = asyncio.get_running_loop()
-        self._task = self._task or loop.create_task(self._run(), name="incumbent-poll")
+        self._task = self._task or start_task(self._run(), name="incumbent-poll")
         watch: asyncio.Future[PollCursor] = loop.create_future()
         if cursor.in_front:
             self._quick[watch] = loop.time()

@@ -15,6 +15,7 @@ from incumbent.engines.redis.wire import ErrorReply
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed, OutcomeUnknown
 from incumbent.net.address import Address, show_address
 from incumbent.net.pool import ConnectionPool
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger: Final = get_logger(__name__)
@@ -66,7 +67,7 @@ class Sentinels:
             raise
         self._links.add(link)
         if self._follower is None or self._follower.done():
-            self._follower = asyncio.create_task(self._follow(), name="incumbent-sentinels")
+            self._follower = start_task(self._follow(), name="incumbent-sentinels")
         return link
 
     async def close(self) -> None:
@@ -91,7 +92,7 @@ class Sentinels:
             self._links = {link for link in self._links if link.is_open}
 
     async def _find_primary(self) -> Address:
-        asking = [asyncio.create_task(self._ask(address)) for address in self._pools]
+        asking = [start_task(self._ask(address)) for address in self._pools]
         try:
             pending = set(asking)
             while pending and not any(task.done() and not task.exception() for task in asking):

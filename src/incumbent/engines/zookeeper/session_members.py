@@ -32,6 +32,7 @@ from incumbent.errors import (
     invariant,
 )
 from incumbent.ids import TOKEN_NATIVE_MAX
+from incumbent.system.tasks import start_task
 
 StandResult: TypeAlias = tuple[Member, Claimed | Waiting | None]
 """With None, a claim has to tell whether the member is first."""
@@ -59,7 +60,7 @@ class SessionMembers:
             if self._joins.get(key) is former:
                 del self._joins[key]
         joining = _Joining(self._store, self._sessions, reference, group, request_id, value, cell)
-        task = asyncio.create_task(joining.do())
+        task = start_task(joining.do())
         self._joins[key] = task
         task.add_done_callback(lambda _: self._joined(key, task))
         return await asyncio.shield(task)

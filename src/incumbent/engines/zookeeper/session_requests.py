@@ -21,6 +21,7 @@ from incumbent.engines.zookeeper.session_connection import SessionConnection
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown, Overloaded, SessionGone
 from incumbent.ports import report_retry
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 BATCH_MAX: Final = 256
@@ -95,7 +96,7 @@ class SessionRequests:
         else:
             self._waiting.append(call)
         if self._runner is None:
-            self._runner = asyncio.create_task(self._run(), name="incumbent-zookeeper-session")
+            self._runner = start_task(self._run(), name="incumbent-zookeeper-session")
         return call.done
 
     def keep(self, first: SessionConnection) -> None:

@@ -15,6 +15,7 @@ from incumbent.leadership.rules.lease import RELEASED, YIELDED, Reason
 from incumbent.leadership.supervision.options import SupervisionOptions
 from incumbent.leadership.support.environment import log
 from incumbent.system.backoff import Backoff
+from incumbent.system.tasks import start_task
 
 T = TypeVar("T")
 
@@ -86,7 +87,7 @@ class WaitingWork:
             self._home = asyncio.current_task()
             assert self._home is not None
             self._cancelling_before = self._home.cancelling()
-            self._task = asyncio.get_running_loop().create_task(_as_coroutine(self._work()))
+            self._task = start_task(_as_coroutine(self._work()))
             self._task.add_done_callback(self._on_done)
         return self
 

@@ -17,6 +17,7 @@ from incumbent.leadership.support.turns import LaneTurn
 from incumbent.ports import Clock
 from incumbent.system.background_thread import BackgroundThread
 from incumbent.system.backoff import Backoff
+from incumbent.system.tasks import start_task
 from incumbent.system.timers import Timeout, Timers
 from incumbent.text import get_logger
 
@@ -127,7 +128,7 @@ class Tasks:
     def spawn(
         self, work: Coroutine[Any, Any, T], name: str, *, on_done: Callable[[], None] | None = None
     ) -> asyncio.Task[T]:
-        task = asyncio.get_running_loop().create_task(work, name=name)
+        task = start_task(work, name=name)
         self._tasks[task] = on_done
         task.add_done_callback(self._on_done)
         return task

@@ -30,6 +30,7 @@ from incumbent.recipes.cache_ring.slots import (
 from incumbent.recipes.engine_needs import check_cell, check_guarantees
 from incumbent.recipes.lasting_member import LastingMember, membership_id
 from incumbent.recipes.planned_cell import PlannedCell
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -129,8 +130,8 @@ class CacheRing:
         try:
             await self._member.begin()
             tasks = [
-                asyncio.ensure_future(self._follow()),
-                asyncio.ensure_future(self._election.run(self._coordinate)),
+                start_task(self._follow()),
+                start_task(self._election.run(self._coordinate)),
             ]
             for task in tasks:
                 task.add_done_callback(self._report)

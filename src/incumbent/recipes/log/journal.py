@@ -25,6 +25,7 @@ from incumbent.recipes.log.insync import ProcessId
 from incumbent.recipes.log.lineage import Lineage, LineageTerm
 from incumbent.storage.identity import open_identity
 from incumbent.storage.log import RaftLog
+from incumbent.system.tasks import start_task
 from incumbent.system.threads import DaemonExecutor, in_thread
 
 BATCH_RECORDS_MAX: Final = 16 * 1024
@@ -207,7 +208,7 @@ def _opened(directory: Path, name: str, node: str) -> Journal:
 
 async def to_its_end(work: Coroutine[None, None, None]) -> None:
     """Await work on the disk. A cancellation is raised once the work has ended, so that nothing writes to a closed journal."""
-    task = asyncio.ensure_future(work)
+    task = start_task(work)
     try:
         await asyncio.shield(task)
     finally:

@@ -23,6 +23,7 @@ from incumbent.recipes.partition_logs.leading import LedPartitions, NodeStream
 from incumbent.recipes.partition_logs.led import LedPartition, PartitionService
 from incumbent.recipes.partitions.node import Partitions
 from incumbent.recipes.partitions.table import encode_partitions
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
@@ -91,7 +92,7 @@ class PartitionRequests:
             stream.requests += 1
             if stream.requests == REQUESTS_MAX:
                 stream.pause(reading=False)
-            task = asyncio.get_running_loop().create_task(self._answer(stream, led, request))
+            task = start_task(self._answer(stream, led, request))
             self._answering.add(task)
             task.add_done_callback(self._answering.discard)
             return

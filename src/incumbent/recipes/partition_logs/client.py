@@ -34,6 +34,7 @@ from incumbent.recipes.partition_logs.frames import (
 )
 from incumbent.recipes.partition_logs.leading import NodeStream
 from incumbent.recipes.partitions.table import PARTITIONS_MAX, PartitionTable, decode_partitions
+from incumbent.system.tasks import start_task
 
 CONNECT_RETRY_S: Final = 0.02
 CONNECT_TIMEOUT_S: Final = 1.0
@@ -177,7 +178,7 @@ class PartitionClient:
 
     def _connect(self, address: str) -> None:
         if address and address not in self._connecting:
-            self._connecting[address] = asyncio.create_task(self._stay_connected(address))
+            self._connecting[address] = start_task(self._stay_connected(address))
 
     async def _stay_connected(self, address: str) -> None:
         target = address_of("addresses", address)

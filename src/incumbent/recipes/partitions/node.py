@@ -38,6 +38,7 @@ from incumbent.recipes.partitions.table import (
     partitions_bytes,
 )
 from incumbent.recipes.planned_cell import PlannedCell
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -155,13 +156,13 @@ class Partitions:
         try:
             await self._member.begin()
             tasks = [
-                asyncio.ensure_future(self._follow()),
-                asyncio.ensure_future(self._keep_saying()),
-                asyncio.ensure_future(self._report_idleness()),
-                asyncio.ensure_future(self._report_blocked_writes()),
-                asyncio.ensure_future(self._repair_value()),
-                asyncio.ensure_future(self._obey_operator()),
-                asyncio.ensure_future(self._election.run(self._coordinate)),
+                start_task(self._follow()),
+                start_task(self._keep_saying()),
+                start_task(self._report_idleness()),
+                start_task(self._report_blocked_writes()),
+                start_task(self._repair_value()),
+                start_task(self._obey_operator()),
+                start_task(self._election.run(self._coordinate)),
             ]
             for task in tasks:
                 task.add_done_callback(self._log_failure)

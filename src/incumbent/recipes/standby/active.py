@@ -32,6 +32,7 @@ from incumbent.recipes.standby.sequencer import OrderAnswer, RecordKind, encode_
 from incumbent.recipes.standby.streams import FrameStream
 from incumbent.recipes.standby.turns import SnapshotTurns
 from incumbent.system.clock import wall_ms
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")
@@ -194,7 +195,7 @@ class ActiveReplica:
         self._commit()
         if self._leader.needs_snapshot(node):
             self._leader.installed(node, None)
-            self._sending[node] = asyncio.ensure_future(self._send_snapshots(node, stream))
+            self._sending[node] = start_task(self._send_snapshots(node, stream))
         self._pump(node)
         if node not in self._known.in_sync:
             self._set_due.set()

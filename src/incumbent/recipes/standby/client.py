@@ -43,6 +43,7 @@ from incumbent.recipes.standby.sequencer import (
 )
 from incumbent.recipes.standby.streams import FrameStream
 from incumbent.system.backoff import Backoff
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")
@@ -86,7 +87,7 @@ class ActiveFinder:
         self._failures = ConnectFailures(addresses)
         self._lost = asyncio.Event()  # set and replaced when there is no active replica any more
         self._newest = (0, 0)  # history and epoch of the newest active replica
-        self._tasks = [asyncio.ensure_future(self._keep(address)) for address in addresses]
+        self._tasks = [start_task(self._keep(address)) for address in addresses]
 
     async def close(self) -> None:
         for task in self._tasks:

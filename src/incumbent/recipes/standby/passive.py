@@ -27,6 +27,7 @@ from incumbent.recipes.standby.frames import (
 from incumbent.recipes.standby.host import StandbyHost
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.streams import FrameStream
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")
@@ -121,7 +122,7 @@ class PassiveReplica:
                 self._state.take_turn(frame)
             case SnapshotQuery():
                 if self._sending is None or self._sending.done():
-                    self._sending = asyncio.ensure_future(self._send_snapshot(frame.end))
+                    self._sending = start_task(self._send_snapshot(frame.end))
             case ApplyQuery():
                 if (outcome := self._state.outcome_at(frame.offset)) is not None:
                     self._stream.send(ApplyReport(frame.offset, outcome))

@@ -55,6 +55,7 @@ from incumbent.recipes.standby.sequencer import StateMachine, use_rules
 from incumbent.recipes.standby.server import ReplicaServer
 from incumbent.recipes.standby.status import ReplicaStatus
 from incumbent.recipes.tasks import first_end
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")
@@ -375,7 +376,7 @@ class Standby:
         while True:
             while not self._may_lead():
                 await self._changed.wait()
-            campaigning = asyncio.ensure_future(self._campaign())
+            campaigning = start_task(self._campaign())
             try:
                 while not campaigning.done() and (self._elected or self._may_lead()):
                     await _either(campaigning, self._changed)
@@ -537,7 +538,7 @@ class Standby:
 
     async def _until_led_anew(self, passive: PassiveReplica, known: StandbyCell) -> None:
         """Follow until the connection ends, this replica is elected, or the cell names another epoch."""
-        following = asyncio.ensure_future(passive.follow(address_of("address", known.address), self._host))
+        following = start_task(passive.follow(address_of("address", known.address), self._host))
         try:
             while (
                 not following.done()
@@ -571,7 +572,7 @@ class _UnusableJournal(Exception):
 
 async def _either(task: asyncio.Future[None], event: asyncio.Event) -> None:
     """Until the task ends or the event is set."""
-    waiting = asyncio.ensure_future(event.wait())
+    waiting = start_task(event.wait())
     try:
         await asyncio.wait((task, waiting), return_when=asyncio.FIRST_COMPLETED)
     finally:

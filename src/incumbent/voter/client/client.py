@@ -33,6 +33,7 @@ from incumbent.net.tls import Tls
 from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestUnknown
 from incumbent.ports import report_retry
 from incumbent.system.backoff import Backoff
+from incumbent.system.tasks import start_task
 from incumbent.voter.client.voter_connection import AnswerOutcome, VoterConnection
 from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import LIMITS, NetworkLimits
@@ -357,7 +358,7 @@ class ClusterClient:
             dial = VoterConnection.dial(
                 self._cluster, address, self._limits, self._on_hello, on_led, self._tls, self._secrets
             )
-            task = self._callers[name] = asyncio.create_task(dial, name=f"incumbent calls {name}")
+            task = self._callers[name] = start_task(dial, name=f"incumbent calls {name}")
             task.add_done_callback(_dialled)
         return task
 
@@ -434,7 +435,7 @@ class ClusterClient:
     def _follow_local(self) -> None:
         local = self._running_local()
         if local is not None and self._follower is None:
-            self._follower = asyncio.create_task(self._follow(local), name="incumbent follows the leader")
+            self._follower = start_task(self._follow(local), name="incumbent follows the leader")
 
     async def _follow(self, local: Driver) -> None:
         """When the local voter learns of another leader, requests to the former one stop waiting."""

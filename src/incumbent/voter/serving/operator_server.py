@@ -17,6 +17,7 @@ from incumbent.consensus.blob import crc_of
 from incumbent.errors import IncumbentError
 from incumbent.ids import NodeId, name_of
 from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestResult, RequestUnknown
+from incumbent.system.tasks import start_task
 from incumbent.voter.loop.driver import Driver
 from incumbent.voter.transport.address_book import AddressBook
 from incumbent.voter.transport.connection import FrameConnection
@@ -73,7 +74,7 @@ class OperatorServer:
                 )
             )
             return
-        task = asyncio.create_task(self._answer(connection, ask), name="incumbent answers an operator")
+        task = start_task(self._answer(connection, ask), name="incumbent answers an operator")
         self._answering.add(task)
         task.add_done_callback(self._answering.discard)
 

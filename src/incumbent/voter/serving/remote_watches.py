@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from incumbent.errors import Overloaded, ProtocolViolation, WatchLost
+from incumbent.system.tasks import start_task
 from incumbent.voter.transport.access import AccessRules
 from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import FrameConnection
@@ -29,7 +30,7 @@ class RemoteWatches:
         mine = self._tasks.get(connection)
         if mine is None:
             mine = self._tasks[connection] = {}
-            closing = asyncio.create_task(self._end_with(connection), name="incumbent ends watches")
+            closing = start_task(self._end_with(connection), name="incumbent ends watches")
             mine[-1] = closing
         if watch.id in mine or watch.id < 0:
             raise ProtocolViolation(f"watch {watch.id} is already open, or its id is invalid")
@@ -42,7 +43,7 @@ class RemoteWatches:
                 )
             )
         else:
-            task = asyncio.create_task(self._follow(connection, watch, driver), name="incumbent watches")
+            task = start_task(self._follow(connection, watch, driver), name="incumbent watches")
             mine[watch.id] = task
             task.add_done_callback(lambda _: mine.pop(watch.id, None))
 

@@ -30,6 +30,7 @@ from incumbent.net.tls import Tls, accept, dial
 from incumbent.system import readiness
 from incumbent.system.backoff import Backoff
 from incumbent.system.open_files import descriptors_max
+from incumbent.system.tasks import start_task
 from incumbent.voter.transport.certificates import examine_certificate
 from incumbent.voter.transport.connection import LIMITS, FrameConnection, NetworkLimits
 from incumbent.voter.transport.formation import examine, id_of
@@ -169,7 +170,7 @@ class Network:
                     known.outgoing.bye()  # it is dialled again, at the new address
 
     def _start_dialling(self, link: PeerLink) -> None:
-        self._dialers[link.name] = asyncio.create_task(self._dial(link), name=f"incumbent dials {link.name}")
+        self._dialers[link.name] = start_task(self._dial(link), name=f"incumbent dials {link.name}")
 
     async def close(self) -> None:
         """Say Bye on every connection, then close it. Takes at most `linger_max_s`."""
@@ -333,7 +334,7 @@ class Network:
         if link.bulk_dialler is not None:
             link.bulk_dialler.cancel()
         dialling = self._dial_bulk(link, first)
-        link.bulk_dialler = asyncio.create_task(dialling, name=f"incumbent dials {link.name} for bulk")
+        link.bulk_dialler = start_task(dialling, name=f"incumbent dials {link.name} for bulk")
 
     def _on_dialled_closed(self, link: PeerLink, connection: FrameConnection) -> None:
         self._connections.discard(connection)
@@ -385,9 +386,7 @@ class Network:
             )
             if self._strangers.add(connection, sock, address[0]):
                 self.counts["refused_handshakes"] += 1
-            task = asyncio.create_task(
-                self._introduce(connection, sock, address[0]), name="incumbent shakes hands"
-            )
+            task = start_task(self._introduce(connection, sock, address[0]), name="incumbent shakes hands")
             self._introducing.add(task)
             task.add_done_callback(partial(self._introduced, sock))
             if self._is_short_of_descriptors(sock):
