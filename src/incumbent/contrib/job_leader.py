@@ -14,15 +14,23 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import aclosing, contextmanager
+from contextlib import aclosing, contextmanager, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from incumbent.contrib.running_jobs import RunningJobs
 from incumbent.contrib.tick_record import LastTick, TickCell, TickRecord, digest
 from incumbent.durations import Duration, seconds
 from incumbent.engines.inputs import check_name
 from incumbent.engines.registry import check_url
-from incumbent.errors import IncumbentError, InvalidInput, LeadershipLost, NotAllowed, Unsupported
+from incumbent.errors import (
+    EngineUnavailable,
+    IncumbentError,
+    InvalidInput,
+    LeadershipLost,
+    NotAllowed,
+    Unsupported,
+)
 from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, connect, portal_of
 from incumbent.leadership.blocking.calling_thread import CallingThread
 from incumbent.leadership.connect import context_of
@@ -71,7 +79,8 @@ class JobLeader:
     The callbacks run on other threads, and all but the first must not block:
 
     - `on_elected` is called at the start of each term, after the record is loaded and before any step.
-    - `running` returns the jobs that are running. A handover waits up to `handover_s` for them.
+    - `running` returns the job of each unfinished run. A handover waits up to `handover_s` for them, and
+      the next leader then finds them in `running_elsewhere`.
     - `obstacle` returns why the scheduler cannot work, or None. It only campaigns while there is none.
     - `scheduled` returns the jobs whose entries must be kept when the record is full.
 
@@ -86,7 +95,7 @@ class JobLeader:
         ttl: Duration = 5.0,
         fenced: bool = False,
         on_elected: Callable[[], object] = lambda: None,
-        running: Callable[[], Collection[str]] = tuple,
+        running: Callable[[], Collection[str]] | None = None,
         handover_s: float = 0.0,
         obstacle: Callable[[], str | None] = lambda: None,
         scheduled: Callable[[], Collection[str]] = tuple,
@@ -100,10 +109,11 @@ class JobLeader:
         # How long a failover can take. Some engines notice an expired lease up to one TTL late.
         self.failover_s: Final = max(2 * seconds("ttl", ttl), handover_s) + RELEASE_DELAY_S + RETRY_S
         self._fenced, self._setting = fenced, setting
-        self._on_elected, self._running, self._obstacle = on_elected, running, obstacle
+        self._on_elected, self._running, self._obstacle = on_elected, running or tuple, obstacle
+        self._jobs = None if running is None else RunningJobs(election, running)
         self._scheduled, self._handover_s = scheduled, handover_s
         self._application, self._tasks, self._deployed = "", set[str](), Deployed()
-        self._is_leaving = False
+        self._is_leaving = self._has_left = False
 
         self._record = TickRecord(election, scheduled)
         self._record_lock = threading.RLock()
@@ -168,7 +178,8 @@ class JobLeader:
         step = self._step
         in_step = step is not None and step[0] == threading.get_ident()
         if wait and not in_step and self._thread and self._thread is not threading.current_thread():
-            self._thread.join()
+            while self._thread.is_alive() and not self._only_waits_for_jobs():
+                self._thread.join(LOOK_S)
 
     def resign(self, reason: str, pause_s: float = RETRY_S) -> None:
         """Let another process lead, and campaign again after `pause_s`. Does not wait."""
@@ -179,6 +190,10 @@ class JobLeader:
         """Whether this process may begin ticks at this moment."""
         term = self.term
         return term is not None and term.is_valid and not (self._is_leaving or self._stopped.is_set())
+
+    def running_elsewhere(self, job: str) -> int:
+        """Return how many runs of the job former leaders have not finished."""
+        return 0 if self._jobs is None else self._jobs.elsewhere(job)
 
     def newer_versions(self) -> set[str] | None:
         """Return the versions of the standbys that were started after this process, or None if unknown."""
@@ -336,9 +351,12 @@ class JobLeader:
             return False
         return context_of(portal_of(self._cluster)[1]).engine_status.was_accepted(self._name)
 
+    def _only_waits_for_jobs(self) -> bool:
+        return self._has_left and self._jobs is not None and self._jobs.remain
+
     def _close_at_exit(self) -> None:
         self.close(wait=False)
-        if self._thread is not None:
+        if self._thread is not None and not self._only_waits_for_jobs():
             self._thread.join(AT_EXIT_S_MAX)
 
     # The rest runs on the background thread, or on the event loop.
@@ -354,6 +372,9 @@ class JobLeader:
                     if not self._stopped.wait(LOOK_S):  # unless `start` raises it
                         self._log_error(in_words(error))
                         self._stopped.wait(RETRY_S)
+            self._has_left = True
+            while self._only_waits_for_jobs():
+                time.sleep(LOOK_S)
         finally:
             self._cluster.close()
             atexit.unregister(self._close_at_exit)
@@ -436,12 +457,14 @@ class JobLeader:
         self._cell = cell = TickCell(context_of(cluster), term)
         try:
             stored = portal.call(cell.read())
+            if self._jobs is not None:
+                portal.call(self._jobs.on_elected(cluster, term))
             if self._stopped.is_set() or self._problem():
                 return
             with self._between_steps():
                 with self._record_lock:
                     self._collect_finished()
-                    self._record.load(stored, self._running())
+                    self._record.load(stored, self._running(), self.running_elsewhere)
                 self._on_elected()
                 self.term, self._is_leaving = term, False
             self._attempted.set()
@@ -453,13 +476,18 @@ class JobLeader:
         finally:
             with self._between_steps():
                 self._is_leaving = True
-            if self.term is not None:
-                self._wait_for_jobs(term)
+            if self._jobs is not None:
+                with suppress(EngineUnavailable):  # Python is exiting, and has closed the cluster
+                    portal.call(
+                        self._jobs.on_term_ended(cluster, term, 0.0 if self._fenced else RELEASE_DELAY_S)
+                    )
+                if self.term is not None:
+                    self._wait_for_jobs(term, self._jobs)
             self._flush(term)
             self.term = self._cell = None
 
-    def _wait_for_jobs(self, term: Term) -> None:
-        """Keep the next leader waiting while jobs run, but only for a limited time and while that is possible."""
+    def _wait_for_jobs(self, term: Term, runs: RunningJobs) -> None:
+        """Keep the next leader waiting while jobs run: for `handover_s`, and until it is sure to know of them."""
         deadline_s = time.monotonic() + self._handover_s
         if term.reason in _STILL_FIRST and (jobs := self._running()):
             logger.warning(
@@ -468,9 +496,16 @@ class JobLeader:
                 self._handover_s,
                 _listed(jobs),
             )
-        while self._running() and term.reason in _STILL_FIRST and time.monotonic() < deadline_s:
+        while (jobs := self._running()) and term.reason in _STILL_FIRST:
+            if time.monotonic() >= deadline_s and runs.is_published:
+                logger.warning(
+                    "%s: these jobs are still running, and count toward the next leader's max_instances: %s",
+                    self._name,
+                    _listed(jobs),
+                )
+                return
             time.sleep(LOOK_S)
-        if jobs := self._running():
+        if jobs:
             logger.warning(
                 "%s: these jobs are still running, and may overlap with the next leader's runs: %s",
                 self._name,
@@ -508,8 +543,9 @@ def _deployed(value: bytes) -> Deployed:
 
 
 def _listed(jobs: Collection[str]) -> str:
-    more = len(jobs) - TASKS_SHOWN_MAX
-    return ", ".join(sorted(jobs)[:TASKS_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
+    names = sorted(set(jobs))
+    more = len(names) - TASKS_SHOWN_MAX
+    return ", ".join(names[:TASKS_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
 class _Withdrawn(Exception):

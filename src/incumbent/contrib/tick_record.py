@@ -62,10 +62,16 @@ class TickRecord:
         self._writer = secrets.token_hex(8)
         self._reported_full = False
 
-    def load(self, value: bytes | None, running: Collection[str] = ()) -> None:
+    def load(
+        self,
+        value: bytes | None,
+        running: Collection[str] = (),
+        elsewhere: Callable[[str], int] = lambda _: 0,
+    ) -> None:
         """Take over the stored record, and log the ticks that the previous leader may have lost.
 
         `running` are the jobs that this process began in an earlier term and has not finished.
+        `elsewhere` counts such runs in other processes.
         """
         if value is None:
             return
@@ -87,6 +93,14 @@ class TickRecord:
             running = ()  # the open ticks are another process's
         for job in sorted(self._open.difference(running)):
             self.finish(job, self._errors.get(job))  # so that the next leader does not report it again
+            if elsewhere(job):
+                logger.warning(
+                    "%s: the tick of %s at %s is still running on a former leader",
+                    self._election,
+                    job,
+                    self.last[job].at,
+                )
+                continue
             logger.warning(
                 "%s: the tick of %s at %s may be lost, because its leader stopped during the run",
                 self._election,

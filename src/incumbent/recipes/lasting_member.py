@@ -38,8 +38,8 @@ def membership_id(order: int, member: str) -> str:
 class LastingMember:
     """One member. A cluster object has one at a time in each group; another one waits for it."""
 
-    def __init__(self, context: ClientContext, group: str, value: bytes) -> None:
-        self._context = context
+    def __init__(self, context: ClientContext, group: str, value: bytes, release_delay: float = 0.0) -> None:
+        self._context, self._release_delay = context, release_delay
         self._group = group
         self._queue_lock = context.queue_lock(group)
         self._value = value
@@ -105,7 +105,7 @@ class LastingMember:
         try:
             await self._context.sessions.start_guardian()
             while not self._is_over():
-                keepalive = await self._context.sessions.live(0.0)
+                keepalive = await self._context.sessions.live(self._release_delay)
                 keepalive.attach(self)
                 try:
                     await self._stay(keepalive)

@@ -14,7 +14,7 @@ import os
 import sys
 import threading
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
@@ -96,7 +96,8 @@ class DispatchingScheduler(BaseScheduler):
         **options: Any,
     ) -> None:
         """`ttl` is passed to `incumbent.connect`, `fenced` to `Cluster.election`, and the other options to
-        APScheduler. A leader that steps down waits up to `handover_timeout` for its running jobs.
+        APScheduler. A leader that steps down waits up to `handover_timeout` for its running jobs, which
+        then count toward `max_instances` on the next leader.
 
         Raises InvalidInput, or Unsupported if the engine's driver is not installed.
         """
@@ -108,7 +109,7 @@ class DispatchingScheduler(BaseScheduler):
             ttl=ttl,
             fenced=fenced,
             on_elected=self._on_elected,
-            running=self._running_jobs,
+            running=lambda: list(self._count_runs().elements()),
             handover_s=seconds("handover_timeout", handover_timeout, 0.0),
             obstacle=self._obstacle,
             scheduled=self._scheduled,
@@ -237,9 +238,9 @@ class DispatchingScheduler(BaseScheduler):
         if self.running:
             self.wakeup()
 
-    def _running_jobs(self) -> set[str]:
-        counts = (each._instances.copy() for each in self._executors.copy().values())
-        return {job_id for each in counts for job_id, count in each.items() if count > 0}
+    def _count_runs(self) -> Counter[str]:
+        executors = (each for each in self._executors.copy().values() if not _has_closed_loop(each))
+        return sum((Counter(each._instances.copy()) for each in executors), Counter[str]())
 
     def _is_starting_up(self) -> bool:
         return not self.running or time.monotonic() - self._started_s < STARTUP_S
@@ -511,7 +512,8 @@ class DispatchingScheduler(BaseScheduler):
         try:
             self._executors[job.executor].submit_job(self._for_executor(job, due), due.new_times)
         except MaxInstancesReachedError as error:
-            self._leader.skipped(due.key, type(error).__name__)
+            runs_here = self._executors[job.executor]._instances.get(job.id)
+            (self._leader.skipped if runs_here else self._leader.done)(due.key, type(error).__name__)
             self._logger.warning(
                 'Execution of job "%s" skipped: maximum number of running instances reached (%d)',
                 job,
@@ -531,6 +533,7 @@ class DispatchingScheduler(BaseScheduler):
     def _for_executor(self, job: Any, due: _Due) -> Any:
         """Return a copy of the job whose limits allow for the effects of leader election."""
         copy = copy_job(job)
+        copy.max_instances -= self._leader.running_elsewhere(job.id)
         if job.misfire_grace_time is not None:
             delay_s = time.time() - max(due.new_times[0].timestamp(), self._checked_at)
             copy.misfire_grace_time += max(0.0, min(delay_s, self._leader.failover_s))
@@ -552,6 +555,12 @@ class DispatchingScheduler(BaseScheduler):
             else:
                 job.next_run_time = following
                 self._jobstores[alias].update_job(job)
+
+
+def _has_closed_loop(executor: Any) -> bool:
+    """Such an executor's coroutines never finish, and it keeps counting them."""
+    loop = getattr(executor, "_eventloop", None)
+    return loop is not None and loop.is_closed()
 
 
 def _error_in(result: Any) -> str | None:

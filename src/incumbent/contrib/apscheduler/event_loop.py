@@ -12,6 +12,7 @@ import contextvars
 import threading
 import time
 from asyncio import events as loop_events
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cached_property, partial
@@ -116,8 +117,8 @@ class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
             copy.func = run
         return copy
 
-    def _running_jobs(self) -> set[str]:
-        return super()._running_jobs().union(self._in_threads.copy())
+    def _count_runs(self) -> Counter[str]:
+        return super()._count_runs() | Counter(self._in_threads.copy())
 
     def _on_finished(self, report: Callable[..., None], job_id: str, *args: object, **kwargs: object) -> None:
         if self.running or job_id not in self._in_threads:
