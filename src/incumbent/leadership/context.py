@@ -14,7 +14,13 @@ from incumbent.errors import EngineUnavailable, Unsupported
 from incumbent.leadership.session.pool import SessionPool
 from incumbent.leadership.session.seen_tokens import SeenTokens
 from incumbent.leadership.support.engine_status import EngineStatus
-from incumbent.leadership.support.environment import CALL_S_MAX, Environment, Tasks, until_answered
+from incumbent.leadership.support.environment import (
+    CALL_S_MAX,
+    Environment,
+    Tasks,
+    after_known_wait,
+    until_answered,
+)
 from incumbent.leadership.support.queue_lock import QueueLock
 from incumbent.leadership.support.turns import Lane, LaneTurn, Turns
 from incumbent.leadership.view.election_state import ElectionState, read_election
@@ -70,6 +76,9 @@ class ClientContext:
         """Like `ask`, after waiting for a turn in `lane`."""
         with await lane.turn(continues=continues) as turn:
             return await self.ask(act, turn)
+
+    async def after_known_wait(self, ask: Callable[[], Awaitable[T]]) -> T:
+        return await after_known_wait(ask, self.environment.rng, self.engine_status)
 
     async def read_election(self, election: str, *, history: bool = False) -> ElectionState:
         """Read the election once, and remember its token."""

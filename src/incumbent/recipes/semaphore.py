@@ -10,7 +10,7 @@ one process wakes when a slot becomes free.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -19,7 +19,7 @@ from contextlib import (
 )
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from incumbent.durations import Duration
 from incumbent.engines.api import Cell, CellWrite, Roster
@@ -43,6 +43,7 @@ from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
+T = TypeVar("T")
 
 SLOTS_MAX: Final = 128
 """The first member of the queue watches one group for each slot."""
@@ -169,7 +170,13 @@ class SlotElections:
     def try_hold(
         self, timeout: Duration, *, raise_on_outage: bool
     ) -> AbstractAsyncContextManager[Slot | None]:
-        return try_enter(self.hold, self._hold_at_once, timeout, raise_on_outage=raise_on_outage)
+        return try_enter(
+            self._context.engine_status,
+            self.hold,
+            self._hold_at_once,
+            timeout,
+            raise_on_outage=raise_on_outage,
+        )
 
     async def holders(self) -> tuple[Sighting, ...]:
         return tuple(await asyncio.gather(*(slot.leader() for slot in self._slots)))
@@ -178,7 +185,10 @@ class SlotElections:
     async def _hold_at_once(self) -> AsyncGenerator[Slot | None, None]:
         """Take a slot that no waiting process needs. This bypasses the queue, where others may only be passing through."""
         context = self._context
-        patience_s = context.lock_turns.patience_s
+
+        def patience_s() -> float:
+            return max(context.lock_turns.patience_s(), context.engine_status.known_wait_s())
+
         with self._using():
             async with enter_within(self._spare_slots(), context.ttl, patience_s) as numbers:
                 if numbers is None:
@@ -198,15 +208,18 @@ class SlotElections:
         await self._agree()
         for election in (self._queue, *self._slots):
             await context.queue_lock(election.name).is_busy()  # let our own former members leave first
-        lane = context.lock_turns.claims
-        queue = await context.ask_in(lane, lambda: context.engine.roster(self._queue.name), continues=True)
-        rosters = await context.ask_in(lane, self._look, continues=True)
+        queue = await self._ask(lambda: context.engine.roster(self._queue.name))
+        rosters = await self._ask(self._look)
         waiting = sum(member.expires_in is None for member in queue.members)
         free = [number for number, roster in enumerate(rosters) if not roster.members]
         clearing = [
             number for number, roster in enumerate(rosters) if roster.members and not is_taken(roster.members)
         ]
         yield [*free, *clearing][waiting:]
+
+    async def _ask(self, act: Callable[[], Awaitable[T]], *, continues: bool = True) -> T:
+        context, lane = self._context, self._context.lock_turns.claims
+        return await context.after_known_wait(lambda: context.ask_in(lane, act, continues=continues))
 
     def _using(self) -> AbstractContextManager[None]:
         if not self._idle.has_kept(self._queue.name):
@@ -236,7 +249,7 @@ class SlotElections:
                 raise EngineUnavailable("the semaphore was pruned while it was being created")  # retried
             return cell
 
-        cell = await self._context.ask_in(self._context.lock_turns.claims, ask)
+        cell = await self._ask(ask, continues=False)
         if cell.value != mine:
             there = (cell.value or b"nothing").decode(errors="replace")[:40]
             raise InvalidInput(
@@ -279,7 +292,7 @@ class SlotElections:
         context = self._context
         backoff = Backoff(context.environment.rng)
         while True:
-            rosters = await context.ask_in(context.lock_turns.claims, self._look, continues=True)
+            rosters = await self._ask(self._look)
             for number in sorted(range(len(rosters)), key=lambda number: number < start):
                 if not rosters[number].members:
                     return number

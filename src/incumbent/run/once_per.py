@@ -98,7 +98,7 @@ class OncePer:
 
     async def is_due(self) -> bool:
         """Check before campaigning, so that a host with nothing to do never turns away one that is due."""
-        record, version = await self._read()
+        record, version = await self._context.after_known_wait(self._read)
         if record.runs and max(record.runs) >= self._wall() + self._gap:
             logger.error(
                 "%s: a run is recorded for %s, which is in the future. The job may run more than once per "

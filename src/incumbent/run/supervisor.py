@@ -196,7 +196,10 @@ class Supervisor:
         if options.wait is None:
             return nullcontext()
         limit_s = options.wait or (ANSWER_S_MAX if options.once_per is None else ONCE_PER_ANSWER_S_MAX)
-        return WaitLimit(limit_s, partial(self._on_waited, limit_s))
+        return WaitLimit(limit_s, partial(self._on_waited, limit_s), self._known_wait_s)
+
+    def _known_wait_s(self) -> float:
+        return 0.0 if self._cluster is None else context_of(self._cluster).engine_status.known_wait_s()
 
     def _on_waited(self, limit_s: float) -> None:
         if self._began or self._waited_in_vain or self._gave_up is not None:

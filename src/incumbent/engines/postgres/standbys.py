@@ -6,6 +6,7 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
+from incumbent.engines.known_wait import known_wait
 from incumbent.engines.postgres import queries
 from incumbent.engines.postgres.guarantees import guarantees
 from incumbent.engines.postgres.pool import PostgresQuery
@@ -86,9 +87,11 @@ class Standbys:
             return
         wait_ns = max(self._own_ns, self._others_ns)
         if self._clock.now_ns() < self._waits_since_ns + wait_ns:
-            raise IncarnationChanged(
-                f"a standby was promoted, and may lack the last writes. No term starts for {wait_ns / 1e9:g} s, until "
-                f"earlier leases have expired. If nobody is leading, incumbent engine bump '{self._settings.shown}' ends the wait"
+            raise known_wait(
+                IncarnationChanged(
+                    f"a standby was promoted, and may lack the last writes. No term starts for {wait_ns / 1e9:g} s, until "
+                    f"earlier leases have expired. If nobody is leading, incumbent engine bump '{self._settings.shown}' ends the wait"
+                )
             )
         self._waits_since_ns = None
 

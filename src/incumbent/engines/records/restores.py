@@ -15,6 +15,7 @@ from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
 from incumbent.engines.history import History, Position
+from incumbent.engines.known_wait import known_wait
 from incumbent.engines.records.model import (
     COUNTER_BITS,
     EPOCH_MAX,
@@ -228,9 +229,11 @@ class VerifiedStore:
         )
         # Without the wall clock, every new process would have to wait.
         if not has_waited and (self.host.wall_ms() - view.meta.promoted_ms) * 1e6 < 2 * wait_ns:
-            raise EngineUnavailable(
-                f"a replica was promoted, and may lack the last writes. No term starts for {wait_ns / 1e9:g} s, until "
-                "earlier leases have expired"
+            raise known_wait(
+                EngineUnavailable(
+                    f"a replica was promoted, and may lack the last writes. No term starts for {wait_ns / 1e9:g} s, until "
+                    "earlier leases have expired"
+                )
             )
 
     async def _take_over(self, view: StoreView) -> None:

@@ -23,6 +23,7 @@ from incumbent.engines.api import (
     Waiting,
 )
 from incumbent.engines.checked import checked
+from incumbent.engines.known_wait import known_wait
 from incumbent.engines.redis import scripts
 from incumbent.engines.redis.guarantees import guarantees
 from incumbent.engines.redis.pool import IN_FLIGHT_MAX, Argument, RedisHeader, RedisPool
@@ -376,9 +377,11 @@ class RedisEngine:
                 _refuse(answer[0], member)
 
     def _waits(self, left_ms: int) -> EngineUnavailable:
-        return EngineUnavailable(
-            f"{self._settings.shown}: Redis has failed over, and may have lost leases. "
-            f"New terms start in {math.ceil(left_ms / 1000)} s, when those have expired"
+        return known_wait(
+            EngineUnavailable(
+                f"{self._settings.shown}: Redis has failed over, and may have lost leases. "
+                f"New terms start in {math.ceil(left_ms / 1000)} s, when those have expired"
+            )
         )
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from incumbent.engines.history import History, Position
+from incumbent.engines.known_wait import known_wait
 from incumbent.engines.redis.pool import RedisHeader
 from incumbent.errors import IncarnationChanged
 from incumbent.system.clock import BoottimeClock
@@ -87,9 +88,11 @@ class Recovery:
     def check(self) -> None:
         """Raises IncarnationChanged while this client may not lead."""
         if self.loss is not None:
-            raise IncarnationChanged(
-                f"{self.loss.reason}. This process waits {self.loss.wait_s:g} s for earlier leases to expire. "
-                f"If nobody is leading, incumbent engine bump '{self._shown_url}' ends the wait"
+            raise known_wait(
+                IncarnationChanged(
+                    f"{self.loss.reason}. This process waits {self.loss.wait_s:g} s for earlier leases to expire. "
+                    f"If nobody is leading, incumbent engine bump '{self._shown_url}' ends the wait"
+                )
             )
 
     def check_token(self, token: int) -> None:

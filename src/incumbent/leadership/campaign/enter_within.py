@@ -39,6 +39,7 @@ async def enter_within(
 
 @asynccontextmanager
 async def try_enter(
+    status: EngineStatus,
     waiting: Callable[[], AbstractAsyncContextManager[T]],
     at_once: Callable[[], AbstractAsyncContextManager[T | None]],
     timeout: Duration,
@@ -48,7 +49,7 @@ async def try_enter(
     """Try `waiting` for `timeout`. `at_once` decides if the timeout is 0, or if a None has to be confirmed."""
     timeout_s = seconds("timeout", timeout, least=0)
     if timeout_s:
-        async with enter_within(waiting(), timeout_s) as value:
+        async with enter_within(waiting(), timeout_s, status.known_wait_s) as value:
             if value is not None or not raise_on_outage:
                 yield value
                 return
@@ -67,7 +68,7 @@ async def campaign_at_once(
     def more_s() -> float:
         nonlocal held_back
         held_back = campaign.blocks_others()
-        return 0.0 if held_back else campaign.turns.patience_s()
+        return 0.0 if held_back else max(campaign.turns.patience_s(), context.engine_status.known_wait_s())
 
     async with AsyncExitStack() as stack:
         try:

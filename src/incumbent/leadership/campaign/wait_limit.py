@@ -29,13 +29,13 @@ class WaitLimit:
     ) -> None:
         self._more_s = more_s
         self._loop = asyncio.get_running_loop()
-        self._deadline = self._latest = self._loop.time() + seconds
+        self._deadline = self._latest = self._when = self._loop.time() + seconds
         self._on_expired = on_expired
         self._timer: asyncio.TimerHandle | None = None
 
     def __enter__(self) -> None:
         self._token = _limits.set((*_limits.get(), self))
-        self._timer = self._loop.call_at(self._deadline, self._expire)
+        self._set_timer(self._deadline)
 
     def __exit__(self, *_: object) -> None:
         if self._timer is not None:
@@ -52,14 +52,18 @@ class WaitLimit:
             needed = expires_in + SLACK_S
             self._latest = max(self._latest, self._deadline + EXPIRIES_MAX * needed)
             when = min(max(when, self._loop.time() + needed), self._latest)
-        if when != self._timer.when():
+        if when != self._when:
             self._timer.cancel()
-            self._timer = self._loop.call_at(when, self._expire)
+            self._set_timer(when)
+
+    def _set_timer(self, when: float) -> None:
+        self._when = when  # on uvloop, a timer that is already due has no `when()`
+        self._timer = self._loop.call_at(when, self._expire)
 
     def _expire(self) -> None:
         if self._more_s is not None and (more_s := self._more_s()) > 0:
             self._deadline = self._latest = self._loop.time() + max(more_s, POSTPONE_S_MIN)
-            self._timer = self._loop.call_at(self._deadline, self._expire)
+            self._set_timer(self._deadline)
             return
         self._timer = None
         self._on_expired()

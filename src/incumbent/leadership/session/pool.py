@@ -11,7 +11,7 @@ from incumbent.errors import IncarnationChanged, NotAllowed, Unsupported
 from incumbent.leadership.rules.lease import NS_PER_S, Reason, hold_ns
 from incumbent.leadership.session.keepalive import SessionKeepalive
 from incumbent.leadership.support.engine_status import EngineStatus
-from incumbent.leadership.support.environment import Environment, Tasks, log, until_answered
+from incumbent.leadership.support.environment import Environment, Tasks, after_known_wait, log, until_answered
 from incumbent.system.backoff import Backoff
 
 RESET_PAUSE_S_MIN: Final = 0.25
@@ -86,7 +86,8 @@ class SessionPool:
             sent_ns = self._environment.clock.now_ns()  # before the request leaves
             return await self._engine.open_session(self._ttl, request_id, release_delay=release_delay)
 
-        session = await until_answered(ask, self._environment.rng, self._engine_status)
+        rng, status = self._environment.rng, self._engine_status
+        session = await after_known_wait(lambda: until_answered(ask, rng, status), rng, status)
         ttl_ns, lag_ns = round(session.ttl * NS_PER_S), round(session.lag * NS_PER_S)
         if hold_ns(ttl_ns, lag_ns) < ttl_ns // 2:
             await self._end(session.ref)
@@ -118,7 +119,8 @@ class SessionPool:
             self._tasks.spawn(self._end(keepalive.session.ref), "incumbent-end-session")
             if self._environment.clock.now_ns() - keepalive.opened_ns > 2 * RESET_PAUSE_S_MAX * NS_PER_S:
                 self._after_reset = self._new_pauses()  # the session worked for a while
-        await self._after_reset.pause()
+        if not self._engine_status.known_wait_s():  # the callers' own pauses are shorter
+            await self._after_reset.pause()
 
     async def close(self, *, abandon: frozenset[SessionKeepalive]) -> None:
         """End all sessions and everything that they hold. Those in `abandon` have a body that still runs: their renewals stop,

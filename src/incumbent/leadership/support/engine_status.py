@@ -13,8 +13,10 @@ from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from typing import Final, Self
 
+from incumbent.engines.known_wait import is_known_wait
 from incumbent.errors import EngineUnavailable, IncumbentError, NotAllowed
 from incumbent.ports import Clock, retry_listener
+from incumbent.system.backoff import BACKOFF_MAX_S
 from incumbent.system.recent import Recent
 from incumbent.text import get_logger
 
@@ -29,6 +31,8 @@ QUIET_S: Final = 30.0
 """An error that no call has met for this time is over, and starts anew when it returns."""
 SILENT_S: Final = 0.5
 """A request without a response for this long explains a timeout."""
+AFTER_WAIT_S: Final = BACKOFF_MAX_S + 5.0
+"""After the engine last reported a known wait: the time for the pause before the next attempt, and for its requests."""
 MANY_ACTIONS: Final = 64
 """With more in progress, waits that end together share one search for an error, to avoid quadratic time."""
 ELECTIONS_MAX: Final = 16_384
@@ -60,7 +64,7 @@ class EngineStatus:
         self._abandoned: BaseException | None = None  # of an action that never succeeded
         self._reported = ("", 0.0)  # the last report of a wait, and its time
         self._searched_s = -SILENT_S
-        self._doubted_s = -math.inf
+        self._doubted_s = self._waited_s = -math.inf
 
     @property
     def last_error(self) -> BaseException | None:
@@ -77,6 +81,13 @@ class EngineStatus:
         """`last_error` as a suffix for the message of a timeout, or ""."""
         error = self.last_error
         return "" if error is None else f"; last error: {in_words(error)}"
+
+    def saw_known_wait(self) -> None:
+        self._waited_s = self.now_s()
+
+    def known_wait_s(self) -> float:
+        """Return how long to postpone a timeout, because the engine delays terms for a known time."""
+        return max(0.0, self._waited_s + AFTER_WAIT_S - self.now_s())
 
     def gave_up(self, about: str) -> None:
         """Log `last_error` for a wait that ended without a result. Repeats are logged every LASTING_S."""
@@ -190,6 +201,8 @@ class RetryReport:
         """Remember the error without logging it. A bare timeout does not replace a more specific error."""
         if self.error is None or not isinstance(error, TimeoutError):
             self.error = error
+        if self._engine_status is not None and is_known_wait(error):
+            self._engine_status.saw_known_wait()
         if self._entered and self._engine_status is not None:
             self._engine_status.began(self)
 

@@ -10,7 +10,8 @@ from random import Random
 from typing import Any, Final, Protocol, TypeVar
 
 from incumbent.engines.inputs import LimitExceeded
-from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
+from incumbent.engines.known_wait import is_known_wait
+from incumbent.errors import EngineUnavailable, IncarnationChanged, OutcomeUnknown, Overloaded
 from incumbent.leadership.events import Listener, TermEvent
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
 from incumbent.leadership.support.turns import LaneTurn
@@ -114,6 +115,23 @@ async def until_answered(
                 return answer
             backoff = backoff or Backoff(rng)
             await backoff.pause()
+
+
+async def after_known_wait(ask: Callable[[], Awaitable[T]], rng: Random, engine_status: EngineStatus) -> T:
+    """Repeat a call that precedes a term while the engine rejects it for a known time. In a term, that error is final."""
+    backoff = Backoff(rng)
+    with RetryReport(engine_status) as attempts:
+        while True:
+            try:
+                answer = await ask()
+            except IncarnationChanged as error:
+                if not is_known_wait(error):
+                    raise
+                attempts.failed(error, lasting_s=0.0)
+                await backoff.pause()
+            else:
+                attempts.worked()
+                return answer
 
 
 class Tasks:
