@@ -80,7 +80,9 @@ class ElectionCollector:
             leads=gauge("incumbent_leads", "terms that are held now"),
             jeopardy=gauge("incumbent_jeopardy", "terms with an overdue renewal"),
             campaigns=gauge("incumbent_campaigns", "campaigns that wait or lead"),
-            idle=gauge("incumbent_idle", "1 from the successful end of the work until the next campaign"),
+            idle=gauge(
+                "incumbent_idle", "1 from the successful end of a one-off job until the next campaign"
+            ),
             started=Gauge(
                 "incumbent_start_time_seconds",
                 METRICS["incumbent_start_time_seconds"][1],
@@ -220,7 +222,7 @@ class _CampaignMetrics:
             series.lengths.observe(elapsed_s)
             if event.error is not None:
                 series.failed.inc()
-            elif event.finished:
+            elif event.idle_after:
                 series.idle.set(1)
 
     def close(self) -> None:

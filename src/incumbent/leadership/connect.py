@@ -219,6 +219,7 @@ class Cluster:
         progress_timeout: Duration | None = None,
         on_stuck: Literal["raise", "exit", "kill"] | WorkEnder | None = None,
         grace: Duration | None = None,
+        one_off: bool = False,
     ) -> Election:
         """Return the election called `name`. This doesn't contact the engine or start a campaign.
 
@@ -246,6 +247,8 @@ class Cluster:
                 so that the action runs before the lease expires.
             grace: How long the work has to stop before `on_stuck` applies. The default is a sixth of the TTL,
                 and the maximum is a quarter.
+            one_off: Pass True for a job that needs no leader once its work has returned, such as a migration or
+                a script that cron starts. Having no candidates is then reported as idle, and not as a problem.
 
         Raises:
             InvalidInput: A name is empty, too long or not valid UTF-8, or a duration is out of range.
@@ -265,6 +268,7 @@ class Cluster:
             fenced=fenced,
             preference=preference or Preference(),
             listener=listener,
+            one_off=one_off,
             supervision=self._unsupervised
             if given == NOT_GIVEN
             else SupervisionOptions.of(

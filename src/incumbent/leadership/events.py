@@ -51,6 +51,8 @@ class TermEvent:
     """If the term ended because its work failed: the exception's type, or ``"exit code N"``."""
     finished: bool = False
     """Whether the term ended because its work returned, rather than failing or being stopped."""
+    idle_after: bool = False
+    """Whether a one-off job has finished, so that no further leader is expected."""
 
 
 Listener: TypeAlias = Callable[[TermEvent], None]

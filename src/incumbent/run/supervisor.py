@@ -357,6 +357,7 @@ class Supervisor:
             healthy=None if health is None else health.is_healthy,
             on_stuck=self._time_to_live,
             grace=options.grace,
+            one_off=True,  # a COMMAND that was stopped does not count as finished
         )
 
     # --- leading --------------------------------------------------------------------------------------------------

@@ -124,6 +124,7 @@ class Cluster:
         progress_timeout: Duration | None = None,
         on_stuck: Literal["raise", "exit", "kill"] | None = None,
         grace: Duration | None = None,
+        one_off: bool = False,
     ) -> Election:
         """Return the election called `name`. See `incumbent.Cluster.election` for the arguments.
 
@@ -142,6 +143,7 @@ class Cluster:
             progress_timeout=progress_timeout,
             on_stuck=on_stuck,
             grace=grace,
+            one_off=one_off,
         )
         return Election(Remote(self._connection, make, marks_thread=True))
 

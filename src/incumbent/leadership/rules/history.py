@@ -74,6 +74,8 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     """How the command failed before that restart, such as ``"exit code 1"``."""
     pending_reason: str | None = None
     """Holds `reason` in the stored record while the work outlasts its term. Always None in a returned history."""
+    idle_after: bool = False
+    """Whether a one-off job has finished, so that no further leader is expected."""
 
     @property
     def failed(self) -> bool:
@@ -157,6 +159,7 @@ def with_end(
     *,
     error: str | None = None,
     finished: bool = False,
+    idle_after: bool = False,
     is_running: bool = False,
 ) -> tuple[Record, ...]:
     """Add the end of the term with `token`, as its leader reports it. This replaces what its successor had inferred.
@@ -181,6 +184,7 @@ def with_end(
         reason=reason,
         error=error,
         finished=finished,
+        idle_after=idle_after,
         process=None,
         ttl_ms=None,
         ended_after_ms=None,

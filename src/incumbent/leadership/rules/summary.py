@@ -174,7 +174,7 @@ def _explain(
 
 def may_idle(kind: ElectionKind, records: tuple[Record, ...], values: Mapping[str, bytes]) -> bool:
     """Return whether having no candidates is normal: for a lock, a cron job, and a one-off job that succeeded."""
-    has_finished = kind is ElectionKind.ELECTION and bool(records) and records[-1].finished
+    has_finished = kind is ElectionKind.ELECTION and bool(records) and records[-1].idle_after
     return kind in _OFTEN_EMPTY or ONCE_PER_CELL in values or has_finished
 
 

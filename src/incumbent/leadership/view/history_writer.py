@@ -98,6 +98,7 @@ class HistoryWriter:
         ago_ms: int = 0,
         error: str | None = None,
         finished: bool = False,
+        idle_after: bool = False,
         is_running: bool = False,
     ) -> None:
         at_ms = self._wall_ms() - ago_ms
@@ -108,6 +109,7 @@ class HistoryWriter:
             ended_ms=at_ms,
             error=error,
             finished=finished,
+            idle_after=idle_after,
             is_running=is_running,
         )
         self._note(election, end, LAST_WORDS_S)
