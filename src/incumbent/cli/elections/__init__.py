@@ -17,6 +17,16 @@ def _with_candidate(parser: argparse.ArgumentParser) -> None:
     )
 
 
+def _with_wait(parser: argparse.ArgumentParser) -> None:
+    _with_candidate(parser)
+    parser.add_argument(
+        "--wait",
+        type=seconds_option,
+        metavar="S",
+        help="wait this many seconds for a drained leader's work to stop, and fail if it has not",
+    )
+
+
 def _with_force(parser: argparse.ArgumentParser) -> None:
     _with_candidate(parser)
     parser.add_argument(
@@ -99,9 +109,7 @@ CHANGE: Final = (
         '--reason "moving the database"',
     ),
     _verb("resume", "end a pause"),
-    _verb(
-        "drain", "prevent a candidate or a host from leading; a leader steps down", _with_candidate, "host-1"
-    ),
+    _verb("drain", "prevent a candidate or a host from leading; a leader steps down", _with_wait, "host-1"),
     _verb("undrain", "allow a drained candidate or host to lead again", _with_candidate, "host-1"),
     _verb("remove", "remove a stopped partition node or standby replica", _with_candidate, "host-1"),
     _verb("anoint", "make a candidate the leader now", _with_candidate, "host-2"),

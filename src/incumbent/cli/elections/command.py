@@ -182,8 +182,19 @@ async def _resume(election: Election, _: argparse.Namespace) -> CommandOutput:
 
 async def _drain(election: Election, said: argparse.Namespace) -> CommandOutput:
     outcome = await election.operations.drain(said.candidate)
-    outcome = await until_drained(election, outcome, said.candidate, said.timeout)
-    return _outcome(await _until_stepped_down(election, outcome, said.timeout) if outcome.ok else outcome)
+    timeout_s = said.timeout if said.wait is None else said.wait
+    outcome = await until_drained(election, outcome, said.candidate, timeout_s)
+    stop = await _until_stepped_down(election, outcome, timeout_s) if outcome.ok else outcome
+    output = _outcome(outcome if said.wait is None else stop)
+    output.data["stopped"] = stop.ok
+    if stop.code is ResultCode.FOREIGN and said.wait is None:
+        output.lines.append(f"The drain is stored, but {WORDS[stop.code]}.")
+    elif stop.code is ResultCode.NOT_YET and outcome.ok:
+        output.lines.append(
+            f"The drain is stored, but {said.candidate} may still be leading or stopping after {timeout_s:g} s. "
+            "To wait longer, repeat this command with --wait SECONDS."
+        )
+    return output
 
 
 async def _until_stepped_down(election: Election, outcome: Outcome, timeout_s: float) -> Outcome:
