@@ -318,18 +318,21 @@ class _RedisBeat(_LeaderBeat):
     RedBeat's `tick` has no heap. It reads the entries that are due, and calls `maybe_due` for each.
     """
 
+    def __init__(self, app: Any, *, lazy: bool = False, **options: Any) -> None:
+        super().__init__(app, lazy=lazy, **options)
+        if self.lock_key and not lazy:
+            logger.warning(
+                "RedBeat's own lock is turned off, because it would keep a new leader from sending tasks. Stop "
+                "any beat that runs without incumbent, and set app.conf.redbeat_lock_key = None"
+            )
+        self.lock_key: str | None = None
+
     @property
     def _maybe_due_kwargs(self) -> dict[str, Any]:
         return {}  # RedBeat would connect to the broker here, before `_record_run` has checked it
 
     def setup_schedule(self) -> None:
         """Leave Redis alone until elected. RedBeat would delete the tasks that only the leader's version has."""
-        if self.app.redbeat_conf.lock_key:
-            raise InvalidInput(
-                "redbeat_lock_key",
-                "RedBeat's own lock would keep a new leader from sending tasks",
-                "set app.conf.redbeat_lock_key = None",
-            )
         self._started_at = self.app.now()
 
     @property

@@ -288,14 +288,14 @@ class Cluster:
 
 def context_of(cluster: object) -> ClientContext:
     """For recipes: what all elections of this cluster object share."""
-    if not isinstance(cluster, Cluster):
+    if not hasattr(cluster, "_context"):  # a proxy or a mock will do
         raise InvalidInput(
             "cluster",
             f"has type {type(cluster).__module__}.{type(cluster).__name__}",
             "pass the value of `async with incumbent.connect(url)`, or use incumbent.blocking.connect(url) "
             "with the classes of incumbent.recipes.blocking",
         )
-    return cluster._context  # noqa: SLF001  - one subject in two layers, and nothing for users
+    return cast(Cluster, cluster)._context  # noqa: SLF001  - one subject in two layers, and nothing for users
 
 
 def unconnected(ttl: float) -> tuple[Cluster, str]:

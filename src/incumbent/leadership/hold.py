@@ -4,7 +4,7 @@ Whatever is held, the same rules apply:
 
 - A context manager is entered once.
 - A block lasts for as long as it can still be left, whichever thread or task leaves it.
-- A block that would wait for an enclosing block raises an error or, if it is reentrant, shares its lock.
+- A block that would wait for an enclosing block is reported or, if it is reentrant, shares its lock.
 
 `LoopHold` applies them on the cluster's own event loop, and `blocking.shared_hold.SharedHold` everywhere else.
 """
@@ -43,6 +43,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 NESTED_WARNING_S: Final = 5.0
 """How long a block waits silently for a lock that the code which started it holds."""
+NESTING_FIX: Final = "don't nest these blocks, or create a lock with reentrant=True"
 DROPPED_LOOK_S: Final = 0.5
 """How often to check whether a block can still be left after its task has ended."""
 
@@ -114,10 +115,10 @@ class Hold(Tracked, Generic[T_co]):
         runner = self._runner
         return runner is not None and runner[0] is current_task() and is_on_stack(runner[1])
 
-    def _outer(self, key: Key) -> tuple[Self | None, Self | None]:
+    def _outer(self, key: Key, *, may_wait: bool = False) -> tuple[Self | None, Self | None]:
         """Return the block whose lock this one shares, and a block for which it may wait forever.
 
-        Raises InvalidInput if it certainly would.
+        Raises InvalidInput if it certainly would. With `may_wait`, that is only logged.
         """
         references = _entered.get(NONE_ENTERED).get(key)
         if not references:
@@ -130,10 +131,15 @@ class Hold(Tracked, Generic[T_co]):
         if enclosing and request.reentrant:
             return enclosing[-1], None
         if request.waits and len(enclosing) >= request.slots:
+            if may_wait:
+                log.warning(
+                    "%s: the caller holds this already, and waits until it is cancelled; %s",
+                    request.name,
+                    NESTING_FIX,
+                )
+                return None, None
             raise InvalidInput(
-                "name",
-                f"{request.name!r} is held by the caller, which would wait forever",
-                "don't nest these blocks, or create a lock with reentrant=True",
+                "name", f"{request.name!r} is held by the caller, which would wait forever", NESTING_FIX
             )
         return None, running[-1] if request.waits and len(running) >= request.slots else None
 
@@ -211,7 +217,7 @@ class LoopHold(Hold[T_co]):
         self._use()
         caller = sys._getframe(1)
         frame = statement_frame(caller, self._running_statement())
-        shared, ahead = self._outer(self._key)
+        shared, ahead = self._outer(self._key, may_wait=True)  # the caller may have set a timeout
         if shared is not None and shared._user is not None:
             shared._check_shared_term()
             value, manager, users = shared._value, shared._user.manager, shared._user.users

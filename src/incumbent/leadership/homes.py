@@ -38,9 +38,9 @@ def home_of(
     cluster: Cluster | blocking.Cluster, make: Callable[[Cluster], R], before_block: BeforeBlock
 ) -> Home[R]:
     """Create an object with `make`, for either kind of cluster."""
-    if isinstance(cluster, blocking.Cluster):
+    if hasattr(cluster, "_connection") and not hasattr(cluster, "_context"):  # it may be behind a proxy
         return Remote(blocking.connection_of(cluster), make, before_block=before_block)
-    return _Local(context_of(cluster), make(cluster))
+    return _Local(context_of(cluster), make(cast(Cluster, cluster)))
 
 
 class _Local(Generic[R]):

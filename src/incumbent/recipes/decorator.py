@@ -271,11 +271,10 @@ def _checked_function(function: object) -> Callable[..., Any]:
         raise InvalidInput("function", f"is a {kind}", f"put @locked below @{kind}")
     if isinstance(function, type) or not callable(function):
         raise InvalidInput("function", f"is {function!r}", "decorate a function or a method")
-    if hasattr(function, "apply_async"):
-        raise InvalidInput(
-            "function",
-            "is a Celery task, which workers would run without the lock",
-            "put @locked below @app.task",
+    if hasattr(function.__class__, "apply_async"):  # not `type()`, because Celery's tasks are proxies
+        logger.warning(
+            "%s is a Celery task, which workers run without the lock; put @locked below @app.task",
+            getattr(function, "name", function),
         )
     for each in (function, inspect.unwrap(function)):
         if inspect.isgeneratorfunction(each) or inspect.isasyncgenfunction(each):

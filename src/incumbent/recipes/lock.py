@@ -78,7 +78,7 @@ class Lock:
 
         Raises:
             LeadershipLost: The lock was lost. An async block is cancelled before the lease can expire.
-            InvalidInput: The caller already holds the lock, and it isn't reentrant.
+            InvalidInput: The caller already holds the lock on a blocking cluster, and it isn't reentrant.
         """
         return self._home.hold(HoldRequest(self._group, reentrant=self._reentrant), new_run)
 

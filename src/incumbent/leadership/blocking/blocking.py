@@ -12,7 +12,7 @@ import os
 import threading
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from functools import partial
-from typing import Final, Literal, Self, TypeVar
+from typing import Final, Literal, Self, TypeVar, cast
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Engine, Guarantees
@@ -150,12 +150,12 @@ class Cluster:
 
 def connection_of(cluster: object) -> Callable[[], Connection]:
     """For recipes: return a function that returns the current process's connection."""
-    if not isinstance(cluster, Cluster):
+    if not hasattr(cluster, "_connection"):  # a proxy or a mock will do
         kind = f"{type(cluster).__module__}.{type(cluster).__name__}"
         raise InvalidInput(
             "cluster", f"has type {kind}", "pass the result of incumbent.blocking.connect(url)"
         )
-    return cluster._connection  # noqa: SLF001  - one subject in two layers, and nothing for users
+    return cast(Cluster, cluster)._connection  # noqa: SLF001  - one subject in two layers, and nothing for users
 
 
 def portal_of(cluster: Cluster) -> tuple[Portal, asynchronous.Cluster]:
