@@ -35,6 +35,7 @@ PRIVATE_CONSTRUCTORS = {
     "incumbent.recipes.partition_logs:LedPartition", "incumbent.recipes.semaphore:Slot", "incumbent.testing:Lab",
     "incumbent:Campaign", "incumbent:Guard", "incumbent:Operations", "incumbent.blocking:Operations",
     "incumbent.contrib.prometheus:ElectionCollector", "incumbent.recipes:LedPartition", "incumbent.recipes:Slot",
+    "incumbent:Hold",
 }  # fmt: skip
 INTERNAL_MEMBERS = re.compile(
     r"recipes\.blocking:\w+\.(portal|recipe|inner)$|:LedPartition\.(commit|finish|leader|service)$"
@@ -57,7 +58,8 @@ def record(tree: str, known: Iterable[str]) -> dict[str, Any]:
         if (description := describe(name)) is not None:
             found[name] = description
             if description["kind"] == "class":
-                members = listed.get(resolve(name), _members(resolve(name)))
+                defined = _members(resolve(name))
+                members = {*listed.get(resolve(name), defined), *(defined & SPECIAL_METHODS)}
                 found |= {f"{name}.{each}": describe(f"{name}.{each}") for each in members}
     return {name: each for name, each in found.items() if not INTERNAL_MEMBERS.search(name)}
 

@@ -3,6 +3,7 @@
     python -m tests.releases.record VERSION [COMMIT]
 
 Only missing files are written. So the same command adds a new kind of fixture to an earlier release.
+Pass COMMIT to record a release that reports a development version of VERSION, such as `1.2.0.dev0`.
 """
 
 from __future__ import annotations
@@ -10,13 +11,16 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import re
 import subprocess
-import tarfile
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.releases import formats, inspection, names, outputs, systems, workloads
+from packaging.version import Version
+
+from tests.releases import deployment, failures, formats, inspection, names, outputs, systems, workloads
+from tests.releases.archives import hide_host_name, write_archive
 from tests.releases.interface import interface
 from tests.releases.processes import free_address, python, worker
 from tests.releases.stores import STORES, first_release
@@ -30,9 +34,7 @@ def save_facts(target, facts):
 
 def save_data(target, directory, expected):
     (directory / "expected.json").write_text(json.dumps(expected))
-    with tarfile.open(target, "w:xz") as archive:
-        for name in ("expected.json", "data"):
-            archive.add(directory / name, name)
+    write_archive(target, directory, ("expected.json", "data"))
 
 
 async def record_names(target, directory, tree):
@@ -54,7 +56,7 @@ async def record_files(target, directory, tree):
 async def record_store(name, target, directory, tree):
     async with STORES[name](directory, env_of(tree)) as url, worker(env_of(tree)) as call:
         expected = await call(workloads.write_state, url)
-        if name in ("postgresql", "redis"):
+        if name in workloads.FENCED_STORES:
             await call(workloads.raise_fence, url, workloads.FENCE_TOKEN)
         if (await call(outputs.command, "prune", "--help"))[0] == 0:  # since 0.3.0
             expected["removed"] = await call(formats.use_names, url)
@@ -92,7 +94,7 @@ PARTS = [  # file, first release that has it, recorder
     ("interface.json", "0.1.0", partial(record_facts, interface)),
     *(
         (f"output-{each.__name__}.json", first, partial(record_facts, each))
-        for each, first in (outputs.SCENARIOS | inspection.SCENARIOS).items()
+        for each, first in (outputs.SCENARIOS | inspection.SCENARIOS | deployment.SCENARIOS).items()
     ),
     ("files.tar.gz", "0.1.0", record_files),
     *((f"{name}.tar.xz", first_release(name), partial(record_store, name)) for name in STORES),
@@ -106,7 +108,23 @@ PARTS = [  # file, first release that has it, recorder
     ("runs.tar.xz", "0.3.0", partial(record_call, formats.write_runs, [])),
     ("truncated-log.tar.xz", "0.3.0", partial(record_call, formats.write_truncated_log, [])),
     ("standby-rejections.tar.xz", "0.3.0", partial(record_call, formats.write_rejections, [])),
+    ("failures.tar.xz", "0.4.0", partial(record_call, failures.write_failures, [])),
+    ("recorder.tar.xz", "0.4.0", partial(record_call, failures.write_recorder_history, [])),
+    ("guard.tar.xz", "0.4.0", partial(record_call, failures.write_guard_directory, [])),
 ]
+
+
+def version_problem(source, version, *, is_commit_given):
+    """Why the commit whose `__init__.py` is `source` can't be recorded as `version`, or None.
+
+    A development version needs an explicit commit, because at HEAD it usually means a forgotten step.
+    """
+    found = re.search(r'^__version__ = "(.+)"', source, re.MULTILINE)
+    if not found or Version(found[1]).base_version != version:
+        return f"is not version {version}; set __version__ and commit it first"
+    if found[1] != version and not is_commit_given:
+        return f"is version {found[1]}; set __version__, or pass the commit if it was released as it is"
+    return None
 
 
 def main():
@@ -121,8 +139,12 @@ def main():
     tree = extract(commit)
     if known not in (None, commit):
         parser.error(f"{folder.name} is already recorded from {known[:7]}; use a new version")
-    if not known and f'__version__ = "{folder.name}"' not in (tree / "src/incumbent/__init__.py").read_text():
-        parser.error(f"{commit[:7]} is not version {folder.name}; set __version__ and commit it first")
+    source = (tree / "src/incumbent/__init__.py").read_text()
+    if not known and (
+        problem := version_problem(source, folder.name, is_commit_given=bool(arguments.commit))
+    ):
+        parser.error(f"{commit[:7]} {problem}")
+    hide_host_name(tree)
     folder.mkdir(exist_ok=True)
     (folder / "commit").write_text(commit + "\n")
     for name, first, recorder in PARTS:

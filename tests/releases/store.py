@@ -11,16 +11,20 @@ import signal
 import sqlite3
 import subprocess
 import sys
-import tarfile
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import incumbent
 from incumbent.fencing import files, sqlite
+from tests.releases.archives import hide_origin, write_archive
 from tests.releases.processes import free_address
 
 ELECTION = "billing"
+ARCHIVED = (
+    "contents.json", "local", "resume", "resume.lock", "voter", "backup", "fence.db", "fenced", "fenced.fence",
+    "history.jsonl",
+)  # fmt: skip
 PROGRAM = """
 import asyncio, sys, incumbent
 async def main():
@@ -57,9 +61,7 @@ def write(there: Path) -> None:
         assert process.stdout
         contents["resume"] = {"token": process.stdout.readline().strip()}
         process.kill()
-    page = json.loads((there / "resume").read_text())
-    page["origin"] |= {"boot": "another", "machine": "another"}  # this machine's are nobody's business
-    (there / "resume").write_text(json.dumps(page))
+    hide_origin(there / "resume")
 
     address = free_address()
     options = (
@@ -92,8 +94,4 @@ def write(there: Path) -> None:
 if __name__ == "__main__":
     with TemporaryDirectory() as temporary:
         write(Path(temporary))
-        with tarfile.open(sys.argv[1], "w:gz") as archive:
-            for name in ("contents.json", "local", "resume", "resume.lock", "voter", "backup", "fence.db"):
-                archive.add(Path(temporary, name), name)
-            for name in ("fenced", "fenced.fence", "history.jsonl"):
-                archive.add(Path(temporary, name), name)
+        write_archive(Path(sys.argv[1]), Path(temporary), ARCHIVED)

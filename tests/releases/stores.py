@@ -1,8 +1,8 @@
 """Each engine's storage as a directory that can be archived.
 
 `async with STORES[name](directory, env) as url` starts a server with the data in `directory/data`, if there is
-any, and leaves the server's data there afterwards. `env` selects the release of a voter. etcd, PostgreSQL and
-Redis are dumped logically, so that the fixtures load into every server version.
+any, and leaves the server's data there afterwards. `env` selects the release of a voter. etcd, PostgreSQL,
+MySQL and Redis are dumped logically, so that the fixtures load into every server version.
 """
 
 from __future__ import annotations
@@ -12,15 +12,19 @@ import re
 from contextlib import asynccontextmanager, closing
 from functools import partial
 
+from pymysql.converters import escape_item
 from redis import Redis
 
 from incumbent.testing.kubernetes import KubernetesFake
 from tests.releases.outputs import command
 from tests.releases.processes import WAIT_S, free_address, voter
+from tests.servers import mysql
 from tests.servers.etcd import etcd
 from tests.servers.postgres import PRIMARY, postgres
 from tests.servers.redis import redis
 from tests.servers.zookeeper import zookeeper
+
+MYSQL_UUID = "00000000-0000-4000-8000-000000000001"
 
 
 def _load(directory, default):
@@ -88,6 +92,29 @@ async def _postgresql(directory, env=None):
 
 
 @asynccontextmanager
+async def _mysql(directory, env=None):
+    """The table belongs to one `server_uuid`, so every server here gets the same. MariaDB has none."""
+
+    def literal(value):
+        return f"X'{value.hex()}'" if isinstance(value, bytes) else escape_item(value, "utf8mb4")
+
+    with closing(mysql.Mysql(mysql.NEWEST if mysql.VERSION == mysql.MARIADB else mysql.VERSION)) as server:
+        server.make()
+        (server.data() / "auto.cnf").write_text(f"[auto]\nserver-uuid={MYSQL_UUID}\n")
+        server.start()
+        server.add_user()
+        for statement in _load(directory, []):
+            server.ask(statement)
+        yield server.url()
+        statements = []
+        for (table,) in server.ask("SHOW TABLES"):
+            _, definition, rows = server.dump(table)
+            statements.append(definition)
+            statements += [f"INSERT INTO {table} VALUES ({', '.join(map(literal, row))})" for row in rows]
+        _save(directory, statements)
+
+
+@asynccontextmanager
 async def _redis(directory, env=None):
     with (
         redis(directory) as server,
@@ -117,10 +144,11 @@ STORES = {
     "etcd": _etcd,
     "zookeeper": _zookeeper,
     "postgresql": _postgresql,
+    "mysql": _mysql,
     "redis": _redis,
     "kubernetes": _kubernetes,
 }
 
 
 def first_release(store):
-    return "0.2.0" if store in ("paxos", "zab") else "0.1.0"
+    return {"paxos": "0.2.0", "zab": "0.2.0", "mysql": "0.4.0"}.get(store, "0.1.0")

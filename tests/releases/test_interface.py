@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import tomllib
 from functools import partial
 
 import pytest
@@ -11,11 +12,11 @@ import pytest
 from incumbent.engines import local
 from incumbent.node import limits
 from incumbent.server import terms
-from tests.releases import inspection, outputs
+from tests.releases import deployment, inspection, outputs
 from tests.releases.interface import differences, interface
-from tests.releases.trees import RECORDED, ROOT, releases
+from tests.releases.trees import RECORDED, ROOT, released_tree, releases
 
-SCENARIOS = outputs.SCENARIOS | inspection.SCENARIOS
+SCENARIOS = outputs.SCENARIOS | inspection.SCENARIOS | deployment.SCENARIOS
 
 
 def breaks(name, current, since="0.1.0"):
@@ -65,6 +66,15 @@ async def test_changed_exit_code_json_key_and_route_are_detected(tmp_path, monke
         "leader prints .token_text: is gone",
         "leader metric incumbent_leads: is gone",
     }
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", releases())
+def test_extras_of_a_release_still_exist(version):
+    def extras(tree):
+        return tomllib.loads((tree / "pyproject.toml").read_text())["project"]["optional-dependencies"].keys()
+
+    assert extras(released_tree(version)) <= extras(ROOT)
 
 
 def test_no_deprecation_announces_a_removal():

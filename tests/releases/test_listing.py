@@ -8,7 +8,7 @@ from incumbent.leadership.pruning import PruneOptions, prune
 from incumbent.system.clock import wall_ms
 from tests.releases import workloads
 from tests.releases.processes import background, worker
-from tests.releases.stores import STORES
+from tests.releases.stores import STORES, first_release
 from tests.releases.trees import released_env, releases, unpack
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
@@ -20,8 +20,10 @@ async def pruned(cluster, **options):
     return {name async for name, kept in results if kept is None}
 
 
-@pytest.mark.parametrize("store", ENGINES)
-@pytest.mark.parametrize("version", releases())
+@pytest.mark.parametrize(
+    ("version", "store"),
+    [(version, store) for store in ENGINES for version in releases(first_release(store))],
+)
 async def test_stored_data_is_listed_and_pruned(store, version, tmp_path):
     expected = unpack(version, store, tmp_path)
     expected.pop("removed", None)

@@ -24,21 +24,22 @@ pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]
 
 @pytest.mark.parametrize("store", [store for store in STORES if store not in ("paxos", "zab")])
 async def test_all_releases_share_an_election_a_lock_and_a_semaphore(store, tmp_path):
-    envs = {version: released_env(version) for version in releases()} | {"current": None}
+    versions = releases(first_release(store))
+    envs = {version: released_env(version) for version in versions} | {"current": None}
     async with STORES[store](tmp_path) as url, AsyncExitStack() as stack:
         calls = {name: await stack.enter_async_context(worker(env)) for name, env in envs.items()}
-        leader = releases()[0]
+        leader = versions[0]
         for name, call in calls.items():
             await call(workloads.keep_campaigning, url, name)
             token = await calls[leader](workloads.wait_for_term)
-        for successor in [name for version in reversed(releases()) for name in ("current", version)]:
+        for successor in [name for version in reversed(versions) for name in ("current", version)]:
             await calls[leader](workloads.wait_for_queue, leader, list(calls))
             await calls[leader](workloads.hand_over, successor)
             next_token = await calls[successor](workloads.wait_for_term)
             assert next_token > token
             leader, token = successor, next_token
         for kind, queue in (("lock", "lock/shared"), ("semaphore", "semaphore/shared/queue")):
-            tokens = await take_turns(url, calls, kind, queue)
+            tokens = await take_turns(url, calls, versions, kind, queue)
             assert tokens == sorted(set(tokens))
 
 
@@ -96,7 +97,7 @@ async def test_a_try_leads_behind_a_drained_candidate_of_an_earlier_release(vers
             assert term is not None
 
 
-async def take_turns(url, calls, kind, queue):
+async def take_turns(url, calls, versions, kind, queue):
     """Each earlier release waits for the current one and the reverse, and unused names are pruned."""
     tokens, current, prefix = [], calls["current"], f"{kind}/"
     async with workloads.connect(url) as cluster:
@@ -109,7 +110,7 @@ async def take_turns(url, calls, kind, queue):
         async def is_idle():
             return kind == "lock" or not (await cluster.engine.roster(queue)).members
 
-        for version in releases():
+        for version in versions:
             pruner = calls[version] if version in releases("0.3.0") else current
             await current(workloads.start_holding, kind)
             tokens.append(await until(partial(current, workloads.held_token)))

@@ -34,7 +34,7 @@ async def test_stored_data_is_read_and_extended(store, version, tmp_path):
             with pytest.raises(InvalidInput, match="slots"):  # the stored size is 2
                 async with Semaphore(cluster, "workers", 3, fenced=True).hold():
                     pass
-        if store in ("postgresql", "redis"):
+        if store in workloads.FENCED_STORES:
             assert workloads.raise_fence(url, workloads.FENCE_TOKEN + 1) == workloads.FENCE_TOKEN
 
 

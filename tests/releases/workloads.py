@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 from contextlib import AsyncExitStack, ExitStack, aclosing, suppress
 from types import SimpleNamespace
+from urllib.parse import urlsplit
 
 import incumbent
 from incumbent.engines.api import CELL_BYTES_MIN, CellWrite
@@ -18,6 +19,7 @@ from tests.releases.processes import background, held, until
 ELECTION = "billing/Zürich 100%"  # engines escape these characters
 CELLS = {"binary": bytes(range(256)), "large": b"x" * CELL_BYTES_MIN, "empty": b"", "deleted": None}
 KEYS = [b"key %d" % number for number in range(32)]
+FENCED_STORES = ("postgresql", "mysql", "redis")
 FENCE_TOKEN = (1 << 62) + 1
 BULK_BATCHES = 25
 """Of 4 MiB each, which is the largest request of 0.1.0. The sum exceeds the default `stored_bytes_max`."""
@@ -177,7 +179,7 @@ async def read_bulk(url):
 
 
 def raise_fence(url, token):
-    """On PostgreSQL or Redis: let a fence see `token`, and return its highest token before that."""
+    """On one of FENCED_STORES: let a fence see `token`, and return its highest token before that."""
     import psycopg
     import redis
 
@@ -188,6 +190,17 @@ def raise_fence(url, token):
         if url.startswith("redis"):
             client = redis.from_url(url.partition("?")[0], socket_timeout=30)
             fence = RedisFence(stack.enter_context(client), "billing")
+        elif url.startswith("mysql"):
+            import pymysql
+
+            from incumbent.fencing.mysql import Fence as MysqlFence  # since 0.4.0
+
+            at = urlsplit(url)
+            connection = pymysql.connect(
+                host=at.hostname, port=at.port, user=at.username, password=at.password, database=at.path[1:]
+            )
+            fence = MysqlFence(stack.enter_context(connection), "billing")
+            fence.create_table()
         else:
             fence = PostgresFence(stack.enter_context(psycopg.connect(url)), "billing")
             fence.create_table()
