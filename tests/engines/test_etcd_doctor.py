@@ -29,6 +29,7 @@ def codes(examination: Examination) -> set[str]:
         ("etcd-too-old", "3.3.27", "3.4.0"),
         ("etcd-inconsistent", "3.5.0 3.5.2", "3.4.20 3.5.3 3.6.0"),
         ("etcd-forgetful", "3.4.20 3.5.0 3.5.4", "3.4.21 3.5.5 3.6.0"),
+        ("etcd-cancelled-reads", "3.5.0 3.5.6", "3.4.23 3.5.7 3.6.0"),
         ("etcd-stale-reads", "3.4.41 3.5.0 3.5.27 3.6.0-rc.1 3.6.8", "3.4.42 3.5.28 3.6.9 3.7.0"),
         ("etcd-early-revoke", "3.4.30 3.5.12", "3.4.31 3.5.13 3.6.0"),
         ("etcd-deposed-renewal", "3.4.30 3.5.12", "3.4.31 3.5.13 3.6.0"),

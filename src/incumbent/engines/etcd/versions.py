@@ -40,6 +40,10 @@ KNOWN: Final = (
         "a single member can lose acknowledged writes when it crashes (etcd issue 14370)", alone=True,
     ),
     KnownFault(
+        Severity.WARNING, "etcd-cancelled-reads", (3, 5, 0), ((3, 5, 7),),
+        "a member can crash when a client cancels a read, as in ordinary lock traffic (etcd issue 14110)",
+    ),
+    KnownFault(
         Severity.WARNING, "etcd-stale-reads", (0,), ((3, 4, 42), (3, 5, 28), (3, 6, 9)),
         "a member that was paused can return stale data (etcd issue 20418): incumbent prevents this by "
 "writing each renewal to the log, but candidates of other libraries can briefly continue to lead",
