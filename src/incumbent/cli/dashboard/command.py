@@ -114,7 +114,11 @@ async def _operate(election: Election, asked: OperationRequest, user: str) -> tu
         case "resume":
             outcome = await operations.resume()
         case "drain":
-            output = await VERBS["drain"](election, argparse.Namespace(candidate=candidate, timeout=DRAIN_S))
+            output = await VERBS["drain"](
+                election, argparse.Namespace(candidate=candidate, timeout=DRAIN_S, wait=None)
+            )
+            if output.code == 0 and not output.data["stopped"]:
+                return True, f"the drain is stored, but {candidate} may still be leading or stopping"
             return output.code == 0, WORDS.get(output.data["code"], "done")
         case "evict":
             # The dialog may have been open for a while, and a leader that works must not be forced out.
