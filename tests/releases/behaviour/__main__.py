@@ -1,0 +1,95 @@
+"""``make test-releases``: run each release's own tests of public behaviour against today's source.
+
+Other options, such as ``-k drain``, are passed to pytest.
+"""
+
+import argparse
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.releases.behaviour import corrections, selection
+from tests.releases.trees import RECORDED, ROOT, env_of, extract, releases
+from tests.servers.packages import CACHE
+
+RELEASES = releases(since="0.3.0")
+PARALLEL = ("-n", "4", "--dist", "loadfile")
+NO_TESTS = 5  # pytest's exit code
+
+
+def prepare(version, checkout, source):
+    """Check out the release's tests, manual and examples next to `source`."""
+    commit = (RECORDED / version / "commit").read_text().strip()
+    subprocess.run(["git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, checkout], check=True)
+    subprocess.run(["git", "checkout", "--quiet", commit], cwd=checkout, check=True)
+    for name, replacements in (
+        *corrections.REWORDED.get(version, {}).items(),
+        *corrections.RACES.get(version, {}).items(),
+    ):
+        path = checkout / "tests" / name
+        for old, new in replacements.items():
+            assert old in path.read_text(), f"{name} of {version} does not contain {old!r}"
+            path.write_text(path.read_text().replace(old, new))
+    command = [sys.executable, "-m", selection.__name__, version, checkout]
+    subprocess.run(command, cwd=ROOT, env=env_of(checkout), check=True)
+    shutil.rmtree(checkout / "src")
+    shutil.copytree(source, checkout / "src")
+    shutil.copy(corrections.__file__, checkout)
+
+
+def passes(version, source, parts, options):
+    with TemporaryDirectory(prefix="incumbent-release-") as directory:
+        checkout = Path(directory)
+        checkout.chmod(0o755)  # some tests start processes as another user
+        prepare(version, checkout, source)
+        env = os.environ | {
+            "PYTHONPATH": str(checkout / "src"),
+            "INCUMBENT_TEST_CACHE": str(CACHE.parent),
+        }
+        folders = [f"tests/{each}" for each in selection.FOLDERS if (checkout / "tests" / each).is_dir()]
+        codes = set()
+        for name, part in parts.items():
+            print(f"The {name} tests of {version}", flush=True)
+            report = f"--junitxml={ROOT}/.cache/reports/release-{version}-{name}.xml"
+            command = [
+                sys.executable,
+                "-m",
+                "pytest",
+                "-q",
+                "-p",
+                "corrections",
+                f"--release={version}",
+                report,
+            ]
+            codes.add(subprocess.call([*command, *part, *options, *folders], cwd=checkout, env=env))
+        return codes - {NO_TESTS} == {0}
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="python -m tests.releases.behaviour", description=__doc__)
+    parser.add_argument("--release", choices=RELEASES, help="only the tests of this release")
+    parser.add_argument("--quick", action="store_true", help="only the quick tests of the latest release")
+    parser.add_argument("--source", metavar="COMMIT", help="test this commit instead of the working tree")
+    arguments, options = parser.parse_known_args()
+    source = (extract(arguments.source) if arguments.source else ROOT) / "src"
+    versions, parts = RELEASES, {"parallel": ("-m", "not timing", *PARALLEL), "timing": ("-m", "timing")}
+    if arguments.quick:
+        versions, parts = (
+            RELEASES[-1:],
+            {"quick": ("-m", "not slow and not timing and not long", "--without-corrected", *PARALLEL)},
+        )
+    if arguments.release:
+        versions = [arguments.release]
+    failed = [version for version in versions if not passes(version, source, parts, options)]
+    if not (arguments.quick or options):  # `.ci/run` runs the cases with the other tests
+        command = [sys.executable, "-m", "pytest", "-q", Path(__file__).with_name("test_cases.py")]
+        if subprocess.call(command, cwd=ROOT, env=env_of(source.parent)):
+            failed.append("test_cases.py")
+    return f"FAILED: the tests of {', '.join(failed)}" if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

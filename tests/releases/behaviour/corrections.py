@@ -1,0 +1,162 @@
+"""Where today's source differs on purpose from what a release's tests expect. Also a pytest plugin for those tests.
+
+The accepted reasons are wording and a wrong result that was corrected. Any other difference is a fault of the product.
+"""
+
+import pytest
+
+REWORDED = {
+    "0.3.0": {
+        "cli/test_certificates.py": {
+            "no candidate stands": "There are no candidates.",
+            "voter: is missing": "voter: at least one",
+            "two certificates have one name": "same name",
+        },
+        "cli/test_cli.py": {
+            "is not JSON": "is not valid JSON",
+            '"incumbent: line 1"': 'f"incumbent: {tmp_path}/h, line 1"',
+        },
+        "cli/test_elections.py": {
+            "nobody leads: there is no candidate; a process that cannot join the queue says why in its log": (
+                "There is no leader, because there are no candidates. Start one or, if one is running, check its log."
+            ),
+            "no candidate stands": "There are no candidates.",
+            "no_leader: nobody leads": "no_leader: there is no leader",
+            "give its name": "pass its name",
+            "there is no candidate": "there are no candidates",
+            '"right" in': '"permission" in',
+            "who leads is not known": "leader is unknown",
+            "leads: it is first, and another library's candidate": "leads. It is another library's candidate.",
+        },
+        "contrib/test_kubernetes.py": {
+            "Give this user the verbs get and update on it": "verbs get and update"
+        },
+        "dashboard/test_browser.py": {
+            "paused by ada: {HOSTILE}": "paused by ada ({HOSTILE})",
+            "paused by ada: maintenance": "paused by ada (maintenance)",
+            "Nobody leads: there is no candidate": "There is no leader, because there are no candidates",
+            "Start a candidate": "Start one",
+            r"Out of sync\d": r"Down\d",
+        },
+        "dashboard/test_options.py": {
+            "give both": "pass both",
+            "not loopback": "loopback",
+            "elections only": "elections demo",
+        },
+        "fencing/suite.py": {"is one inside the other": "check for nested writes"},
+        "fencing/test_files.py": {
+            r"give .*/notes\.lock free in": r"release .*/notes\.lock within",
+            "is no directory": "is not a directory",
+            "is no regular file": "is not a regular file",
+            "was deleted meanwhile": "was deleted during the write",
+        },
+        "fencing/test_memory.py": {"did not end in": "did not finish in"},
+        "fencing/test_postgres.py": {"is inside a transaction already": "is already in a transaction"},
+        "fencing/test_redis.py": {
+            "before it are done": "before it were applied",
+            "refused the write": "rejected the write",
+            "and no answer came": "but no response arrived",
+        },
+        "fencing/test_sqlite.py": {
+            "not free in": "timed out after",
+            "is inside a transaction": "is already in a transaction",
+            "held the database": "kept the database locked",
+        },
+        "leadership/test_operations.py": {"give one of": "use one of"},
+        "leadership/test_refusals.py": {"over after": "the engine works again after"},
+        "recipes/partition_logs/test_faults.py": {r"[1-9]\d* records are dropped": "dropped [1-9]"},
+        "recipes/partition_logs/test_nodes.py": {
+            "give 0 to 5": "from 0 to 5",
+            "program failed": "service",
+            "is not 'lines'": "serves 'lines'",
+        },
+        "recipes/standby/test_check.py": {
+            "order 30, b'all 1', gives": "command 30, b'all 1', returns",
+            "order 2, b'1', gives": "command 2, b'1', returns",
+            "after order 70": "after command 70",
+            "gives other bytes": "returns different bytes",
+        },
+        "recipes/standby/test_recovery.py": {"are set aside": "aside-N"},
+        "recipes/standby/test_standby.py": {"of another history": "from before a replica was forced"},
+        "recipes/test_partitions.py": {
+            "1 of at least 3 nodes": "1 of the 3 required nodes",
+            '"d lives"': '"d is running"',
+            "process called a lives": "process is running as a",
+        },
+        "recipes/test_semaphore.py": {"and 's' has 2": "but 's' was created with 2"},
+        "run/test_command.py": {
+            "what systemd-run starts": "processes started by systemd-run",
+            "do not fit into a TTL of 4 s; give": "is too long for a TTL of 4 s; use",
+            "behind, which has 0.5 s to end": "running, which has 0.5 s to exit",
+        },
+        "run/test_cut_off.py": {"has not answered": "has not responded"},
+        "run/test_proof.py": {"lives on after SIGKILL": "survived SIGKILL"},
+        "surroundings/test_embedded.py": {
+            "only the TTL protects": "failover after a crash waits for the TTL"
+        },
+        "surroundings/test_surroundings.py": {"is gone, as after": "is missing, as it is after"},
+    },
+    "0.4.0": {
+        "contrib/test_apscheduler_asyncio.py": {
+            "may overlap with the next leader's runs": "count toward the next leader's max_instances"
+        },
+    },
+}
+"""By release and file: the expected text that has changed, and its replacement. These tests still have to pass."""
+
+RACES = {
+    # A busy machine needs more than 50 ms to fill the second slot.
+    "0.3.0": {"recipes/test_recipes_on_voters.py": {"name, 0.05)": "name, 0.5)"}},
+}
+"""Like REWORDED, for the set-up of a test that depends on the machine's speed."""
+
+CORRECTED = {
+    "0.3.0": {
+        "a lock was released when the thread or task that entered its block ended, although the block went on": (
+            "leadership/test_blocking.py::test_a_thread_that_ends_without_leaving_its_block_is_released",
+            "leadership/test_supervision.py::test_a_body_whose_task_is_gone_is_released",
+            "recipes/test_blocking.py::test_a_thread_that_ends_without_leaving_a_block_is_no_member_any_more",
+        ),
+        "a blocking cluster rejected forked children and async functions, which now work": (
+            "leadership/test_blocking.py::test_a_forked_child_has_no_part_in_it",
+            "leadership/test_lifetimes.py::test_a_forked_child_is_told_to_connect_anew",
+            "recipes/test_decorator.py::test_mistakes_are_reported_when_decorating[options6-",
+        ),
+        "leader() raised during an outage if it was the first call, although it was documented to return UNKNOWN": (
+            "leadership/test_lifetimes.py::test_a_thread_connects_after_the_main_thread_has_ended",
+        ),
+        "a standby that had lost a replica was shown as healthy": (
+            "dashboard/test_browser.py::test_the_overview_puts_problems_first_and_searches",
+        ),
+    },
+    "0.4.0": {
+        "any work that returned made its election idle, even a service that was stopped": (
+            "contrib/test_prometheus.py::test_only_work_that_succeeded_is_idle_until_its_next_campaign[None-",
+            "leadership/test_reporting.py::test_how_blocking_work_ended[block-None-",
+            "leadership/test_reporting.py::test_how_blocking_work_ended[run-None-",
+        ),
+        "drain failed although the drain was stored": (
+            "cli/test_elections.py::test_a_leader_of_another_library_is_named",
+        ),
+        "a program that 0.3.0 ran was rejected": (
+            "contrib/test_celery_redbeat.py::test_its_own_lock_is_rejected_with_the_fix",
+            "recipes/test_application_cluster.py::test_a_block_is_entered_once_and_never_waits_for_itself[async cluster",
+            "recipes/test_application_cluster.py::test_the_decorator_reports_what_would_run_without_its_lock",
+            "recipes/test_decorator.py::test_a_method_finds_its_cluster_and_is_cancelled_with_its_lock",
+        ),
+    },
+}
+"""By release and wrong result: the beginnings of the ids of the tests that expect it. They have to fail."""
+
+
+def pytest_addoption(parser):
+    parser.addoption("--release", help="the version that these tests are from")
+    parser.addoption("--without-corrected", action="store_true", help="some of them fail only by a timeout")
+
+
+def pytest_collection_modifyitems(config, items):
+    for reason, tests in CORRECTED.get(config.option.release, {}).items():
+        mark = pytest.mark.xfail(reason=reason, strict=True, run=not config.option.without_corrected)
+        for item in items:
+            if item.nodeid.removeprefix("tests/").startswith(tests):
+                item.add_marker(mark)

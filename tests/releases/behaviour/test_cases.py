@@ -1,0 +1,177 @@
+"""Programs of 0.3.0 that 0.4.0 broke. They use only the public API of 0.3.0, and pass with its source too."""
+
+import asyncio
+import json
+import subprocess
+import sys
+import threading
+import time
+from contextlib import contextmanager
+from unittest.mock import Mock
+
+import pytest
+from celery import Celery
+
+import incumbent.blocking
+from incumbent.contrib.apscheduler import BackgroundScheduler
+from incumbent.recipes import Lock, Semaphore, blocking, locked
+from tests.releases.trees import released_env
+from tests.servers.redis import REPLICA, redis
+
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
+INCUMBENT = (sys.executable, "-m", "incumbent")
+
+
+@pytest.fixture
+def url(tmp_path):
+    return f"local://{tmp_path}/app"
+
+
+@pytest.fixture
+def cluster(url):
+    with incumbent.blocking.connect(url, ttl=30) as connected:
+        yield connected
+
+
+@contextmanager
+def started(*command):
+    """A process that has printed its first line."""
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout.readline()
+            yield process
+        finally:
+            process.kill()
+
+
+def test_long_job_does_not_overlap_itself_when_its_leader_shuts_down(url):
+    began, finished, ran_again, overlaps = threading.Event(), threading.Event(), threading.Event(), []
+
+    def send_invoices():
+        if not began.is_set():
+            began.set()
+            time.sleep(11)  # longer than the default handover_timeout
+            finished.set()
+        else:
+            overlaps.append(not finished.is_set())
+            ran_again.set()
+
+    leader, standby = schedulers = [BackgroundScheduler(url, "billing", ttl=30) for _ in range(2)]
+    for scheduler in schedulers:
+        scheduler.add_job(send_invoices, "interval", seconds=0.5, id="invoices")
+        scheduler.start()
+        assert began.wait(30)
+    try:
+        leader.shutdown()
+        assert ran_again.wait(30)
+    finally:
+        standby.shutdown()
+    assert not any(overlaps)
+
+
+def test_service_whose_loop_has_returned_is_a_problem(url, cluster):
+    with incumbent.blocking.connect(url, ttl=30) as service:
+        service.election("consumer").run(lambda term: term.check())
+    (summary,) = cluster.elections()
+    assert summary.problem.code == "no_candidates"
+
+
+def test_drain_succeeds_while_the_leader_is_still_stopping(url, cluster):
+    with (
+        pytest.raises(incumbent.LeadershipLost),
+        cluster.election("orders", candidate="a").campaign() as term,
+    ):
+        done = subprocess.run(
+            [*INCUMBENT, "drain", url, "orders", "a", "--json"], capture_output=True, check=False
+        )
+        while term.is_valid:
+            time.sleep(0.01)
+    assert (done.returncode, json.loads(done.stdout)["ok"]) == (0, True)
+
+
+BLOCKS_ITS_LOOP = """
+import asyncio, sys, time, incumbent.recipes
+async def main():
+    async with incumbent.connect(sys.argv[1], ttl=120) as cluster, incumbent.recipes.Lock(cluster, "migrate").hold():
+        time.sleep(3)
+        print("holding", flush=True)
+        time.sleep(60)
+asyncio.run(main())
+"""
+
+
+def test_lock_becomes_free_when_a_script_is_killed_in_a_blocking_call(tmp_path):
+    with redis(tmp_path) as server, incumbent.blocking.connect(server.url(), ttl=30) as cluster:
+        with started(sys.executable, "-c", BLOCKS_ITS_LOOP, server.url()) as holder:
+            holder.kill()
+        with blocking.Lock(cluster, "migrate").try_hold(25) as term:
+            assert term is not None
+
+
+@pytest.mark.parametrize(
+    "hold",
+    [
+        pytest.param(lambda cluster: Lock(cluster, "report").hold(), id="lock"),
+        pytest.param(lambda cluster: Semaphore(cluster, "report", 1).hold(), id="semaphore"),
+        pytest.param(lambda cluster: cluster.election("report").campaign(), id="campaign"),
+    ],
+)
+async def test_nested_block_under_a_timeout_times_out(url, hold):
+    async with incumbent.connect(url, ttl=30) as cluster, hold(cluster):
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.1), hold(cluster):
+                pass
+
+
+def test_locked_calls_a_mock_without_a_warning(cluster, caplog):
+    assert locked(cluster, "report")(Mock(return_value=7))() == 7
+    assert "Celery" not in caplog.text
+
+
+def test_locked_above_a_celery_task_locks_direct_calls(cluster):
+    @locked(cluster, "report")
+    @Celery(set_as_current=False).task(shared=False)
+    def report():
+        return blocking.Lock(cluster, "report").holder()
+
+    assert report()
+
+
+@pytest.mark.timeout(30)
+def test_blocking_run_returns_the_context_manager_that_its_work_returned(cluster):
+    @contextmanager
+    def opened(text):
+        yield text
+
+    with cluster.election("report").run(lambda _: opened("done")) as text:
+        assert text == "done"
+
+
+class Proxy:
+    def __init__(self, target):
+        self.target = target
+
+    def __getattr__(self, name):
+        return getattr(self.target, name)
+
+
+async def test_lock_accepts_a_cluster_behind_a_proxy(url, cluster):
+    with blocking.Lock(Proxy(cluster), "report").hold() as first:
+        pass
+    async with incumbent.connect(url, ttl=30) as other, Lock(Proxy(other), "report").hold() as second:
+        assert second.token > first.token
+
+
+SKIPPING_JOB = """
+import sys, incumbent.blocking, incumbent.recipes
+incumbent.recipes.locked(incumbent.blocking.connect(sys.argv[1]), "report", if_taken="skip")(lambda: print("ran"))()
+"""
+
+
+def test_first_job_after_the_upgrade_runs_on_a_redis_that_was_once_promoted(tmp_path):
+    with redis(tmp_path, "--repl-diskless-sync-delay", "0", replica=True, persistent=False) as server:
+        server.promote()
+        server.kill()
+        for env in (released_env("0.3.0"), None):
+            command = [sys.executable, "-c", SKIPPING_JOB, server.url(REPLICA)]
+            assert subprocess.check_output(command, env=env) == b"ran\n"
