@@ -8,7 +8,13 @@ import signal
 import pytest
 from hypothesis import HealthCheck, settings
 
-pytest_plugins = ["tests.closing", "tests.leaks", "tests.skips", "tests.tiers.membership"]
+pytest_plugins = [
+    "tests.closing",
+    "tests.leaks",
+    "tests.loops.plugin",
+    "tests.skips",
+    "tests.tiers.membership",
+]
 
 # No deadline per example: a busy machine is no fault of the code. A failure prints the line that replays it.
 settings.register_profile(

@@ -5,7 +5,7 @@ from functools import partial
 
 from bench.rivals import etcd as etcd_baseline
 
-from tests.contrib.other_packages import FLASK, REDBEAT
+from tests.contrib.other_packages import FLASK, REDBEAT, UVICORN_STANDARD
 from tests.leadership.test_work import WITH_UVLOOP
 from tests.platforms import workflow
 from tests.run.test_huey import HUEY
@@ -43,6 +43,7 @@ CI = TEST | {
     **{name: partial(tool, name) for name in ("java", "zsh", "fish")},
     **{f"Python {version}": partial(programs.other_python, version) for version in programs.OTHERS},
     "gevent, uvloop and others": partial(programs.installed, programs.PACKAGES),
+    "uvicorn[standard]": partial(programs.installed, UVICORN_STANDARD),
     "Chromium": browser.chromium,
     "axe-core": browser.axe,
     "Prometheus": prometheus.program,

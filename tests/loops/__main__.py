@@ -1,0 +1,47 @@
+"""``make test-loops``: run the tests of the engines, elections and recipes on uvloop and with eager tasks.
+
+Other arguments replace the selection, and are passed to pytest.
+"""
+
+import argparse
+import sys
+
+from tests.interop.libraries import Environment, passes
+from tests.loops.plugin import LOOPS
+
+ENVIRONMENT = Environment("3.13", ("uvloop==0.24.0",))  # eager tasks need Python 3.12
+FOLDERS = ("contrib", "engines", "guardian", "leadership", "loops", "net", "recipes")
+EVERYTHING = ("-m", "not timing and not long", *(f"tests/{each}" for each in FOLDERS))
+SAMPLE = (
+    "tests/engines/test_contended_locks.py::test_none_means_that_another_caller_got_it",  # on every engine
+    "tests/leadership/test_verbs_on_engines.py",
+    "tests/loops",
+    "tests/net/test_dialing.py",
+    "tests/recipes/test_recipes_on_voters.py",
+)
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="python -m tests.loops", description=__doc__)
+    parser.add_argument("--only", choices=LOOPS)
+    parser.add_argument("--quick", action="store_true", help="only a sample for each engine")
+    options, words = parser.parse_known_args()
+    selection = words or (SAMPLE if options.quick else EVERYTHING)
+    steps = [
+        (
+            f"--loop={loop}",
+            f"--junitxml=.cache/reports/{loop}.xml",
+            "-n",
+            "4",
+            "--dist",
+            "loadfile",
+            *selection,
+        )
+        for loop in LOOPS
+        if options.only in (None, loop)
+    ]
+    return 0 if passes(ENVIRONMENT, steps) else "FAILED on another event loop"
+
+
+if __name__ == "__main__":
+    sys.exit(main())

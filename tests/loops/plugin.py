@@ -1,0 +1,38 @@
+"""The pytest plugin with `--loop`, which runs the tests on another kind of event loop.
+
+It applies to async tests and to `asyncio.run` in the tests' own process. Eager tasks also apply in simulated time.
+"""
+
+import asyncio
+from importlib import import_module
+
+LOOPS = ("uvloop", "eager")
+
+
+def pytest_addoption(parser):
+    parser.addoption("--loop", choices=LOOPS, help="see `make test-loops`, which installs what this needs")
+
+
+def pytest_configure(config):
+    if config.option.loop == "uvloop":
+        asyncio.set_event_loop_policy(import_module("uvloop").EventLoopPolicy())
+    elif config.option.loop == "eager":
+        use_eager_tasks()
+
+
+def use_eager_tasks():
+    from incumbent.sim import loop as simulated
+
+    class EagerPolicy(asyncio.DefaultEventLoopPolicy):
+        def new_event_loop(self):
+            loop = super().new_event_loop()
+            loop.set_task_factory(asyncio.eager_task_factory)
+            return loop
+
+    class EagerVirtualLoop(simulated.VirtualLoop):
+        def __init__(self, clock):
+            super().__init__(clock)
+            self.set_task_factory(asyncio.eager_task_factory)
+
+    asyncio.set_event_loop_policy(EagerPolicy())
+    simulated.VirtualLoop = EagerVirtualLoop
