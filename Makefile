@@ -26,11 +26,11 @@ else
 .NOTPARALLEL:
 endif
 .PHONY: help setup servers quick-servers demo lint check test test-all test-engine test-slow test-timing test-current test-long
-.PHONY: ci-servers docs-and-servers
+.PHONY: ci-servers docs-and-servers test-releases test-latest-release test-loops test-loops-sample
 .PHONY: test-versions test-platforms docs fix interop bench mutants schedules soak records torture explore lock clean
 
 help:  ## list the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
 
 # The environment grows as targets need more: the core's one dependency, then the groups in pyproject.toml.
 $(VENV)/.core: $(LOCK)
@@ -96,6 +96,18 @@ test-current: setup  ## run conformance and process tests on the current Postgre
 	  $(foreach engine,postgres redis kubernetes,tests/engines/test_$(engine)_processes.py) \
 	  tests/engines/test_postgres_conformance.py tests/engines/test_redis_conformance.py \
 	  tests/engines/test_conformance_kubernetes.py tests/engines/test_kubernetes_leadership.py
+
+test-releases: servers  ## run the tests of earlier releases against this source: ARGS="--release 0.3.0 -k drain"
+	$(BIN)/python -m tests.releases.behaviour $(ARGS)
+
+test-latest-release: ci-servers  ## run the part of `test-releases` that is in .ci/run
+	$(BIN)/python -m tests.releases.behaviour --quick
+
+test-loops: servers  ## test the engines and recipes on uvloop and with eager tasks: ARGS="--only eager"
+	$(BIN)/python -m tests.loops $(ARGS)
+
+test-loops-sample: ci-servers  ## run the part of `test-loops` that is in .ci/run
+	$(BIN)/python -m tests.loops --quick
 
 test-long: servers  ## run the tests that .ci/run leaves out
 	$(PYTEST) --tier=all -m "not timing" -n 3 --dist loadfile --junitxml=$(REPORTS)/long.xml

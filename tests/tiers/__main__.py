@@ -14,6 +14,8 @@ import time
 
 from incumbent.system.atomic_file import write_atomically
 from tests.interop.libraries import ENVIRONMENTS
+from tests.loops.plugin import LOOPS
+from tests.releases.behaviour.__main__ import RELEASES
 from tests.servers.packages import CACHE, ROOT
 from tests.tiers.engines import WORDS
 
@@ -21,6 +23,8 @@ INPUTS = (".ci", "bench", "docs", "examples", "src", "stubs", "tests", "*.md", "
 EVERYTHING = (
     ".ci/run",
     "make test-long",
+    *(f"make test-releases ARGS=--release={version}" for version in RELEASES),
+    *(f"make test-loops ARGS=--only={loop}" for loop in LOOPS),
     *(f"make test-versions ARGS=--only={name}" for name in ENVIRONMENTS),
     "make test-versions ARGS=--only=extras",
     "make test-platforms",

@@ -40,6 +40,7 @@ GATE = (
     "engines/test_zookeeper_partitions.py",
     "engines/test_zookeeper_processes.py",
     "incidents/test_incidents.py::*[local-hang]",
+    "incidents/test_incidents.py::*[postgresql-outage]",
     "torture/",
     # Compatibility with earlier releases.
     "engines/*[*0.?.0",
@@ -80,17 +81,9 @@ DEFERRED = (
     ),
     *(f"sim/test_explore.py::*_safe[{protocol}]" for protocol in ("paxos", "zab")),
     "surroundings/test_surroundings.py::*_main_thread_has_ended[zookeeper]",
-    *(
-        f"torture/engines/test_slices.py::*[{engine}]"
-        for engine in ("kubernetes", "postgresql", "redis", "zookeeper")
-    ),
     *(f"torture/partitions/test_slices.py::*[{engine}]" for engine in ("etcd", "zookeeper")),
     *(f"torture/test_systems.py::*-{engine}]" for engine in ("etcd", "zookeeper")),
-    *(f"releases/test_mixed.py::*_one_by_one[{protocol}-" for protocol in ("paxos", "zab")),
-    *(f"releases/test_mixed.py::*_and_a_semaphore[{engine}]" for engine in ("kubernetes", "zookeeper")),
     "security/*[zookeeper]",
-    "voter/test_operating.py::test_two_of_three_disks_are_wiped_",
-    "voter/test_upgrade.py::test_a_rolling_",
     *(
         f"{file}::*[mysql"
         for file in (
@@ -99,7 +92,7 @@ DEFERRED = (
                 "engines/test_resuming.py",
                 "engines/test_short_lived_clients.py",
             ),
-            *("security/*", "surroundings/*", "torture/*"),
+            *("security/*", "surroundings/*"),
         )
     ),
     "engines/test_one_program.py::*_its_whole_ttl[mysql]",
@@ -114,7 +107,6 @@ DEFERRED = (
     "releases/test_listing.py::*[0.2.0",
     "releases/test_lock_names_etcd_zookeeper.py::*0.2.0]",
     "releases/test_mixed.py::*0.2.0]",
-    "releases/test_mixed.py::*_one_by_one[raft-0.1.0]",
     # The fault-injection tests run the same demos.
     "recipes/partition_logs/test_message_log.py::test_no_message_is_lost_or_doubled_while_brokers_fail",
     "recipes/partition_logs/test_tutorial.py",
@@ -127,12 +119,6 @@ DEFERRED = (
     "dashboard/test_browser.py::test_a_job_is_red_",
     "dashboard/test_browser.py::test_an_outage_of_postgresql_",
     "dashboard/test_browser.py::test_the_demo_shows_",
-    # These don't fit into the time limit of `.ci/run`.
-    "dashboard/test_browser.py::test_an_operator_needs_only_the_keyboard",
-    "dashboard/test_browser.py::test_both_themes_are_accessible[dark]",
-    "engines/test_etcd_moves.py::test_sessions_outlast_a_pause_",
-    "engines/test_postgres_moves.py::test_tokens_rise_over_a_major_upgrade_",
-    "recipes/partition_logs/test_faults.py::test_brokers_that_die_together_",
     # These check that other tests, and their tools, are thorough and reliable.
     "consensus/paxos/test_chance.py::test_every_reason_is_given_by_some_walk",
     "consensus/test_wandering.py::test_a_fault_is_found",
