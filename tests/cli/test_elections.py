@@ -203,8 +203,27 @@ async def test_a_leader_of_another_library_is_named(
         code, out = await shell("why")
         assert (code, out.split(".")[0]) == (0, "g0 leads")
         assert "restored" not in out
-        for command in (["resign"], ["handover"], ["drain", "g0"]):
+        for command in (["resign"], ["handover"], ["drain", "g0", "--wait", "5"]):
             assert (await shell(*command))[1].startswith("foreign g0")
+        code, out = await shell("drain", "g0")
+        assert (code, "it ignores commands" in out) == (0, True)
+
+
+@pytest.mark.slow
+async def test_drain_reports_a_leader_that_has_not_stopped_and_fails_only_with_wait(url, capsys):
+    shell, terms = Shell(url, capsys), []
+    async with incumbent.connect(url, ttl=60) as cluster, asyncio.TaskGroup() as tasks:
+        leading = tasks.create_task(cluster.election("e", candidate="a").run(lambda term: stay(term, terms)))
+        await until(lambda: terms)
+        await shell("pause")
+        code, out = await shell("drain", "a", "--timeout", "3")
+        assert (code, "may still be leading or stopping" in out) == (0, True)
+        code, out = await shell("drain", "a", "--wait", "0.2", "--json")
+        assert (code, json.loads(out)["ok"], json.loads(out)["stopped"]) == (2, False, False)
+        await shell("resume")
+        code, out = await shell("drain", "a", "--wait", "30", "--json")
+        assert (code, json.loads(out)["stopped"], terms[0].is_valid) == (0, True, False)
+        leading.cancel()
 
 
 @pytest.mark.slow

@@ -119,7 +119,7 @@ async def test_job_that_still_runs_in_a_thread_at_the_handover_is_reported(new, 
     scheduler.shutdown()
     await asyncio.to_thread(leading, new())
     may_end.set()
-    assert "may overlap with the next leader's runs: work" in caplog.text
+    assert "count toward the next leader's max_instances: work" in caplog.text
     assert "the tick of work at" in caplog.text
 
 

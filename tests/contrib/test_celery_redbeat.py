@@ -73,12 +73,16 @@ def wait_for_more(server, task="report"):
     server.wait(lambda _: sent(server, task) > before + 1)
 
 
-def test_its_own_lock_is_rejected_with_the_fix(server):
+def test_its_own_lock_is_turned_off_with_a_warning_and_failover_works(server):
     (server.directory / "shop.py").write_text(
         PROGRAM + SETTINGS.replace("app.conf.redbeat_lock_key = None", "")
     )
     with server.running(*BEAT) as beat:
-        assert beat.wait(50) != 0
+        wait_for_more(server)
+        with server.running(*BEAT):
+            server.wait(lambda _: "on standby" in server.log)
+            beat.kill()
+            wait_for_more(server)
     assert "set app.conf.redbeat_lock_key = None" in server.log
 
 

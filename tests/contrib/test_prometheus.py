@@ -92,14 +92,15 @@ def test_jeopardy_and_the_deadline(registry):
 
 
 @pytest.mark.parametrize(
-    ("raised", "idle", "failed"), [(None, 1, 0), (ValueError, 0, 1), (asyncio.CancelledError, 0, 0)]
+    ("one_off", "raised", "idle", "failed"),
+    [(True, None, 1, 0), (False, None, 0, 0), (True, ValueError, 0, 1), (True, asyncio.CancelledError, 0, 0)],
 )
-async def test_only_work_that_succeeded_is_idle_until_its_next_campaign(
-    registry, tmp_path, raised, idle, failed
+async def test_only_a_one_off_job_that_succeeded_is_idle_until_its_next_campaign(
+    registry, tmp_path, one_off, raised, idle, failed
 ):
     async with incumbent.connect(tmp_path) as cluster:
         with suppress(raised or ()):
-            async with cluster.election("e").campaign():
+            async with cluster.election("e", one_off=one_off).campaign():
                 if raised:
                     raise raised
     assert (value(registry, "idle", "e"), value(registry, "terms_failed_total", "e")) == (idle, failed)

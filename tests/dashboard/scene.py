@@ -101,7 +101,7 @@ async def main(url, directory):
         await store("search-indexer", (await make_past(first, "search-indexer", 250))[0])
         starts = [wall_ms() - 60_000 * (30 - number) for number in range(30)]
         await store("thumbnails", [
-            history.Record(number + 1, f"pod-{number}", at, at + 20_000, "body_ended", 40_000, finished=True)
+            history.Record(number + 1, f"pod-{number}", at, at + 20_000, "body_ended", 40_000, finished=True, idle_after=True)
             for number, at in enumerate(starts)
         ])  # fmt: skip
         await campaign("billing", HOSTS[1:], ahead=1)

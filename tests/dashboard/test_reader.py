@@ -177,7 +177,10 @@ async def test_work_that_does_not_stop_becomes_stuck_without_an_announcement(eng
 
 @pytest.mark.parametrize(
     ("outcome", "state", "end", "idle_after"),
-    [({"finished": True}, "idle", "planned", True), ({"error": "ValueError"}, "problem", "failed", False)],
+    [
+        ({"finished": True, "idle_after": True}, "idle", "planned", True),
+        ({"error": "ValueError"}, "problem", "failed", False),
+    ],
 )
 async def test_a_one_off_job_is_a_problem_only_if_it_failed(engine, outcome, state, end, idle_after):
     record = history.Record(1, "web-1-4711-0123abcd", 1000, 2000, "body_ended", **outcome)

@@ -106,7 +106,7 @@ from incumbent.leadership.session import death_watches
 from incumbent.recipes import Lock
 async def hold():
     async with incumbent.connect({url!r}, ttl={TTL_S}) as cluster, Lock(cluster, "l", fenced=True).hold():
-        held.set_result(None)
+        held.set_result(cluster)
         await asyncio.sleep({TTL_S})
 async def is_free():
     async with incumbent.connect({url!r}, guardian=False) as cluster:
@@ -117,6 +117,7 @@ loop = asyncio.new_event_loop()
 held, task = loop.create_future(), loop.create_task(hold())
 loop.run_until_complete(held)
 if (child := os.fork()) == 0:
+    loop.create_task(held.result().election("e").campaign().__aenter__())
     loop.run_until_complete(asyncio.sleep(0.7))
     os._exit(0)
 assert os.waitpid(child, 0)[1] == 0
@@ -129,17 +130,28 @@ os._exit(0)
     assert done.stdout.strip() == b"False"
 
 
-async def test_work_that_blocks_the_loop_during_the_start_keeps_its_guardian(
-    url, helpers, monkeypatch, caplog
-):
-    monkeypatch.setattr(helper, "START_TIMEOUT_S", 0.5)
-    async with incumbent.connect(url, ttl=TTL_S) as cluster, cluster.election("e").campaign():
-        (process,) = helpers
-        time.sleep(0.5)
-        native.original("select", "select")([process.stdout], [], [], PATIENCE_S)
-        await asyncio.sleep(0.3)
-        assert is_guardian(process.pid)
-    assert not caplog.records
+async def test_a_guardian_is_started_and_replaced_while_the_loop_is_blocked(url, helpers, monkeypatch):
+    def blocked_until(condition):
+        end_s = time.monotonic() + PATIENCE_S
+        while not condition():
+            assert time.monotonic() < end_s
+            time.sleep(0.01)
+
+    ready, until_ready = [], helper.HelperProcess._until_ready
+
+    async def record(one):
+        await until_ready(one)
+        ready.append(one.pid)
+
+    monkeypatch.setattr(helper.HelperProcess, "_until_ready", record)
+    monkeypatch.setattr(death_watches, "GUARDIAN_DELAY_S", 0.25)
+    threads = set(threading.enumerate())
+    async with incumbent.connect(url, ttl=TTL_S) as cluster, Lock(cluster, "l").hold():
+        blocked_until(lambda: ready)
+        helpers[0].kill()
+        blocked_until(lambda: len(ready) == 2)
+        assert is_guardian(ready[1])
+    blocked_until(lambda: threads.issuperset(threading.enumerate()))
 
 
 async def test_a_helper_that_fails_to_start_is_logged(url, helpers, tmp_path, monkeypatch, caplog):

@@ -100,7 +100,7 @@ def main():
                     url, ttl=float(ttl), guardian=guardian == "guardian"
                 ) as cluster:
                     while True:
-                        candidate.campaign(cluster.election(election, **options))
+                        candidate.campaign(cluster.election(election, one_off=True, **options))
             except incumbent.IncumbentError as error:
                 print(f"{name}: {error!r}", file=sys.stderr, flush=True)
                 time.sleep(STEP_S)

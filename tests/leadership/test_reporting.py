@@ -41,22 +41,23 @@ MINUTE = 60_000
     ],
 )
 @pytest.mark.parametrize("form", ["block", "run"])
-def test_how_blocking_work_ended(tmp_path, form, raised, error, problem):
+@pytest.mark.parametrize("one_off", [False, True])
+def test_how_blocking_work_ended(tmp_path, one_off, form, raised, error, problem):
     def work(_):
         if raised:
             raise raised
 
     with incumbent.blocking.connect(tmp_path) as cluster, suppress(type(raised) if raised else ()):
         if form == "run":
-            cluster.election("e").run(work)
+            cluster.election("e", one_off=one_off).run(work)
         else:
-            with cluster.election("e").campaign() as term:
+            with cluster.election("e", one_off=one_off).campaign() as term:
                 work(term)
     with incumbent.blocking.connect(tmp_path) as cluster:
         (record,) = cluster.election("e").operations.history()
         (summary,) = cluster.elections()
     assert (record.reason, record.error, record.finished) == ("body_ended", error, raised is None)
-    assert (summary.problem and summary.problem.code) == problem
+    assert (summary.problem and summary.problem.code) == (problem if one_off or raised else "no_candidates")
 
 
 @pytest.mark.slow

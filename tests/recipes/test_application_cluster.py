@@ -453,11 +453,17 @@ def test_a_lost_lock_is_not_reentered(cluster, other):
     ],
     ids=["lock", "semaphore", "campaign", "membership"],
 )
-def test_a_block_is_entered_once_and_never_waits_for_itself(run, new):
+def test_a_block_is_entered_once_and_a_wait_for_itself_is_reported(run, new, caplog):
     async def main(cluster):
         async with (outer := new(cluster)):
-            with pytest.raises(InvalidInput, match="would wait forever"):
-                await new(cluster).__aenter__()
+            if isinstance(cluster, incumbent.Cluster):
+                with pytest.raises(TimeoutError):
+                    async with asyncio.timeout(0.01):
+                        await new(cluster).__aenter__()
+                assert "don't nest these blocks" in caplog.text
+            else:
+                with pytest.raises(InvalidInput, match="would wait forever"):
+                    await new(cluster).__aenter__()
         with pytest.raises(Unsupported, match="entered before"):
             await outer.__aenter__()
 
@@ -674,5 +680,6 @@ def test_the_decorator_reports_what_would_run_without_its_lock(cluster, caplog):
     with caplog.at_level(logging.WARNING):
         assert list(locked(cluster, "x")(lambda: (each for each in "ab"))()) == ["a", "b"]
     assert "runs after the lock is released" in caplog.text
-    with Celery(set_as_current=False) as app, pytest.raises(InvalidInput, match=r"below @app\.task"):
+    with Celery(set_as_current=False) as app:
         locked(cluster, "x")(app.task(is_free, shared=False))
+    assert "put @locked below @app.task" in caplog.text

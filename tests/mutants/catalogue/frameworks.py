@@ -14,6 +14,7 @@ OF_JOB_LEADER: Final = "tests/contrib/test_job_leader.py"
 OF_APSCHEDULER: Final = "tests/contrib/test_apscheduler.py"
 OF_BEHAVIOUR: Final = "tests/contrib/test_apscheduler_jobs.py"
 OF_PROGRESS: Final = "tests/contrib/test_apscheduler_progress.py"
+OF_LONG_JOBS: Final = "tests/contrib/test_apscheduler_long_jobs.py"
 OF_DEPLOYMENTS: Final = "tests/contrib/test_apscheduler_deployments.py"
 DIFFERENTIAL: Final = "tests/contrib/differential/test_apscheduler.py"
 OF_KUBERNETES: Final = "tests/contrib/test_kubernetes.py"
@@ -37,8 +38,8 @@ FRAMEWORKS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a leader goes while one of its jobs runs",
         JOB_LEADER,
-        "while self._running() and term.reason in _STILL_FIRST and time.monotonic() < deadline_s",
-        "while False",
+        "time.monotonic() >= deadline_s and runs.is_published",
+        "runs.is_published",
         (suite(f"{OF_APSCHEDULER}::test_leadership_waits_for_a_running_job"),),
     ),
     Mutant(
@@ -160,16 +161,37 @@ FRAMEWORKS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a hung job holds up a handover without a limit",
         JOB_LEADER,
-        " and time.monotonic() < deadline_s:",
-        ":",
+        "time.monotonic() >= deadline_s and runs.is_published",
+        "False",
         (suite(f"{OF_PROGRESS}::test_standby_takes_over_from_a_leader_with_a_hung_job[pause]"),),
     ),
     Mutant(
         "a hung job keeps its process from campaigning after a lost lease",
         JOB_LEADER,
-        "self._running() and term.reason in _STILL_FIRST and",
-        "self._running() and",
+        "(jobs := self._running()) and term.reason in _STILL_FIRST:",
+        "(jobs := self._running()):",
         (suite(f"{OF_PROGRESS}::test_leader_campaigns_again_after_a_lost_lease"),),
+    ),
+    Mutant(
+        "a leader ignores its predecessor's running jobs",
+        DISPATCH,
+        "-= self._leader.running_elsewhere(job.id)",
+        "-= 0",
+        (suite(f"{OF_LONG_JOBS}::test_next_leader_skips_a_job_until_its_run_has_ended[shutdown]"),),
+    ),
+    Mutant(
+        "a leader hands over before its running jobs are published",
+        JOB_LEADER,
+        " and runs.is_published:",
+        ":",
+        (suite(f"{OF_LONG_JOBS}::test_handover_waits_for_a_run_that_cannot_be_published"),),
+    ),
+    Mutant(
+        "a former leader disconnects while its job runs",
+        JOB_LEADER,
+        "while self._only_waits_for_jobs():",
+        "while False:",
+        (suite(f"{OF_LONG_JOBS}::test_next_leader_skips_a_job_until_its_run_has_ended[shutdown]"),),
     ),
     Mutant(
         "a stored job of another version is deleted",

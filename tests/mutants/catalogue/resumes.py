@@ -219,8 +219,8 @@ RESUMES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the deferred guardian skips the release delay",
         WATCHES,
-        "self._waiting[ref] = release_delay",
-        "self._waiting[ref] = 0.0",
+        "self._untold[ref] = release_delay",
+        "self._untold[ref] = 0.0",
         (suite(DEFERRED),),
     ),
 )
