@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -11,13 +11,17 @@ from incumbent.net import dialing
 pytestmark = pytest.mark.linux
 
 
+def connect(address):
+    return asyncio.get_running_loop().create_connection(asyncio.Protocol, *address)
+
+
 @pytest.fixture
 def addresses(monkeypatch):
     """Gives every name one address for each state that is passed, and returns the addresses."""
     found, stack = [], ExitStack()
 
-    async def look_up(*_):
-        return [(socket.AF_INET, address) for address in found]
+    async def resolve(*_):
+        return list(found)
 
     def create(*states):
         for state in states:
@@ -30,7 +34,7 @@ def addresses(monkeypatch):
                 stack.enter_context(socket.create_connection(found[-1]))
         return found
 
-    monkeypatch.setattr(dialing, "look_up", look_up)
+    monkeypatch.setattr(dialing, "resolve", resolve)
     monkeypatch.setattr(dialing, "NEXT_ADDRESS_S", 0.01)
     with stack:
         yield create
@@ -39,8 +43,9 @@ def addresses(monkeypatch):
 @pytest.mark.parametrize("first", ["closed", "unresponsive"])
 async def test_next_address_is_used_and_other_attempts_end(addresses, first):
     _, working = addresses(first, "open")
-    with await dialing.connect_to_any("localhost", 1) as sock:
-        assert sock.getpeername() == working
+    transport, _ = await dialing.connect_to_any(connect, "localhost")
+    with closing(transport):
+        assert transport.get_extra_info("peername") == working
     await asyncio.sleep(0.01)
     assert asyncio.all_tasks() == {asyncio.current_task()}
 
@@ -48,4 +53,4 @@ async def test_next_address_is_used_and_other_attempts_end(addresses, first):
 async def test_error_has_the_cause_if_no_address_works(addresses):
     addresses("closed", "closed")
     with pytest.raises(OSError, match="Errno 111"):
-        await dialing.connect_to_any("localhost", 1)
+        await dialing.connect_to_any(connect, "localhost")

@@ -130,16 +130,12 @@ def on_loop(loop: asyncio.AbstractEventLoop, fn: Callable[[], T], timeout_s: flo
         future.cancel()
 
 
-async def look_up(host: str, port: int | str | None) -> list[tuple[Any, ...]]:
-    """`socket.getaddrinfo` for a stream, on threads of this module. Raises OSError."""
-    return await asyncio.wrap_future(
+async def resolve(host: str, port: int | str | None) -> list[str]:
+    """Look up the addresses of a host, on threads of this module. Raises OSError."""
+    found = await asyncio.wrap_future(
         _resolver.submit(native.original("socket", "getaddrinfo"), host, port, type=socket.SOCK_STREAM)
     )
-
-
-async def resolve(host: str, port: int | str | None) -> list[str]:
-    """Return the IP addresses of a host. Raises OSError."""
-    return list(dict.fromkeys(str(address[0]) for *_, address in await look_up(host, port)))
+    return list(dict.fromkeys(str(address[0]) for *_, address in found))
 
 
 async def connect_by_name(connect: Callable[[str], Awaitable[T]], host: str) -> T:

@@ -179,15 +179,12 @@ async def connect(
 
 async def _connect(host: str, port: int, tls: ssl.SSLContext | None, name: str, timeout_s: float) -> Wire:
     loop = asyncio.get_running_loop()
-    # Not asyncio's `happy_eyeballs_delay`, which uvloop lacks.
-    sock = await connect_to_any(host, port)
-    try:
-        _, wire = await loop.create_connection(
-            lambda: Wire(timeout_s), sock=sock, ssl=tls, server_hostname=None if tls is None else name
-        )
-    except BaseException:
-        sock.close()
-        raise
+    _, wire = await connect_to_any(
+        lambda at: loop.create_connection(
+            lambda: Wire(timeout_s), at, port, ssl=tls, server_hostname=None if tls is None else name
+        ),
+        host,
+    )
     return wire
 
 
