@@ -221,7 +221,7 @@ async def test_drain_reports_a_leader_that_has_not_stopped_and_fails_only_with_w
         code, out = await shell("drain", "a", "--wait", "0.2", "--json")
         assert (code, json.loads(out)["ok"], json.loads(out)["stopped"]) == (2, False, False)
         await shell("resume")
-        code, out = await shell("drain", "a", "--wait", "30", "--json")
+        code, out = await shell("drain", "a", "--wait", "30s", "--json")
         assert (code, json.loads(out)["stopped"], terms[0].is_valid) == (0, True, False)
         leading.cancel()
 

@@ -21,9 +21,8 @@ def _with_wait(parser: argparse.ArgumentParser) -> None:
     _with_candidate(parser)
     parser.add_argument(
         "--wait",
-        type=seconds_option,
         metavar="S",
-        help="wait this many seconds for a drained leader's work to stop, and fail if it has not",
+        help="wait this long for a drained leader's work to stop, and fail if it has not",
     )
 
 

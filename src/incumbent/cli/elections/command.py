@@ -18,6 +18,7 @@ import msgspec
 
 from incumbent.cli.elections.recipes import RecipeStatus, recipe_status, remove, until_drained
 from incumbent.cli.options import find_url
+from incumbent.durations import seconds
 from incumbent.engines import registry
 from incumbent.engines.api import Engine
 from incumbent.engines.examination import Severity
@@ -181,8 +182,8 @@ async def _resume(election: Election, _: argparse.Namespace) -> CommandOutput:
 
 
 async def _drain(election: Election, said: argparse.Namespace) -> CommandOutput:
+    timeout_s = said.timeout if said.wait is None else seconds("--wait", said.wait)
     outcome = await election.operations.drain(said.candidate)
-    timeout_s = said.timeout if said.wait is None else said.wait
     outcome = await until_drained(election, outcome, said.candidate, timeout_s)
     stop = await _until_stepped_down(election, outcome, timeout_s) if outcome.ok else outcome
     output = _outcome(outcome if said.wait is None else stop)
