@@ -1,5 +1,6 @@
 """A job that outlasts a handover counts toward `max_instances` on the next leader, while the other jobs continue."""
 
+import asyncio
 import subprocess
 import sys
 import threading
@@ -9,7 +10,8 @@ import pytest
 from apscheduler.events import EVENT_JOB_MAX_INSTANCES
 
 import incumbent.blocking
-from incumbent.contrib.apscheduler import BackgroundScheduler
+from incumbent.contrib import job_leader
+from incumbent.contrib.apscheduler import AsyncIOScheduler, BackgroundScheduler, BlockingScheduler
 from incumbent.contrib.pytest import election_engine
 from incumbent.errors import NotAllowed
 from incumbent.recipes.lasting_member import LastingMember
@@ -104,6 +106,44 @@ def test_handover_waits_for_a_run_that_cannot_be_published(new, export, monkeypa
     assert export.began == ["one"]
     export.may_end.set()
     until(lambda: "two" in export.began)
+
+
+@pytest.mark.parametrize("caller", ["thread", "signal handler"])
+def test_shutdown_during_a_pass_hands_over_despite_a_hung_job(new, export, monkeypatch, caller):
+    monkeypatch.setattr(job_leader, "STEP_S_MAX", 3600)
+    one = export.on(new(kind=BlockingScheduler, handover_timeout=0), "one")
+    running, stopping = threading.Thread(target=one.start), threading.Thread(target=one.shutdown)
+    running.start()
+    until(lambda: export.began)
+    export.on(new(), "two").start()
+    next_time = one._next_time
+
+    def interrupted(*arguments):
+        stopping.start() if caller == "thread" else one.shutdown()
+        time.sleep(0.3)
+        return next_time(*arguments)
+
+    one._next_time = interrupted
+    export.until_skipped("two")
+    assert export.began == ["one"]
+    export.may_end.set()
+    running.join()
+
+
+def test_leader_whose_asyncio_run_waits_for_a_job_hands_over(new, export):
+    async def main():
+        export.on(new(kind=AsyncIOScheduler, handover_timeout=0), "one").start()
+        while not export.began:
+            await asyncio.sleep(0.01)
+
+    running = threading.Thread(target=asyncio.run, args=[main()])
+    running.start()
+    until(lambda: export.began)
+    export.on(new(), "two").start()
+    export.until_skipped("two")
+    assert export.began == ["one"]
+    export.may_end.set()
+    running.join()
 
 
 EXITS_DURING_A_JOB = """

@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -10,6 +11,7 @@ import pytest
 from redis import Redis
 
 import incumbent.blocking
+from incumbent.contrib.apscheduler import BackgroundScheduler
 from incumbent.recipes import Lock, Semaphore, locked
 from tests.servers.mysql import mysql
 from tests.servers.postgres import postgres
@@ -31,6 +33,11 @@ JOBS = {
     "slot-timeout": lambda cluster, name: enters(Semaphore(cluster, name, 2).try_hold(4)),
 }
 COMMANDS = {"no-wait": "--wait=0", "short-wait": "--wait=8", "cron": "--once-per=1d"}
+LEAVES_A_SESSION = """
+import os, sys, incumbent.blocking
+with incumbent.blocking.connect(sys.argv[1], ttl=sys.argv[2], guardian=False).election("other").campaign():
+    os._exit(0)
+"""
 
 
 @contextmanager
@@ -52,6 +59,15 @@ def runs(url, name, ttl):
     if name in COMMANDS:
         command = [sys.executable, "-m", "incumbent", "run", f"--ttl={ttl}", COMMANDS[name], url, name]
         return subprocess.call([*command, "--", "true"]) == 0
+    if name == "scheduler":
+        # Its own TTL would only excuse a shorter delay.
+        scheduler, ran = BackgroundScheduler(url, name, ttl=3, handover_timeout=0), threading.Event()
+        scheduler.add_job(ran.set, id="report", misfire_grace_time=2)
+        scheduler.start()
+        try:
+            return ran.wait(ttl + 30)
+        finally:
+            scheduler.shutdown()
     with incumbent.blocking.connect(url, ttl=ttl, guardian=False) as cluster:
         return JOBS[name](cluster, name)
 
@@ -65,12 +81,12 @@ def runs(url, name, ttl):
     ],
 )
 def test_first_jobs_after_a_promotion_run_when_earlier_leases_have_expired(engine, ttl, tmp_path):
-    names = [*JOBS, *COMMANDS]
+    names = [*JOBS, *COMMANDS, "scheduler"]
     with (
         replicated(engine, tmp_path) as (servers, old, new, catch_up),
         ThreadPoolExecutor(len(names)) as pool,
     ):
-        assert runs(old, "skip", ttl)
+        subprocess.run([sys.executable, "-c", LEAVES_A_SESSION, old, str(ttl)], check=True)
         catch_up()
         servers.kill()
         servers.promote()

@@ -56,6 +56,8 @@ START_S_MAX: Final = 3.0
 """How long `start` waits for the engine to accept or reject the configuration."""
 STEP_S_MAX: Final = 60.0
 """A scheduler that makes no progress in an `acting` block for this long is considered stuck."""
+INTERRUPTED_S_MAX: Final = 1.0
+"""The same for a block that was interrupted to shut the scheduler down."""
 SAVE_FAILURES_MAX: Final = 3
 """The leader resigns after this many failed writes in a row."""
 CAUGHT_UP_S: Final = 10.0
@@ -107,7 +109,8 @@ class JobLeader:
             check_url(url)
         self._cluster = connect(url, ttl=ttl)
         # How long a failover can take. Some engines notice an expired lease up to one TTL late.
-        self.failover_s: Final = max(2 * seconds("ttl", ttl), handover_s) + RELEASE_DELAY_S + RETRY_S
+        self._usual_failover_s = max(2 * seconds("ttl", ttl), handover_s) + RELEASE_DELAY_S + RETRY_S
+        self.failover_s = self._usual_failover_s
         self._fenced, self._setting = fenced, setting
         self._on_elected, self._running, self._obstacle = on_elected, running or tuple, obstacle
         self._jobs = None if running is None else RunningJobs(election, running)
@@ -180,6 +183,15 @@ class JobLeader:
         if wait and not in_step and self._thread and self._thread is not threading.current_thread():
             while self._thread.is_alive() and not self._only_waits_for_jobs():
                 self._thread.join(LOOK_S)
+
+    def finish_step(self) -> None:
+        """After `close`, let the scheduler's current step end, so that the handover doesn't wait for it.
+
+        A signal handler may have interrupted that step, which then soon counts as stuck.
+        """
+        with self._between_steps():
+            if self._step is not None and self._step[0] == threading.get_ident():
+                self._step = (self._step[0], time.monotonic() - STEP_S_MAX + INTERRUPTED_S_MAX)
 
     def resign(self, reason: str, pause_s: float = RETRY_S) -> None:
         """Let another process lead, and campaign again after `pause_s`. Does not wait."""
@@ -349,7 +361,8 @@ class JobLeader:
     def _is_accepted(self) -> bool:
         if self._campaign is None:
             return False
-        return context_of(portal_of(self._cluster)[1]).engine_status.was_accepted(self._name)
+        status = context_of(portal_of(self._cluster)[1]).engine_status
+        return status.was_accepted(self._name) or status.known_wait_s() > 0
 
     def _only_waits_for_jobs(self) -> bool:
         return self._has_left and self._jobs is not None and self._jobs.remain
@@ -455,6 +468,7 @@ class JobLeader:
     def _lead(self, term: Term) -> None:
         portal, cluster = portal_of(self._cluster)
         self._cell = cell = TickCell(context_of(cluster), term)
+        self.failover_s = self._usual_failover_s + context_of(cluster).engine_status.waited_s()
         try:
             stored = portal.call(cell.read())
             if self._jobs is not None:

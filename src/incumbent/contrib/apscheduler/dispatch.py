@@ -176,6 +176,8 @@ class DispatchingScheduler(BaseScheduler):
         """Leadership passes on when the running jobs have finished, or after `handover_timeout`."""
         may_block = self._may_block()
         self._leader.close(wait=False)  # first, because APScheduler waits for a hung job without a limit
+        if wait and may_block:
+            self._leader.finish_step()  # meanwhile, APScheduler holds a lock that the step needs
         super().shutdown(wait)
         self._leader.close(wait=wait and may_block)
 

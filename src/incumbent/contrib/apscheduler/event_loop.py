@@ -53,8 +53,16 @@ class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
         with self._executors_lock:
             super().add_executor(executor, alias, **options)
             if isinstance(added := self._executors[alias], AsyncIOExecutor):
-                start = partial(_start_job, added, added._do_submit_job)
+                start = partial(self._start_job, added, added._do_submit_job)
                 added._do_submit_job = lambda *args: self._starts.append(partial(start, *args))
+
+    def _start_job(self, executor: Any, start: Callable[[Any, Any], None], job: Any, run_times: Any) -> None:
+        try:
+            start(job, run_times)
+        except Exception as error:
+            if "shutdown" in str(error):  # of the loop's thread pool, so every later run would be lost too
+                self._ended_by = repr(error)
+            executor._run_job_error(job.id, error, error.__traceback__)
 
     def wakeup(self) -> None:
         """Make a pass over the job stores soon. Thread-safe."""
@@ -145,10 +153,3 @@ class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
         """An event loop does not continue in a child, so the child cannot run jobs."""
         self._eventloop = None
         super()._on_forked(campaign=False)
-
-
-def _start_job(executor: Any, start: Callable[[Any, Any], None], job: Any, run_times: Any) -> None:
-    try:
-        start(job, run_times)
-    except Exception as error:  # the loop's thread pool has been shut down
-        executor._run_job_error(job.id, error, error.__traceback__)

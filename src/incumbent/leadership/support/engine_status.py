@@ -64,7 +64,8 @@ class EngineStatus:
         self._abandoned: BaseException | None = None  # of an action that never succeeded
         self._reported = ("", 0.0)  # the last report of a wait, and its time
         self._searched_s = -SILENT_S
-        self._doubted_s = self._waited_s = -math.inf
+        self._doubted_s = -math.inf
+        self._wait_first_s = self._wait_last_s = -math.inf  # when the engine reported its latest known wait
 
     @property
     def last_error(self) -> BaseException | None:
@@ -83,11 +84,17 @@ class EngineStatus:
         return "" if error is None else f"; last error: {in_words(error)}"
 
     def saw_known_wait(self) -> None:
-        self._waited_s = self.now_s()
+        if not self.known_wait_s():
+            self._wait_first_s = self.now_s()
+        self._wait_last_s = self.now_s()
+
+    def waited_s(self) -> float:
+        """Return how long a known wait has lasted, if it has only just ended."""
+        return self.now_s() - self._wait_first_s if self.known_wait_s() else 0.0
 
     def known_wait_s(self) -> float:
         """Return how long to postpone a timeout, because the engine delays terms for a known time."""
-        return max(0.0, self._waited_s + AFTER_WAIT_S - self.now_s())
+        return max(0.0, self._wait_last_s + AFTER_WAIT_S - self.now_s())
 
     def gave_up(self, about: str) -> None:
         """Log `last_error` for a wait that ended without a result. Repeats are logged every LASTING_S."""
