@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 from random import Random
 from types import SimpleNamespace
 
@@ -13,6 +14,7 @@ from incumbent.demo.cache.__main__ import NODES, SPARE, CacheRun, one_round
 from incumbent.demo.cache.judge import ABSENT_VALUE, STORED, AskedOfCache, judge_cache
 from incumbent.demo.cache.messages import CacheRequest, ServedRequest
 from incumbent.demo.cache.node import CacheNode
+from incumbent.demo.cache.store import SlowStore
 from incumbent.demo.processes import ExampleProcesses
 
 
@@ -127,3 +129,12 @@ def read(value, begun, ended):
 )
 def test_the_judge_finds_stale_reads(answers, is_right):
     assert (judge_cache(answers, []) == []) == is_right
+
+
+@pytest.mark.slow
+async def test_concurrent_reads_of_the_store_each_return_their_own_value(tmp_path):
+    keys = [str(number) for number in range(10)]
+    with closing(SlowStore(tmp_path / "store")) as store:
+        for key in keys:
+            await store.write(key, key, 1)
+        assert await asyncio.gather(*map(store.read, keys * 500)) == keys * 500

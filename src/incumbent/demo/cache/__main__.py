@@ -50,7 +50,7 @@ class CacheRun:
 
     @asynccontextmanager
     async def running(self, rng: Random) -> AsyncGenerator[None, None]:
-        SlowStore(self._directory / "store")
+        SlowStore(self._directory / "store").close()
         self._tasks.append(asyncio.create_task(self._follow()))
         try:
             for name in NODES:

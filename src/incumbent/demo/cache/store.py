@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
@@ -29,16 +30,26 @@ class SlowStore:
         self._database.execute("pragma journal_mode = wal")
         self._database.execute("pragma synchronous = off")  # no example needs to survive a power cut
         self._database.execute(SCHEMA)
+        # One thread, because on Python 3.13 concurrent queries on a connection can get each other's results.
+        self._thread = ThreadPoolExecutor(1)
 
     async def read(self, key: str) -> str | None:
         await asyncio.sleep(DELAY_S)
-        row = await asyncio.to_thread(lambda: self._database.execute(READ, (key,)).fetchone())
+        row = await asyncio.wrap_future(
+            self._thread.submit(lambda: self._database.execute(READ, (key,)).fetchone())
+        )
         return row and str(row[0])
 
     async def write(self, key: str, value: str, epoch: int) -> None:
         """Raises LateWrite if a later owner of the key has written: this node slept on the way here."""
         await asyncio.sleep(DELAY_S)
         row = {"key": key, "value": value, "epoch": epoch}
-        done = await asyncio.to_thread(lambda: self._database.execute(WRITE, row).rowcount)
+        done = await asyncio.wrap_future(
+            self._thread.submit(lambda: self._database.execute(WRITE, row).rowcount)
+        )
         if not done:
             raise LateWrite(f"{key} has a value of a later epoch than {epoch}")
+
+    def close(self) -> None:
+        self._thread.shutdown()
+        self._database.close()
