@@ -89,9 +89,8 @@ def test_a_method_finds_its_cluster_and_is_cancelled_with_its_lock():
             with pytest.raises(KeyError):
                 await shop.ship(fail, order_id=7)
             assert lab.members("lock/order-7") == []
-            with pytest.raises(TimeoutError):
-                async with asyncio.timeout(60):
-                    await shop.ship(lambda: shop.ship(fail, order_id=7), order_id=7)
+            with pytest.raises(InvalidInput, match="would wait forever"):
+                await shop.ship(lambda: shop.ship(fail, order_id=7), order_id=7)
             with pytest.raises(LeadershipLost):
                 await shop.ship(lose, order_id=7)
 

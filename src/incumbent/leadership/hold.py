@@ -77,6 +77,7 @@ class Hold(Tracked, Generic[T_co]):
         # Not the thread, because a pool's thread can enter a block in a generator and then serve somebody else.
         self._runner: tuple[asyncio.Task[Any] | None, FrameType | None] | None = None
         self._value: Any = None
+        self._is_call = False
         self._presence = Presence()
         self._token = self._presence.token
 
@@ -118,7 +119,8 @@ class Hold(Tracked, Generic[T_co]):
     def _outer(self, key: Key, *, may_wait: bool = False) -> tuple[Self | None, Self | None]:
         """Return the block whose lock this one shares, and a block for which it may wait forever.
 
-        Raises InvalidInput if it certainly would. With `may_wait`, that is only logged.
+        Raises InvalidInput if it certainly would. With `may_wait`, that is only logged, unless one `locked`
+        function calls another.
         """
         references = _entered.get(NONE_ENTERED).get(key)
         if not references:
@@ -131,7 +133,7 @@ class Hold(Tracked, Generic[T_co]):
         if enclosing and request.reentrant:
             return enclosing[-1], None
         if request.waits and len(enclosing) >= request.slots:
-            if may_wait:
+            if may_wait and not (self._is_call and enclosing[-1]._is_call):
                 log.warning(
                     "%s: the caller holds this already, and waits until it is cancelled; %s",
                     request.name,
@@ -183,6 +185,12 @@ class Hold(Tracked, Generic[T_co]):
 
 def _running(references: References) -> References:
     return tuple([each for each in references if (hold := each()) and hold._runs()])
+
+
+def as_call(hold: Hold[T]) -> Hold[T]:
+    """Mark the block around a call of a `locked` function."""
+    hold._is_call = True
+    return hold
 
 
 def extend_to_thread(hold: Hold[Any]) -> None:

@@ -15,7 +15,7 @@ from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput, LockTaken, Unsupported
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.connect import Cluster
-from incumbent.leadership.hold import Hold
+from incumbent.leadership.hold import Hold, as_call
 from incumbent.leadership.term import Term
 from incumbent.recipes.lock import Lock, checked_max_hold
 from incumbent.text import get_logger
@@ -152,7 +152,7 @@ def locked(
 
         async def call_async(*args: Any, **kwargs: Any) -> Any:
             lock = Lock(*target.find(args, kwargs), **options)
-            async with hold(lock) as term:
+            async with as_call(hold(lock)) as term:
                 if term is None:
                     return taken(lock)
                 with _running(term):

@@ -142,7 +142,6 @@ CORRECTED = {
             "contrib/test_celery_redbeat.py::test_its_own_lock_is_rejected_with_the_fix",
             "recipes/test_application_cluster.py::test_a_block_is_entered_once_and_never_waits_for_itself[async cluster",
             "recipes/test_application_cluster.py::test_the_decorator_reports_what_would_run_without_its_lock",
-            "recipes/test_decorator.py::test_a_method_finds_its_cluster_and_is_cancelled_with_its_lock",
         ),
     },
 }

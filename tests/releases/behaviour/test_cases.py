@@ -123,6 +123,13 @@ async def test_nested_block_under_a_timeout_times_out(url, hold):
                 pass
 
 
+async def test_locked_function_times_out_inside_a_block_of_its_lock(url):
+    async with incumbent.connect(url, ttl=30) as cluster, Lock(cluster, "report").hold():
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.1):
+                await locked(cluster, "report")(asyncio.sleep)(0)
+
+
 def test_locked_calls_a_mock_without_a_warning(cluster, caplog):
     assert locked(cluster, "report")(Mock(return_value=7))() == 7
     assert "Celery" not in caplog.text
