@@ -15,8 +15,8 @@ import json
 import pkgutil
 import re
 import sys
+from contextlib import suppress
 from functools import cache
-from importlib import import_module
 from pathlib import Path
 from types import ModuleType
 
@@ -36,14 +36,19 @@ MAY_BE_GONE = "try: pass\nexcept (ImportError, NameError, AttributeError, TypeEr
 
 
 def imported(module, name):
-    try:
-        return getattr(import_module(module), name)
-    except AttributeError:
-        return import_module(f"{module}.{name}")
+    """Support modules also try names that only other releases have. The result for those is a new object."""
+    with suppress(ImportError, AttributeError):
+        return getattr(__import__(module, fromlist=[name]), name)
+    return object()
 
 
 def is_constant(value):
     return type(value) in (int, float, str, bytes)
+
+
+def is_code(value):
+    """A class or function, or a table of them."""
+    return any(map(callable, value.values() if isinstance(value, dict) else [value]))
 
 
 def is_from(node, package):
@@ -79,11 +84,8 @@ def mentions(node):
     match node:
         case ast.Attribute(value=ast.Name(id=name), attr=attribute):
             yield name, attribute
-        case ast.Name(id=name):
+        case ast.Name(id=name) | ast.arg(arg=name):
             yield name, None
-        case ast.arg(arg=name, annotation=annotation):
-            yield name, None
-            yield from mentions(annotation) if annotation else ()
         case _:
             for child in ast.iter_child_nodes(node):
                 yield from mentions(child)
@@ -113,7 +115,7 @@ class Selection:
                     value = getattr(value, attribute, value)
                 elif is_constant(value):
                     continue
-                if id(value) not in self.paths and (callable(value) or not is_helper):
+                if id(value) not in self.paths and (is_code(value) or not is_helper):
                     return True
         return is_test(statement) and any(map(reaches_inside, ast.walk(statement)))
 
