@@ -132,6 +132,8 @@ CORRECTED = {
     "0.4.0": {
         "any work that returned made its election idle, even a service that was stopped": (
             "contrib/test_prometheus.py::test_only_work_that_succeeded_is_idle_until_its_next_campaign[None-",
+            "dashboard/test_browser.py::test_many_names_share_a_lane",
+            "dashboard/test_browser.py::test_the_overview_puts_problems_first_and_searches",
             "leadership/test_reporting.py::test_how_blocking_work_ended[block-None-",
             "leadership/test_reporting.py::test_how_blocking_work_ended[run-None-",
         ),

@@ -29,7 +29,7 @@ FOLDERS = (
 """The tests of the API, the command line and the integrations."""
 TOOLS = {"main", "simulate", "Simulation", "MemoryEngine", "children", "descendants"}
 """Internal names with which tests run the command, simulate time or an engine, and find processes."""
-MOVED = {}
+MOVED = {"incumbent.leadership.blocking:portal": "incumbent.system:portal"}
 """Internal names that support modules need and that have moved since, from `module:name` to `module:name`."""
 DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 MAY_BE_GONE = "try: pass\nexcept (ImportError, NameError, AttributeError, TypeError): pass"
