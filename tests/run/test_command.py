@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+import incumbent.blocking
 from tests.run.hosts import Hosts, as_a_service, candidates, hosts_in, is_alive, until, until_written
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
@@ -184,3 +185,18 @@ def test_a_signal_while_waiting_leaves_no_candidate(hosts: Hosts, number: int) -
     assert leader.wait(30) == 143
     assert candidates(hosts) == 0
     assert not hosts.path("started").exists()
+
+
+def test_election_is_idle_after_a_command_has_finished_but_not_after_it_was_stopped(hosts):
+    def problems():
+        with incumbent.blocking.connect(hosts.url, ttl=30) as cluster:
+            return [each.problem and each.problem.code for each in cluster.elections()]
+
+    assert hosts.run("true")[0] == 0
+    assert problems() == [None]
+    script = "trap 'exit 0' TERM; echo ready; while :; do sleep 0.1; done"
+    service = hosts.start("sh", "-c", script, stdout=subprocess.PIPE)
+    assert service.stdout.readline()
+    service.terminate()
+    service.communicate(timeout=30)
+    assert problems() == ["no_candidates"]
