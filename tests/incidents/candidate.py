@@ -5,6 +5,7 @@
 The file `behaviour` next to HISTORY says what its work does. It also runs on release 0.3.0.
 """
 
+import inspect
 import logging
 import os
 import signal
@@ -93,6 +94,8 @@ def main():
         "/collector": lambda _: (HTTPStatus.OK, TEXT, generate_latest(registry).decode()),
     }
     options = {"candidate": name, "listener": candidate, "progress_timeout": float(progress_timeout) or None}
+    if "one_off" in inspect.signature(incumbent.blocking.Cluster.election).parameters:  # 0.3.0 runs this too
+        options["one_off"] = True
     with StatusServer(endpoints, ("127.0.0.1", int(os.environ[PORT_VARIABLE]))):
         while True:
             try:
@@ -100,7 +103,7 @@ def main():
                     url, ttl=float(ttl), guardian=guardian == "guardian"
                 ) as cluster:
                     while True:
-                        candidate.campaign(cluster.election(election, one_off=True, **options))
+                        candidate.campaign(cluster.election(election, **options))
             except incumbent.IncumbentError as error:
                 print(f"{name}: {error!r}", file=sys.stderr, flush=True)
                 time.sleep(STEP_S)
