@@ -11,6 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from incumbent.consensus.api import Leadership, Role
 from incumbent.errors import EngineUnavailable, IdentityMismatch, InvalidInput, OutcomeUnknown, Overloaded
 from incumbent.ids import LeaseId, NodeId, Revision
 from incumbent.kv.api import KvResultCode, LeaseGrant, PutKey, Range, Result, prefix_end
@@ -29,6 +30,7 @@ from incumbent.voter.transport.frames import (
     CallAnswer,
     Frame,
     Hello,
+    LeaderAnnounced,
     PeerMessage,
     Read,
     Refuse,
@@ -38,7 +40,7 @@ from incumbent.voter.transport.frames import (
 )
 from tests.closing import CloseLater
 from tests.net.ports import free_addresses
-from tests.voter.cluster import Cluster, cluster
+from tests.voter.cluster import Cluster, cluster, until
 
 DONE = AnswerDone(Result(KvResultCode.OK, Revision(7)))
 NOT_LEADER = AnswerRefused(RefusedReason.NOT_LEADER)
@@ -172,6 +174,82 @@ async def test_a_command_that_may_have_been_applied_is_unknown_and_not_sent_agai
         with pytest.raises(OutcomeUnknown):
             await client.submit(PUT, timeout=0.5)  # long enough to connect
         assert len(voters["a"].calls) + len(voters["b"].calls) == 1
+
+
+class LocalFollower:
+    """A voter in the client's process. The test decides which leader it knows."""
+
+    me, ended = NodeId("local.0"), False
+
+    def __init__(self, leader):
+        self._changed = asyncio.Event()
+        self.learn(leader)
+
+    def learn(self, leader):
+        self.leadership = Leadership(Role.FOLLOWER, 1, leader and NodeId(f"{leader}.0"), serving=False)
+        self._changed.set()
+
+    async def leadership_changed(self):
+        self._changed.clear()
+        await self._changed.wait()
+
+
+@pytest.mark.parametrize("embedded", [True, False])
+async def test_a_command_sent_before_its_leader_is_known_ends_when_that_leader_is_replaced(
+    close_later, embedded
+):
+    local = LocalFollower(None) if embedded else None
+    async with scripted(a=silence) as (addresses, voters):
+        client = close_later(ClusterClient(addresses, "app", local))
+        command = asyncio.create_task(client.submit(PUT, timeout=600))
+        await until(lambda: voters["a"].calls)
+        for term, leader in enumerate("ab", 1):
+            assert not command.done()
+            if embedded:
+                local.learn(leader)
+            else:
+                client._on_led("b", LeaderAnnounced(term, NodeId(f"{leader}.0"), None))
+            await asyncio.sleep(0.05)
+        with pytest.raises(OutcomeUnknown):
+            await asyncio.wait_for(command, 5)
+
+
+@pytest.mark.parametrize("responds", [True, False])
+async def test_a_command_sent_to_the_former_leader_during_an_election_waits_for_a_limited_time(
+    close_later, monkeypatch, responds
+):
+    local, received = LocalFollower("a"), []
+    async with scripted(a=lambda *call: received.append(call)) as (addresses, _):
+        client = close_later(ClusterClient(addresses, "app", local))
+        first = asyncio.create_task(client.submit(PUT, timeout=600))
+        await until(lambda: received)
+        answer(DONE)(*received.pop())
+        await first
+
+        local.learn(None)
+        command = asyncio.create_task(client.submit(PUT, timeout=600))
+        await until(lambda: received)
+        monkeypatch.setattr("incumbent.voter.client.client.ATTEMPT_TIMEOUT_S", 60 if responds else 0.01)
+        local.learn("b")
+        await asyncio.sleep(0.05)
+        if responds:
+            answer(DONE)(*received.pop())
+            assert await command == DONE.result
+        else:
+            with pytest.raises(OutcomeUnknown):
+                await asyncio.wait_for(command, 5)
+
+
+async def test_a_command_is_not_sent_to_a_leader_that_was_replaced_while_connecting(close_later):
+    local = LocalFollower("a")
+    async with scripted(a=silence, b=answer(DONE)) as (addresses, voters):
+        client = close_later(ClusterClient(addresses, "app", local))
+        command = asyncio.create_task(client.submit(PUT, timeout=5))
+        await asyncio.sleep(0)
+        assert list(client._callers) == ["a"]
+        local.learn("b")
+        assert await command == DONE.result
+        assert not voters["a"].calls
 
 
 async def test_reads_and_renewals_are_asked_again_after_a_death() -> None:

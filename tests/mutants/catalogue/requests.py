@@ -75,7 +75,7 @@ REQUESTS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a refusal that comes late is taken for an unknown outcome",
         "voter/client/client.py",
-        "        if name == (self._last_leader if local is None else _leader_known_to(local)):",
+        "        if name == self._supposed_leader():",
         "        if True:",
         (suite("tests/voter/test_remote.py::test_whom_it_asks_first_need_not_lead"),),
     ),

@@ -98,6 +98,7 @@ class ClusterClient:
         self._last_leader: str | None = None  # the same, but kept when it did not answer
         self._callers: dict[str, asyncio.Task[VoterConnection]] = {}
         self._retired: dict[str, VoterConnection] = {}  # by voter, the connection that was replaced last
+        self._sent: dict[asyncio.Future[AnswerOutcome], str] = {}  # open requests, with their voters
         self._asked: dict[
             asyncio.Future[AnswerOutcome], str
         ] = {}  # requests sent to a supposed leader, with its name
@@ -303,26 +304,39 @@ class ClusterClient:
                 return await _ask_local(local, request, deadline)
             caller = self._open_caller(name)
             if caller is None:
+                was_leader = name == self._supposed_leader()
                 async with asyncio.timeout_at(deadline):
                     caller = await self._caller(name)
+                if was_leader and self._supposed_leader() not in (name, None):
+                    return f"voter {name} is no longer the leader"
         except TimeoutError:
             return f"voter {name} could not be reached in time"
         except (EngineUnavailable, Overloaded) as error:
             return str(error)
         future = caller.ask(request)
+        self._sent[future] = name
         # Only a leader can leave a request without an answer. Other voters refuse it, however slowly, and a refusal is better than an unknown result.
-        if name == (self._last_leader if local is None else _leader_known_to(local)):
-            self._asked[future] = name
-            if self._prober is None:
-                self._prober = loop.call_later(SILENCE_GRACE_S, self._probe)
+        if name == self._supposed_leader():
+            self._await_leader(future, name)
         overdue = loop.call_at(deadline, _give_up, future)
         try:
             return await future
         finally:
             overdue.cancel()
+            del self._sent[future]
             self._asked.pop(future, None)
             if caller.is_unresponsive and caller is self._open_caller(name):
                 self._retire(name)
+
+    def _supposed_leader(self) -> str | None:
+        local = self._running_local()
+        return self._last_leader if local is None else _leader_known_to(local)
+
+    def _await_leader(self, future: asyncio.Future[AnswerOutcome], leader: str) -> None:
+        """Give up this request when `leader` is replaced. It may have been sent before that voter was known to lead."""
+        self._asked[future] = leader
+        if self._prober is None:
+            self._prober = asyncio.get_running_loop().call_later(SILENCE_GRACE_S, self._probe)
 
     def _retire(self, silent: str) -> None:
         """After a timeout, use new connections. A balancer that forgot this one may have forgotten the others, and each would
@@ -396,11 +410,13 @@ class ClusterClient:
         self._hint = self._last_leader = name
         news, self._news = self._news, asyncio.Event()
         news.set()
-        for future, former in list(self._asked.items()):
-            if (
-                former != name
-                and not self._is_transferring(former)
-                and (caller := self._open_caller(former))
+        for future, receiver in self._sent.items():
+            if receiver == name:
+                self._await_leader(future, name)
+            elif (
+                future in self._asked
+                and not self._is_transferring(receiver)
+                and (caller := self._open_caller(receiver))
                 and caller.silent_for(SILENCE_GRACE_S)
             ):
                 _give_up(future)
@@ -439,17 +455,24 @@ class ClusterClient:
 
     async def _follow(self, local: Driver) -> None:
         """When the local voter learns of another leader, requests to the former one stop waiting."""
+        former = _leader_known_to(local)
         while not local.ended:
             await local.leadership_changed()
             news, self._news = self._news, asyncio.Event()
             news.set()
-            self._give_up_on_others(_leader_known_to(local))
+            if (leader := _leader_known_to(local)) is not None:
+                self._on_local_leader(leader, former)
+                former = leader
 
-    def _give_up_on_others(self, leader: str | None) -> None:
-        """Give up requests to former leaders: they may have been done, and no answer will come."""
-        for future, name in list(self._asked.items()):
-            if leader is not None and leader != name:
+    def _on_local_leader(self, leader: str, former: str | None) -> None:
+        """Give up requests to former leaders, which may have applied them and may never respond."""
+        for future, receiver in self._sent.items():
+            if receiver == leader:
+                self._await_leader(future, leader)
+            elif future in self._asked:
                 _give_up(future)
+            elif receiver == former:  # sent during the election, so a working voter will reject it
+                asyncio.get_running_loop().call_later(ATTEMPT_TIMEOUT_S, _give_up, future)
 
 
 def _leader_known_to(local: Driver) -> str | None:
