@@ -93,9 +93,9 @@ test-timing: ci-servers  ## run the tests of .ci/run that need an unloaded machi
 test-current: setup  ## run conformance and process tests on the current PostgreSQL, Redis and kube-apiserver
 	$(CURRENT) $(BIN)/python -m tests.servers ci
 	$(CURRENT) $(PYTEST) -m "not timing" $(PARALLEL) --junitxml=$(REPORTS)/current.xml -k "not forgetful" \
-	  $(foreach engine,postgres redis kubernetes,tests/engines/test_$(engine)_processes.py) \
-	  tests/engines/test_postgres_conformance.py tests/engines/test_redis_conformance.py \
-	  tests/engines/test_conformance_kubernetes.py tests/engines/test_kubernetes_leadership.py
+	  $(foreach engine,postgres redis kubernetes,tests/engines/$(engine)/test_processes.py) \
+	  tests/engines/postgres/test_conformance.py tests/engines/redis/test_conformance.py \
+	  tests/engines/kubernetes/test_conformance.py tests/engines/kubernetes/test_leadership.py
 
 test-releases: servers  ## run the tests of earlier releases against this source: ARGS="--release 0.3.0 -k drain"
 	$(BIN)/python -m tests.releases.behaviour $(ARGS)
@@ -144,7 +144,7 @@ soak: setup  ## run 100,000 seeds of the simulator; resumes
 	$(BIN)/python -m incumbent.sim.soak $(ARGS)
 
 records: setup  ## run 10,000 seeds of the record engine's simulation: ARGS="--seed 5000 --seeds 5000"
-	$(BIN)/python -m tests.records.simulation --seeds 10000 $(ARGS)
+	$(BIN)/python -m tests.engines.records.simulation --seeds 10000 $(ARGS)
 
 torture: setup  ## inject every fault into real processes for 30 minutes; needs root: ARGS="--engine etcd --minutes 10"
 	$(BIN)/python -m tests.torture $(ARGS)

@@ -23,9 +23,10 @@ sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 from bench.report import parser, show  # noqa: E402  - the path comes first
 
 from incumbent.engines.api import Claimed, Member  # noqa: E402
-from incumbent.leadership.rules.lease import SessionLease, TermLease  # noqa: E402
-from incumbent.leadership.supervision.body import Body  # noqa: E402
-from incumbent.leadership.term import Term, TermState  # noqa: E402
+from incumbent.leadership.core.lease import SessionLease, TermLease  # noqa: E402
+from incumbent.leadership.core.term_state import TermState  # noqa: E402
+from incumbent.leadership.hosts.body import Body  # noqa: E402
+from incumbent.leadership.term import Term  # noqa: E402
 from incumbent.system.clock import BoottimeClock  # noqa: E402
 
 BUDGET_NS = 250.0

@@ -22,10 +22,10 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.engines import GUARDED, GUARDED_S, Contender
 from bench.report import case, parser, show
+from tests.guardian.sidecar.pod import UNSHARE, first_process, need_namespaces
 from tests.servers.every import EVERY, on_each
-from tests.sidecar.pod import UNSHARE, first_process, need_namespaces
 
-from incumbent.leadership.election import RELEASE_DELAY_S
+from incumbent.leadership.core.lease import RELEASE_DELAY_S
 
 TTL_S: Final = 5.0
 BASELINE: Final = "advisory lock"

@@ -27,8 +27,8 @@ from tests.servers.redis import Redis, redis
 from incumbent import blocking
 from incumbent.engines import registry
 from incumbent.engines.api import CellWrite
-from incumbent.leadership.rules import history
-from incumbent.leadership.rules.member_value import member_value
+from incumbent.leadership.state import history
+from incumbent.leadership.state.member_value import member_value
 from incumbent.system.clock import wall_ms
 
 LOADING_S_MAX = 600.0

@@ -43,7 +43,17 @@ RANK = {name: rank for rank, line in enumerate(LAYERS) for name in line}
 VOTER_USERS = ("voter/", "engines/cluster/", "server/", "sim/", "testing/", "cli/")
 """Everything else works without the built-in cluster's server code."""
 
-PURE = ("errors", "ids", "durations", "consensus", "kv", "check", "node", "engines/api", "leadership/rules")
+PURE = (
+    "errors",
+    "ids",
+    "durations",
+    "consensus",
+    "kv",
+    "check",
+    "node",
+    "engines/api",
+    "leadership/core/lease",
+)
 """These are pure, and so is every module whose docstring starts with a paragraph that says PURE."""
 IMPURE_MODULES = {
     "asyncio", "concurrent", "ctypes", "datetime", "io", "logging", "multiprocessing", "os", "pathlib", "select",
@@ -258,9 +268,9 @@ def test_every_layer_of_the_design_exists() -> None:
             "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    from incumbent.engines import api\n",
             "imports only point down",
         ),
-        ("leadership/rules/lease.py", "from time import monotonic\n", "PURE layer imports time"),
+        ("leadership/core/lease.py", "from time import monotonic\n", "PURE layer imports time"),
         (
-            "leadership/rules/lease.py",
+            "leadership/core/lease.py",
             "import incumbent.engines.registry\n",
             "PURE layer imports incumbent.engines",
         ),

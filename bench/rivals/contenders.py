@@ -21,7 +21,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import incumbent
 from incumbent.engines.api import Engine, Session
-from incumbent.leadership.rules.control import CONTROL_CELL
+from incumbent.leadership.state.control import CONTROL_CELL
 from incumbent.recipes.lock import Lock
 
 RENEWALS: Final = 3

@@ -34,17 +34,16 @@ from incumbent.errors import (
 if TYPE_CHECKING:
     from incumbent import blocking
     from incumbent.durations import Duration, TimeDelta
+    from incumbent.leadership.campaign.preference import Preference
     from incumbent.leadership.connect import Cluster, connect
     from incumbent.leadership.election import Campaign, Election
     from incumbent.leadership.events import EventKind, Listener, TermEvent
-    from incumbent.leadership.hold import Hold
+    from incumbent.leadership.hosts.hold import Hold
+    from incumbent.leadership.hosts.options import Healthy, WorkEnder
     from incumbent.leadership.operations import Operations
-    from incumbent.leadership.recorder import Recorder
-    from incumbent.leadership.results import Handover, Outcome, ResultCode
-    from incumbent.leadership.rules.control import Control, LeaderReply, LeaderRequest, Paused, Successor
-    from incumbent.leadership.rules.explanation import Statement, StatementCode
-    from incumbent.leadership.rules.history import Record
-    from incumbent.leadership.rules.leader import (
+    from incumbent.leadership.reasons import Reason, State
+    from incumbent.leadership.reports.explanation import Statement, StatementCode
+    from incumbent.leadership.reports.leader import (
         UNKNOWN,
         Candidate,
         ElectionStatus,
@@ -52,11 +51,12 @@ if TYPE_CHECKING:
         Sighting,
         Unknown,
     )
-    from incumbent.leadership.rules.lease import Reason, State
-    from incumbent.leadership.rules.preference import Preference
-    from incumbent.leadership.rules.scheduled import ScheduledJob
-    from incumbent.leadership.rules.summary import ElectionKind, ElectionSummary
-    from incumbent.leadership.supervision.options import Healthy, WorkEnder
+    from incumbent.leadership.reports.recorder import Recorder
+    from incumbent.leadership.reports.scheduled import ScheduledJob
+    from incumbent.leadership.reports.summary import ElectionKind, ElectionSummary
+    from incumbent.leadership.results import Handover, Outcome, ResultCode
+    from incumbent.leadership.state.control import Control, LeaderReply, LeaderRequest, Paused, Successor
+    from incumbent.leadership.state.history import Record
     from incumbent.leadership.support.environment import Environment
     from incumbent.leadership.term import Guard, Term
     from incumbent.net.tls import TlsFiles
@@ -125,45 +125,45 @@ __all__ = [
 # Most of these import asyncio, which a program that needs only the errors should not pay for. So each is imported on first use.
 _HOMES = {
     "Campaign": "leadership.election",
-    "Candidate": "leadership.rules.leader",
+    "Candidate": "leadership.reports.leader",
     "Cluster": "leadership.connect",
-    "Control": "leadership.rules.control",
+    "Control": "leadership.state.control",
     "Duration": "durations",
     "Election": "leadership.election",
-    "ElectionKind": "leadership.rules.summary",
-    "ElectionStatus": "leadership.rules.leader",
-    "ElectionSummary": "leadership.rules.summary",
+    "ElectionKind": "leadership.reports.summary",
+    "ElectionStatus": "leadership.reports.leader",
+    "ElectionSummary": "leadership.reports.summary",
     "Environment": "leadership.support.environment",
     "EventKind": "leadership.events",
     "Guard": "leadership.term",
     "Handover": "leadership.results",
-    "Healthy": "leadership.supervision.options",
-    "Hold": "leadership.hold",
-    "Leader": "leadership.rules.leader",
-    "LeaderReply": "leadership.rules.control",
-    "LeaderRequest": "leadership.rules.control",
+    "Healthy": "leadership.hosts.options",
+    "Hold": "leadership.hosts.hold",
+    "Leader": "leadership.reports.leader",
+    "LeaderReply": "leadership.state.control",
+    "LeaderRequest": "leadership.state.control",
     "Listener": "leadership.events",
     "Operations": "leadership.operations",
     "Outcome": "leadership.results",
-    "Paused": "leadership.rules.control",
-    "Preference": "leadership.rules.preference",
-    "Reason": "leadership.rules.lease",
-    "Record": "leadership.rules.history",
-    "Recorder": "leadership.recorder",
+    "Paused": "leadership.state.control",
+    "Preference": "leadership.campaign.preference",
+    "Reason": "leadership.reasons",
+    "Record": "leadership.state.history",
+    "Recorder": "leadership.reports.recorder",
     "ResultCode": "leadership.results",
-    "ScheduledJob": "leadership.rules.scheduled",
-    "Sighting": "leadership.rules.leader",
-    "State": "leadership.rules.lease",
-    "Statement": "leadership.rules.explanation",
-    "StatementCode": "leadership.rules.explanation",
-    "Successor": "leadership.rules.control",
+    "ScheduledJob": "leadership.reports.scheduled",
+    "Sighting": "leadership.reports.leader",
+    "State": "leadership.reasons",
+    "Statement": "leadership.reports.explanation",
+    "StatementCode": "leadership.reports.explanation",
+    "Successor": "leadership.state.control",
     "Term": "leadership.term",
     "TermEvent": "leadership.events",
     "TimeDelta": "durations",
     "TlsFiles": "net.tls",
-    "UNKNOWN": "leadership.rules.leader",
-    "Unknown": "leadership.rules.leader",
-    "WorkEnder": "leadership.supervision.options",
+    "UNKNOWN": "leadership.reports.leader",
+    "Unknown": "leadership.reports.leader",
+    "WorkEnder": "leadership.hosts.options",
     "connect": "leadership.connect",
 }
 

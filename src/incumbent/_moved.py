@@ -8,7 +8,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 
 RELEASED = {
-    "leadership.roll": "leadership.rules.leader",
+    "leadership.roll": "leadership.reports.leader",
     "leadership.world": "leadership.support.environment",
     "recipes.key_router": "recipes.cache_ring.key_router",
     "runtime.tls": "net.tls",
@@ -16,18 +16,25 @@ RELEASED = {
 """Documented modules, and where they are now. Each has a stub for type checkers in the repository's `stubs` folder."""
 
 PICKLED = {
-    "leadership.campaign.preference": "leadership.rules.preference",
-    "leadership.control": "leadership.rules.control",
-    "leadership.history": "leadership.rules.history",
+    "leadership.control": "leadership.state.control",
+    "leadership.history": "leadership.state.history",
     "leadership.outcome": "leadership.results",
-    "leadership.preference": "leadership.rules.preference",
-    "leadership.session.lease": "leadership.rules.lease",
-    "leadership.tenure": "leadership.rules.lease",
-    "leadership.view.control": "leadership.rules.control",
-    "leadership.view.explanation": "leadership.rules.explanation",
-    "leadership.view.history": "leadership.rules.history",
-    "leadership.view.leader": "leadership.rules.leader",
-    "leadership.why": "leadership.rules.explanation",
+    "leadership.preference": "leadership.campaign.preference",
+    "leadership.rules.control": "leadership.state.control",
+    "leadership.rules.explanation": "leadership.reports.explanation",
+    "leadership.rules.history": "leadership.state.history",
+    "leadership.rules.leader": "leadership.reports.leader",
+    "leadership.rules.lease": "leadership.reasons",
+    "leadership.rules.preference": "leadership.campaign.preference",
+    "leadership.rules.scheduled": "leadership.reports.scheduled",
+    "leadership.rules.summary": "leadership.reports.summary",
+    "leadership.session.lease": "leadership.reasons",
+    "leadership.tenure": "leadership.reasons",
+    "leadership.view.control": "leadership.state.control",
+    "leadership.view.explanation": "leadership.reports.explanation",
+    "leadership.view.history": "leadership.state.history",
+    "leadership.view.leader": "leadership.reports.leader",
+    "leadership.why": "leadership.reports.explanation",
     "recipes.partition_table": "recipes.partitions.table",
     "recipes.slots": "recipes.cache_ring.slots",
 }
@@ -41,6 +48,9 @@ RENAMED = {
     "leadership.world": {"World": "Environment"},
 }
 
+FOLDERS = ("leadership.rules", "leadership.session", "leadership.view", "runtime")
+"""The folders of those modules that are gone."""
+
 MOVED = RELEASED | PICKLED
 PREFIX = "incumbent."
 
@@ -50,7 +60,7 @@ class MovedModules:
 
     def find_spec(self, name: str, _path: object = None, _target: object = None) -> ModuleSpec | None:
         old = name.removeprefix(PREFIX)
-        is_package = old == "runtime"  # the only folder that is gone
+        is_package = old in FOLDERS
         if name.startswith(PREFIX) and (is_package or old in MOVED):
             return ModuleSpec(name, self, is_package=is_package)  # type: ignore[arg-type]
         return None

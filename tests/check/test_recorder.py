@@ -17,7 +17,7 @@ from incumbent import EventKind, InvalidInput, LeadershipLost, Reason, Recorder,
 from incumbent.check import history
 from incumbent.check.leadership import ElectionVerdict, judge
 from incumbent.fencing.refusals import Refusal
-from incumbent.leadership.recorder import CLOCK
+from incumbent.leadership.reports.recorder import CLOCK
 from tests import examples
 
 PAGE = examples.ROOT / "docs" / "reference" / "history.md"
@@ -61,7 +61,7 @@ def test_checker_reads_every_kind_of_event(tmp_path: Path) -> None:
 @pytest.mark.parametrize("late", [EventKind.ELECTED, EventKind.EXTENDED])
 def test_action_is_recorded_after_the_event_that_permits_it(tmp_path, monkeypatch, late) -> None:
     """A kill right after `check` must not leave an action outside the recorded term."""
-    monkeypatch.setattr("incumbent.leadership.recorder.CATCH_UP_NS_MAX", PATIENCE_S * 10**9)
+    monkeypatch.setattr("incumbent.leadership.reports.recorder.CATCH_UP_NS_MAX", PATIENCE_S * 10**9)
     recorder = Recorder(tmp_path / "history")
     if late is EventKind.EXTENDED:
         recorder(event(EventKind.ELECTED, 1, 2))
@@ -75,7 +75,7 @@ def test_action_is_recorded_after_the_event_that_permits_it(tmp_path, monkeypatc
 
 
 def test_action_is_recorded_even_if_the_listener_never_reports(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr("incumbent.leadership.recorder.CATCH_UP_NS_MAX", 1)
+    monkeypatch.setattr("incumbent.leadership.reports.recorder.CATCH_UP_NS_MAX", 1)
     Recorder(tmp_path / "history").check(ValidTerm())
     assert [finding.fault for finding in judge(read(tmp_path / "history")).findings] == ["acted_outside_term"]
 

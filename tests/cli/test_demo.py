@@ -22,9 +22,9 @@ from incumbent.demo.election.guardians import GuardianProcesses
 from incumbent.demo.election.nodes import DemoFailed, DemoNodes, DemoProcess
 from incumbent.demo.election.view import TITLES, TerminalView
 from incumbent.demo.election.worker import DemoWorker, ResourceClient
+from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.connect import connect
-from incumbent.leadership.recorder import Recorder
-from incumbent.leadership.rules.preference import Preference
+from incumbent.leadership.reports.recorder import Recorder
 from incumbent.run.tree import children
 from tests.net.ports import free_port
 

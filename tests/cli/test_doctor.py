@@ -18,7 +18,7 @@ from incumbent.engines.api import Session
 from incumbent.engines.cluster import doctor as cluster_doctor
 from incumbent.engines.examination import Examination, Finding, Severity
 from incumbent.errors import InvalidInput
-from incumbent.leadership.doctor import Measured, ProbedTtl, Spread, diagnose, findings_of, propose
+from incumbent.leadership.reports.doctor import Measured, ProbedTtl, Spread, diagnose, findings_of, propose
 from incumbent.system.clock import BoottimeClock
 from incumbent.testing.kubernetes import KubernetesFake
 from tests.engines.stranger import GUARANTEES, StrangerEngine, StrangerStore
@@ -256,7 +256,7 @@ def test_every_code_is_documented() -> None:
     page = "".join(page.read_text() for page in pages)
     source = ROOT / "src" / "incumbent"
     files = [
-        source / "leadership" / "doctor.py",
+        source / "leadership" / "reports" / "doctor.py",
         *(source / "engines" / e / "doctor.py" for e in ("cluster", "local", "kubernetes")),
     ]
     codes = {code for file in files for code in re.findall(r'"([a-z]+(?:-[a-z]+)+)"', file.read_text())}

@@ -16,9 +16,9 @@ from incumbent.cli import main
 from incumbent.cli.elections.command import WORDS, _record
 from incumbent.cli.options import URL_VARIABLE
 from incumbent.leadership.results import ResultCode
-from incumbent.leadership.rules.history import NOT_KNOWN, Record
+from incumbent.leadership.state.history import NOT_KNOWN, Record
 from incumbent.leadership.term import Term
-from tests.engines.kubernetes_lab import kubernetes_lab
+from tests.engines.kubernetes.lab import kubernetes_lab
 from tests.leadership.lab import until
 from tests.servers.redis import redis
 

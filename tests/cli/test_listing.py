@@ -17,8 +17,8 @@ from incumbent.engines.local.directory import DATABASE
 from incumbent.engines.local.engine import LocalEngine
 from incumbent.errors import EngineUnavailable, NotAllowed, Unsupported
 from incumbent.leadership.connect import context_of
-from incumbent.leadership.rules import history
-from incumbent.leadership.rules.history import HISTORY_CELL, Record
+from incumbent.leadership.state import history
+from incumbent.leadership.state.history import HISTORY_CELL, Record
 from incumbent.recipes import Lock, Membership, Schedule, Semaphore
 from incumbent.run.once_per import OncePer
 from tests.releases.processes import background, until

@@ -20,8 +20,8 @@ from incumbent.errors import InvalidInput
 from tests.contrib.judge import acts, faults
 from tests.contrib.server import UVICORN, Server, strike
 from tests.examples import ROOT, blocks
+from tests.leadership.campaign.test_work import Service
 from tests.leadership.lab import until
-from tests.leadership.test_work import Service
 
 SERVERS = {
     "uvicorn": f"{UVICORN} web:app",

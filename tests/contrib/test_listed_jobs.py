@@ -12,7 +12,7 @@ import incumbent.blocking
 from incumbent.contrib.apscheduler import BackgroundScheduler
 from incumbent.contrib.pytest import election_engine
 from incumbent.contrib.tick_record import CELL, LastTick, TickRecord
-from incumbent.leadership.rules.scheduled import read_jobs
+from incumbent.leadership.reports.scheduled import read_jobs
 from tests.contrib.beats import beats
 from tests.contrib.differential import until
 

@@ -18,8 +18,8 @@ from incumbent.contrib.apscheduler import BackgroundScheduler
 from incumbent.contrib.pytest import election_engine
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.rules.lease import Reason
-from incumbent.leadership.support.instruments import INSTRUMENTS, report_campaign
+from incumbent.leadership.reasons import Reason
+from incumbent.leadership.reports.instruments import INSTRUMENTS, report_campaign
 from incumbent.recipes import Lock
 from incumbent.server.labels import NAMES_MAX
 from tests.contrib import differential

@@ -14,8 +14,8 @@ from secrets import token_hex
 
 import incumbent
 from incumbent.engines.api import CellWrite
-from incumbent.leadership.rules import history
-from incumbent.leadership.rules.member_value import member_value
+from incumbent.leadership.state import history
+from incumbent.leadership.state.member_value import member_value
 from incumbent.recipes import Lock, Schedule
 from incumbent.recipes.cache_ring import CacheRing
 from incumbent.recipes.partitions import Partitions

@@ -17,9 +17,10 @@ from incumbent.dashboard.reader import SharedReader
 from incumbent.engines import registry
 from incumbent.engines.api import CellWrite
 from incumbent.errors import InvalidInput, NotAllowed, Unsupported
-from incumbent.leadership.rules import explanation, history
-from incumbent.leadership.rules.control import CONTROL_CELL
-from incumbent.leadership.rules.member_value import CandidateInfo, member_value
+from incumbent.leadership.reports import explanation
+from incumbent.leadership.state import history
+from incumbent.leadership.state.control import CONTROL_CELL
+from incumbent.leadership.state.member_value import CandidateInfo, member_value
 from incumbent.system.clock import wall_ms
 
 

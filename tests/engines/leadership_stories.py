@@ -21,7 +21,7 @@ from incumbent.errors import EngineUnavailable, LeadershipLost, OutcomeUnknown
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.election import Campaign
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.reasons import Reason
 from incumbent.leadership.term import Term
 from incumbent.system.clock import BoottimeClock
 

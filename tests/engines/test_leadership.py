@@ -13,7 +13,7 @@ import pytest_asyncio
 from incumbent.engines import registry
 from incumbent.engines.api import Engine
 from incumbent.engines.local.engine import LocalEngine
-from tests.engines.cluster_service import ClusterService, steady_cluster
+from tests.engines.cluster.service import ClusterService, steady_cluster
 from tests.engines.leadership_stories import (
     STORIES,
     Story,

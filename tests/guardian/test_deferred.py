@@ -13,7 +13,7 @@ import pytest
 import incumbent
 from incumbent.guardian import helper
 from incumbent.guardian.wire import WatchSession
-from incumbent.leadership.session import death_watches
+from incumbent.leadership.hosts import death_watches
 from incumbent.recipes import Lock, Membership, Semaphore
 from incumbent.system import native
 from tests.guardian.harness import PATIENCE_S, is_guardian
@@ -102,7 +102,7 @@ def test_a_forked_child_that_runs_the_inherited_loop_starts_no_guardian(url):
     """It would watch the child, and end the parent's session when the child exits."""
     program = f"""
 import asyncio, os, incumbent
-from incumbent.leadership.session import death_watches
+from incumbent.leadership.hosts import death_watches
 from incumbent.recipes import Lock
 async def hold():
     async with incumbent.connect({url!r}, ttl={TTL_S}) as cluster, Lock(cluster, "l", fenced=True).hold():

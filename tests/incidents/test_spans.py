@@ -3,7 +3,7 @@
 import pytest
 
 import incumbent
-from tests.leadership.test_tracing import spans
+from tests.leadership.reports.test_tracing import spans
 
 __all__ = ["spans"]
 

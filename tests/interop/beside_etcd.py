@@ -10,7 +10,7 @@ from typing import Final
 import pytest
 
 from incumbent.demo.election.recorder import CLOCK
-from tests.engines.etcd_service import FAST
+from tests.engines.etcd.service import FAST
 from tests.interop import programs
 from tests.interop.candidates import Foreign, Ours
 from tests.interop.election import Election, told

@@ -7,7 +7,7 @@ from typing import Final
 
 import pytest
 
-from tests.engines.kubernetes_api import SERVERS
+from tests.engines.kubernetes.api import SERVERS
 from tests.interop import programs
 from tests.interop.candidates import Foreign, Ours
 from tests.interop.election import Election, told

@@ -10,7 +10,7 @@ from typing import Final
 
 import pytest
 
-from tests.engines.zookeeper_service import PATIENT
+from tests.engines.zookeeper.service import PATIENT
 from tests.interop import programs
 from tests.interop.candidates import Foreign, Ours
 from tests.interop.election import PATIENCE_S, Election, History, told, until

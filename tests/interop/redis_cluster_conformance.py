@@ -10,7 +10,7 @@ import pytest
 from incumbent.engines.api import Engine
 from incumbent.engines.redis import connect
 from incumbent.testing import CHECKS, Check, run_check
-from tests.engines.test_redis_conformance import RedisService
+from tests.engines.redis.test_conformance import RedisService
 from tests.servers.rediscluster import RedisCluster, redis_cluster
 
 

@@ -33,8 +33,7 @@ class Server:
 
 def _tests(engine: str) -> Sequence[str]:
     """All that stand on its servers."""
-    home = ROOT / "tests" / "engines"
-    found = {*home.glob(f"test_{engine}_*.py"), *home.glob(f"test_conformance_{engine}.py")}
+    found = (ROOT / "tests" / "engines" / engine).glob("test_*.py")
     return sorted(str(path.relative_to(ROOT)) for path in found if not path.stem.endswith(WITHOUT_SERVER))
 
 
@@ -106,7 +105,7 @@ EVERY: Final = (
     _mysql("MariaDB 10.11", mysql.MARIADB, MYSQL=mysql.MARIADB),
     Server(
         "mysql", "MariaDB 10.11 with Galera",
-        ("tests/engines/test_mysql_galera_conformance.py", "tests/engines/test_mysql_galera.py"),
+        ("tests/engines/mysql/test_galera_conformance.py", "tests/engines/mysql/test_galera.py"),
         fetch=lambda: mysql.template(mysql.MARIADB),
     ),
     _redis("Redis 8.8.0", "8.8.0", REDIS="8.8.0"),
@@ -115,7 +114,7 @@ EVERY: Final = (
     _redis("Valkey 9.1.0", "valkey-9.1.0", REDIS="valkey-9.1.0"),
     Server(
         "redis", "Redis Cluster",
-        ("tests/interop/redis_cluster_conformance.py", "tests/engines/test_redis_cluster.py"),
+        ("tests/interop/redis_cluster_conformance.py", "tests/engines/redis/test_cluster.py"),
     ),
     Server("kubernetes", "the fake of `incumbent.testing`", _tests("kubernetes")),
     _kubernetes("an API server", 1),

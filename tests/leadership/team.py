@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 
+from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.election import Election
-from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.term import Term
 from incumbent.sim.loop import Simulation
 from tests.engines.stranger import StrangerEngine

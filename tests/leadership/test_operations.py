@@ -12,14 +12,14 @@ from incumbent.engines.api import CellWrite
 from incumbent.errors import EngineError, InvalidInput, LeadershipLost, OutcomeUnknown, Overloaded
 from incumbent.leadership.campaign.candidate import GROUP
 from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX
+from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.operations import Operations
+from incumbent.leadership.reasons import Reason
+from incumbent.leadership.reports.explanation import StatementCode
+from incumbent.leadership.reports.leader import Leader
 from incumbent.leadership.results import ResultCode
-from incumbent.leadership.rules.control import CONTROL_CELL, DRAINED_MAX
-from incumbent.leadership.rules.explanation import StatementCode
-from incumbent.leadership.rules.history import NOT_KNOWN
-from incumbent.leadership.rules.leader import Leader
-from incumbent.leadership.rules.lease import Reason
-from incumbent.leadership.rules.preference import Preference
+from incumbent.leadership.state.control import CONTROL_CELL, DRAINED_MAX
+from incumbent.leadership.state.history import NOT_KNOWN
 from incumbent.leadership.term import Term
 from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, cut, lead_until_lost, mend, until

@@ -12,14 +12,14 @@ import pytest
 import incumbent
 from incumbent.engines.api import Engine
 from incumbent.engines.local.engine import LocalEngine
+from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.election import Election
+from incumbent.leadership.reasons import Reason
+from incumbent.leadership.reports.leader import Leader, Sighting
 from incumbent.leadership.results import ResultCode
-from incumbent.leadership.rules.leader import Leader, Sighting
-from incumbent.leadership.rules.lease import Reason
-from incumbent.leadership.rules.preference import Preference
 from incumbent.leadership.term import Term
-from tests.engines.cluster_service import ClusterService, steady_cluster
+from tests.engines.cluster.service import ClusterService, steady_cluster
 from tests.leadership.lab import lead_until_lost, until
 
 pytestmark = pytest.mark.slow

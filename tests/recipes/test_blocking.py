@@ -13,14 +13,14 @@ import pytest
 from incumbent import blocking
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost
 from incumbent.leadership.blocking.blocking import portal_of
-from incumbent.leadership.rules.leader import UNKNOWN, Leader, Unknown
+from incumbent.leadership.reports.leader import UNKNOWN, Leader, Unknown
 from incumbent.leadership.term import Term
 from incumbent.recipes.blocking import Lock, Membership, Ring, Schedule, Semaphore
 from incumbent.recipes.membership import News, Peer
 from incumbent.recipes.ticks import Missed, Tick
 from tests.engines.stranger import StrangerEngine, StrangerStore
+from tests.leadership.blocking.test_blocking import PATIENCE_S, TTL_S, Fault, in_thread, interrupt_soon, until
 from tests.leadership.lab import cut
-from tests.leadership.test_blocking import PATIENCE_S, TTL_S, Fault, in_thread, interrupt_soon, until
 
 EVERY_S = 0.02
 

@@ -10,7 +10,7 @@ import pytest
 
 import incumbent
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost
-from incumbent.leadership.rules.leader import Leader
+from incumbent.leadership.reports.leader import Leader
 from incumbent.recipes.lock import Lock
 from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut

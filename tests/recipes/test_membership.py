@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 import incumbent
 from incumbent.errors import EngineUnavailable, InvalidInput, MemberGone, NotAllowed, OutcomeUnknown
 from incumbent.leadership.connect import Cluster
-from incumbent.leadership.rules.leader import UNKNOWN, Unknown
+from incumbent.leadership.reports.leader import UNKNOWN, Unknown
 from incumbent.recipes.membership import Membership, News, Peer, news_between
 from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until

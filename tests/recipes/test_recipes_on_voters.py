@@ -16,7 +16,7 @@ from incumbent.recipes.membership import Membership, News
 from incumbent.recipes.schedule import Schedule
 from incumbent.recipes.semaphore import Semaphore
 from incumbent.recipes.ticks import Tick
-from tests.engines.cluster_service import ClusterService, steady_cluster
+from tests.engines.cluster.service import ClusterService, steady_cluster
 from tests.leadership.lab import until
 from tests.recipes.test_semaphore import Floor
 

@@ -12,7 +12,7 @@ import pytest
 from incumbent.engines.api import CellWrite
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, OutcomeUnknown
 from incumbent.leadership.connect import Cluster
-from incumbent.leadership.rules.leader import Leader
+from incumbent.leadership.reports.leader import Leader
 from incumbent.recipes.semaphore import CELL, SLOTS_MAX, Semaphore
 from incumbent.sim.loop import Simulation, simulate
 from tests.engines.stranger import StrangerEngine

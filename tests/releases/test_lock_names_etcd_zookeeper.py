@@ -11,8 +11,8 @@ import pytest
 
 from incumbent.engines import registry
 from incumbent.engines.api import Claimed, ListingEngine
-from tests.engines.etcd_service import serving
-from tests.engines.zookeeper_service import service
+from tests.engines.etcd.service import serving
+from tests.engines.zookeeper.service import service
 from tests.releases.trees import released_env
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]

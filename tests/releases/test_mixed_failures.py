@@ -29,7 +29,7 @@ from tests.releases.processes import WAIT_S, free_address, until, voter, worker
 from tests.releases.trees import ROOT, env_of, released_tree, releases
 from tests.servers import mysql, postgres, redis
 from tests.servers.etcd import etcd
-from tests.sidecar import pod as pods
+from tests.guardian.sidecar import pod as pods
 from tests.surroundings.programs import installed
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]

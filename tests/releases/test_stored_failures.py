@@ -9,7 +9,7 @@ import re
 import pytest
 
 from incumbent.guardian.saved_sessions import read_page
-from incumbent.leadership.rules import history
+from incumbent.leadership.state import history
 from tests.releases import failures, systems, workloads
 from tests.releases.archives import HOST
 from tests.releases.outputs import command

@@ -21,7 +21,7 @@ from pathlib import Path
 import pytest
 
 from incumbent.durations import seconds
-from incumbent.leadership.election import RELEASE_DELAY_S
+from incumbent.leadership.core.lease import RELEASE_DELAY_S
 from incumbent.run.options import TTL_S
 from incumbent.run.tree import children, send
 from incumbent.system.cgroup import Cgroup, own_cgroup

@@ -19,7 +19,7 @@ import pytest
 import incumbent
 from incumbent.errors import InvalidInput
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.reasons import Reason
 from incumbent.server import voter
 from incumbent.server.board import Board
 from incumbent.server.http import CONNECTIONS_MAX, StatusServer, warn_if_open

@@ -17,7 +17,7 @@ from incumbent.recipes import Lock
 from incumbent.server import terms, voter
 from incumbent.server.board import Board
 from incumbent.server.http import TEXT, StatusServer
-from tests.engines.cluster_service import steady_cluster
+from tests.engines.cluster.service import steady_cluster
 from tests.servers.prometheus import program, prometheus
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(240)]

@@ -6,7 +6,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from incumbent.server.voter import exposition
 from incumbent.system.clock import BoottimeClock
 from incumbent.voter.loop.metrics import PEAK_S, Timings
-from tests.engines.cluster_service import steady_cluster
+from tests.engines.cluster.service import steady_cluster
 from tests.releases.processes import until
 
 S = 1_000_000_000

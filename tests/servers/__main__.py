@@ -6,7 +6,7 @@ from functools import partial
 from bench.rivals import etcd as etcd_baseline
 
 from tests.contrib.other_packages import FLASK, REDBEAT, UVICORN_STANDARD
-from tests.leadership.test_work import WITH_UVLOOP
+from tests.leadership.campaign.test_work import WITH_UVLOOP
 from tests.platforms import workflow
 from tests.run.test_huey import HUEY
 from tests.servers import (

@@ -12,7 +12,7 @@ import pytest
 
 from incumbent.consensus.api import Role
 from incumbent.errors import InvariantViolated
-from incumbent.leadership.rules import lease as tenure
+from incumbent.leadership.core import lease as tenure
 from incumbent.node.node import Node
 from incumbent.sim.network import MS
 from incumbent.sim.plans import STRIKES, WEATHER

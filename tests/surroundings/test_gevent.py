@@ -13,8 +13,8 @@ import trustme
 
 import incumbent.blocking
 from incumbent.recipes.blocking import Lock
-from tests.engines.test_zookeeper_tls import HANDSHAKE_TIMEOUT_S, _for_java
-from tests.engines.zookeeper_service import PATIENT
+from tests.engines.zookeeper.service import PATIENT
+from tests.engines.zookeeper.test_tls import HANDSHAKE_TIMEOUT_S, _for_java
 from tests.net.certificates import Authority
 from tests.net.ports import free_addresses
 from tests.servers.etcd import etcd

@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 
 from incumbent.testing.kubernetes import KubernetesFake
-from tests.engines.kubernetes_api import RealApi, api_server
+from tests.engines.kubernetes.api import RealApi, api_server
 from tests.testing.lease_requests import REQUESTS, Ask
 
 

@@ -13,18 +13,18 @@ from tests.tiers.engines import WORDS, concerns
 
 TIERS = ("test", "ci", "all")
 SAMPLE = (
-    "engines/test_cluster_conformance_voters.py::test_the_cluster_engine_conforms[raft-",
-    "engines/test_conformance_local.py",
-    "engines/test_etcd_conformance.py::test_the_etcd_engine_conforms[",
-    "engines/test_local_forks.py",
-    "engines/test_local_processes.py",
+    "engines/cluster/test_conformance_voters.py::test_the_cluster_engine_conforms[raft-",
+    "engines/local/test_conformance.py",
+    "engines/etcd/test_conformance.py::test_the_etcd_engine_conforms[",
+    "engines/local/test_forks.py",
+    "engines/local/test_processes.py",
     *(
         f"engines/test_one_program.py::*[{engine}]"
         for engine in WORDS
         if engine not in ("kubernetes", "mysql", "zookeeper")
     ),
-    "engines/test_postgres_conformance.py::test_the_postgresql_engine_conforms[",
-    "engines/test_redis_conformance.py::*[persistent-",
+    "engines/postgres/test_conformance.py::test_the_postgresql_engine_conforms[",
+    "engines/redis/test_conformance.py::*[persistent-",
     "releases/test_interface.py::test_flags_settings_and_url_options_are_unchanged",
     "releases/test_names.py::test_released_names_are_unchanged",
     "run/test_command.py::test_one_of_several_jobs_runs_without_waiting",
@@ -34,11 +34,11 @@ SAMPLE = (
 GATE = (
     "dashboard/test_browser.py",
     # Fault injection.
-    "engines/test_redis_sentinel.py",
+    "engines/redis/test_sentinel.py",
     "engines/test_topologies.py::*_hold[postgresql-single-retirement]",
     "engines/test_topologies.py::*_hold[redis-sentinel-lost-write]",
-    "engines/test_zookeeper_partitions.py",
-    "engines/test_zookeeper_processes.py",
+    "engines/zookeeper/test_partitions.py",
+    "engines/zookeeper/test_processes.py",
     "incidents/test_incidents.py::*[local-hang]",
     "incidents/test_incidents.py::*[postgresql-outage]",
     "torture/",
@@ -56,27 +56,27 @@ GATE = (
 """The long tests in `.ci/run`."""
 DEFERRED = (
     # `make test-current` runs these on the current servers.
-    "engines/test_conformance_kubernetes.py::test_the_kubernetes_engine_conforms[",
-    "engines/test_kubernetes_leadership.py",
-    "engines/test_postgres_conformance.py::*_behind_pgbouncer[",
-    *(f"engines/test_{engine}_processes.py" for engine in ("kubernetes", "postgres", "redis")),
+    "engines/kubernetes/test_conformance.py::test_the_kubernetes_engine_conforms[",
+    "engines/kubernetes/test_leadership.py",
+    "engines/postgres/test_conformance.py::*_behind_pgbouncer[",
+    *(f"engines/{engine}/test_processes.py" for engine in ("kubernetes", "postgres", "redis")),
     # The same checks run on another configuration in a shorter tier.
-    "engines/test_cluster_conformance_voters.py::*[paxos-",
-    "engines/test_cluster_conformance_voters.py::*[zab-",
-    "engines/test_etcd_conformance.py::*_many_at_once[",
-    "engines/test_etcd_failures.py::*_are_outlived[19]",
-    "engines/test_etcd_moves.py::*[3.4",
-    "engines/test_redis_conformance.py::*[forgetful-",
-    "engines/test_zookeeper_conformance.py::*[three-",
-    "engines/test_zookeeper_partitions.py::*_the_follower[3.2]",
-    "engines/test_zookeeper_processes.py::*_keeps_one_leader[follower-",
-    "engines/test_zookeeper_processes.py::*_keeps_one_leader[leader-19]",
-    "engines/test_zookeeper_restored.py::*_is_raised[emptied]",
+    "engines/cluster/test_conformance_voters.py::*[paxos-",
+    "engines/cluster/test_conformance_voters.py::*[zab-",
+    "engines/etcd/test_conformance.py::*_many_at_once[",
+    "engines/etcd/test_failures.py::*_are_outlived[19]",
+    "engines/etcd/test_moves.py::*[3.4",
+    "engines/redis/test_conformance.py::*[forgetful-",
+    "engines/zookeeper/test_conformance.py::*[three-",
+    "engines/zookeeper/test_partitions.py::*_the_follower[3.2]",
+    "engines/zookeeper/test_processes.py::*_keeps_one_leader[follower-",
+    "engines/zookeeper/test_processes.py::*_keeps_one_leader[leader-19]",
+    "engines/zookeeper/test_restored.py::*_is_raised[emptied]",
     *(f"engines/test_resuming.py::*_its_own_ttl[{engine}]" for engine in ("etcd", "kubernetes", "zookeeper")),
     "engines/test_short_lived_clients.py::test_a_*_holder_*[kubernetes",
     "engines/test_short_lived_clients.py::test_a_dead_holder_is_recognised[*-0.?.0]",
     *(
-        f"recipes/test_interrupted.py::*[{form}]"
+        f"leadership/hosts/test_interrupted.py::*[{form}]"
         for form in ("campaign", "locked", "reentrant", "semaphore", "try_hold")
     ),
     *(f"sim/test_explore.py::*_safe[{protocol}]" for protocol in ("paxos", "zab")),
@@ -100,7 +100,7 @@ DEFERRED = (
     "consensus/test_wandering.py::test_nothing_promised_is_broken[?0]",
     "contrib/differential/*[??]",
     *(f"contrib/differential/*[{seed}]" for seed in range(5, 10)),
-    "leadership/test_overlap.py::*_never_overlap[??]",
+    "leadership/core/test_overlap.py::*_never_overlap[??]",
     *(f"node/test_chaos.py::*[{seed}]" for seed in range(2, 10)),
     "recipes/test_partition_chance.py::*[1000]",
     # The same checks run with other releases.
@@ -123,8 +123,8 @@ DEFERRED = (
     "consensus/paxos/test_chance.py::test_every_reason_is_given_by_some_walk",
     "consensus/test_wandering.py::test_a_fault_is_found",
     "engines/test_conformance_pauses.py",
-    "engines/test_zookeeper_partitions.py::test_a_write_alone_would_be_no_renewal",
-    "leadership/test_overlap.py::test_the_weather_is_bad_enough",
+    "engines/zookeeper/test_partitions.py::test_a_write_alone_would_be_no_renewal",
+    "leadership/core/test_overlap.py::test_the_weather_is_bad_enough",
     "mutants/test_mutants.py::test_a_harm",
     "mutants/test_mutants.py::test_a_killer_",
     "mutants/test_mutants.py::test_a_survivor_",
@@ -136,13 +136,13 @@ DEFERRED = (
     # These check scale.
     "contrib/test_celery_schedules.py::test_thousand_tasks_due_together_are_all_sent",
     "dashboard/test_browser.py::test_the_benchmark_runs",
-    "leadership/test_many.py::test_many_",
+    "leadership/campaign/test_many.py::test_many_",
     "releases/test_stored_engines.py::test_disk_over_the_limit_",
     "sim/test_fast.py::test_a_hundred_and_one_voters_elect_and_commit",
     "voter/test_crowds.py",
     "voter/test_remote.py::test_ten_thousand_connections_disturb_nobody",
     # It mostly waits, and tests the server's clock more than our code.
-    "engines/test_zookeeper_processes.py::test_steps_of_the_servers_wall_clock",
+    "engines/zookeeper/test_processes.py::test_steps_of_the_servers_wall_clock",
     # Its API server takes minutes to build.
     "contrib/test_kubernetes.py",
 )

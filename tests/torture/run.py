@@ -23,7 +23,7 @@ from incumbent.check.progress import progress_bound_ns, stalls
 from incumbent.errors import IncumbentError
 from incumbent.ids import DEFAULT_PROTOCOL
 from incumbent.kv.api import Range
-from incumbent.leadership.election import RELEASE_DELAY_S
+from incumbent.leadership.core.lease import RELEASE_DELAY_S
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.client.operator import Operator
 from tests.lines import complete_lines

@@ -28,7 +28,7 @@ from incumbent.engines.registry import check_url
 from incumbent.errors import InvalidInput, NotAllowed, Unsupported
 from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, is_manager, is_manager_object
 from incumbent.leadership.connect import Cluster, connect
-from incumbent.leadership.support.instruments import declare_election
+from incumbent.leadership.reports.instruments import declare_election
 from incumbent.leadership.term import Term
 from incumbent.recipes.schedule import Schedule, policy_of, ticks_of
 from incumbent.recipes.ticks import Missed, Tick, Ticks

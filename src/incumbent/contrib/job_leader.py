@@ -32,12 +32,13 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, connect, portal_of
-from incumbent.leadership.blocking.calling_thread import CallingThread
 from incumbent.leadership.connect import context_of
-from incumbent.leadership.election import RELEASE_DELAY_S, Election
-from incumbent.leadership.rules.lease import RELEASED, Reason
+from incumbent.leadership.core.lease import RELEASE_DELAY_S
+from incumbent.leadership.election import Election
+from incumbent.leadership.hosts.calling_thread import CallingThread
+from incumbent.leadership.reasons import RELEASED, Reason
+from incumbent.leadership.reports.instruments import declare_election
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S, in_words
-from incumbent.leadership.support.instruments import declare_election
 from incumbent.leadership.term import Term
 from incumbent.system.backoff import Backoff
 from incumbent.system.portal import Job

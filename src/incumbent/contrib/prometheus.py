@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from incumbent.errors import Unsupported
+from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.events import EventKind, TermEvent
-from incumbent.leadership.rules.lease import NS_PER_S
-from incumbent.leadership.support.instruments import INSTRUMENTS, CampaignReport
+from incumbent.leadership.reports.instruments import INSTRUMENTS, CampaignReport
 from incumbent.server.board import HOLDING
 from incumbent.server.labels import ElectionLabels
 from incumbent.server.terms import LOSSES, METRICS

@@ -21,7 +21,7 @@ from incumbent.contrib.tick_record import digest
 from incumbent.engines.api import Roster
 from incumbent.errors import IncumbentError, NotAllowed
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.leadership.rules.member_value import member_value, read_member
+from incumbent.leadership.state.member_value import member_value, read_member
 from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.term import Term
 from incumbent.leadership.watch import follow_group

@@ -25,7 +25,7 @@ from typing import Final, NamedTuple
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import VersionConflict
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.rules.scheduled import SCHEDULER_CELL
+from incumbent.leadership.reports.scheduled import SCHEDULER_CELL
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
 

@@ -17,7 +17,7 @@ from starlette.routing import Route
 from incumbent.dashboard.feed import EventFeed, ViewQuery
 from incumbent.errors import IncumbentError, InvalidInput, OutcomeUnknown
 from incumbent.leadership.election import Election
-from incumbent.leadership.rules.control import REASON_CHARS_MAX
+from incumbent.leadership.state.control import REASON_CHARS_MAX
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system.clock import wall_ms

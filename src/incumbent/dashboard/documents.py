@@ -14,15 +14,9 @@ from incumbent.dashboard.terms import term_of
 from incumbent.engines.api import Cell, Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.rules import control as controls
-from incumbent.leadership.rules import history as histories
-from incumbent.leadership.rules.control import CONTROL_CELL, Control, drained_names
-from incumbent.leadership.rules.explanation import Statement, StatementCode, describe_error
-from incumbent.leadership.rules.history import HISTORY_CELL, Record
-from incumbent.leadership.rules.leader import Candidate, candidates_of
-from incumbent.leadership.rules.member_value import candidate_of
-from incumbent.leadership.rules.names import host_of, is_called, process_of
-from incumbent.leadership.rules.summary import (
+from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_error
+from incumbent.leadership.reports.leader import Candidate, candidates_of
+from incumbent.leadership.reports.summary import (
     SUMMARY_CELLS,
     ElectionKind,
     ElectionSummary,
@@ -30,6 +24,12 @@ from incumbent.leadership.rules.summary import (
     may_idle,
     summary_of,
 )
+from incumbent.leadership.state import control as controls
+from incumbent.leadership.state import history as histories
+from incumbent.leadership.state.control import CONTROL_CELL, Control, drained_names
+from incumbent.leadership.state.history import HISTORY_CELL, Record
+from incumbent.leadership.state.member_value import candidate_of
+from incumbent.leadership.state.names import host_of, is_called, process_of
 from incumbent.recipes.cache_ring.node import SLOTS_CELL
 from incumbent.recipes.cache_ring.slots import decode_slots
 from incumbent.recipes.partitions.admin import read_overview

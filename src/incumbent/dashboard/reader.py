@@ -28,10 +28,10 @@ from incumbent.errors import (
     WatchLost,
 )
 from incumbent.leadership.connect import Cluster, connect, context_of
-from incumbent.leadership.listing import as_listing, for_each_group, stored_groups
-from incumbent.leadership.rules.control import CONTROL_CELL
-from incumbent.leadership.rules.history import HISTORY_CELL
-from incumbent.leadership.rules.summary import KIND_BY_CELL, ElectionKind, kind_of
+from incumbent.leadership.reports.listing import as_listing, for_each_group, stored_groups
+from incumbent.leadership.reports.summary import KIND_BY_CELL, ElectionKind, kind_of
+from incumbent.leadership.state.control import CONTROL_CELL
+from incumbent.leadership.state.history import HISTORY_CELL
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.recipes.tasks import first_end

@@ -14,8 +14,8 @@ from typing import Any, Final
 from incumbent.check.history import HistoryEvent, HistoryEventKind
 from incumbent.check.leadership import ElectionJudgement
 from incumbent.dashboard.terms import end_of
-from incumbent.leadership.rules.history import Record
-from incumbent.leadership.rules.names import process_of
+from incumbent.leadership.state.history import Record
+from incumbent.leadership.state.names import process_of
 
 TERMS_SHOWN_MAX: Final = 1000
 """For each election. Terms that a finding names are kept first, then the latest."""

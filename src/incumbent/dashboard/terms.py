@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from incumbent.leadership.rules.explanation import describe_end
-from incumbent.leadership.rules.history import Record
-from incumbent.leadership.rules.names import host_of
+from incumbent.leadership.reports.explanation import describe_end
+from incumbent.leadership.state.history import Record
+from incumbent.leadership.state.names import host_of
 
 
 def term_of(record: Record, *, leads: bool, idle_after: bool) -> dict[str, Any]:

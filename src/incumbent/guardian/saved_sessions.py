@@ -1,7 +1,7 @@
 """The file in which a process saves its sessions, so that another process can end them after its death.
 
 The process holds `PATH.lock` for as long as it lives (`system/process_lock.py`), and writes `PATH` only while it holds
-that lock. `leadership/session/session_file.py` writes the file. A restarted process or the `sidecar` reads it.
+that lock. `leadership/core/session_file.py` writes the file. A restarted process or the `sidecar` reads it.
 """
 
 from __future__ import annotations

@@ -23,22 +23,22 @@ from incumbent.engines.inputs import check_ttl
 from incumbent.engines.registry import ResolvedUrl
 from incumbent.errors import EngineUnavailable, InvalidInput, Unsupported
 from incumbent.leadership.campaign.campaign import CampaignRun
+from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.core.pool import SessionPool
+from incumbent.leadership.core.seen_tokens import SeenTokens, seen_at
 from incumbent.leadership.election import Election
 from incumbent.leadership.events import Listener, announce_candidate
-from incumbent.leadership.listing import list_elections
-from incumbent.leadership.rules.lease import Reason
-from incumbent.leadership.rules.names import default_name
-from incumbent.leadership.rules.preference import Preference
-from incumbent.leadership.rules.summary import ElectionSummary
-from incumbent.leadership.session.death_watches import DeathWatches
-from incumbent.leadership.session.pool import SessionPool
-from incumbent.leadership.session.seen_tokens import SeenTokens, seen_at
-from incumbent.leadership.supervision.options import Healthy, SupervisionOptions, WorkEnder
+from incumbent.leadership.hosts.death_watches import DeathWatches
+from incumbent.leadership.hosts.options import Healthy, SupervisionOptions, WorkEnder
+from incumbent.leadership.hosts.sigterm import end_on_sigterm
+from incumbent.leadership.reasons import Reason
+from incumbent.leadership.reports.history_writer import HistoryWriter
+from incumbent.leadership.reports.listing import list_elections
+from incumbent.leadership.reports.summary import ElectionSummary
+from incumbent.leadership.state.names import default_name
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import Environment, Tasks, log
-from incumbent.leadership.support.sigterm import end_on_sigterm
-from incumbent.leadership.view.history_writer import HistoryWriter
 
 if TYPE_CHECKING:
     from incumbent.guardian.tree_proofs import TreeProofs
@@ -132,7 +132,7 @@ def checked_opener(
             log.warning("connecting will fail: %s", error)
     path = None
     if resume is not None:
-        from incumbent.leadership.session.session_file import path_of
+        from incumbent.leadership.core.session_file import path_of
 
         path = path_of(resume)
     return partial(
@@ -417,7 +417,7 @@ def _real_environment(stack: AsyncExitStack) -> Environment:
             "select.poll is missing, as it is after eventlet.monkey_patch(), and ending a term on time depends on it; "
             "lead in a process without the patch"
         )
-    from incumbent.leadership.support.listeners import ListenerDispatcher
+    from incumbent.leadership.hosts.listeners import ListenerDispatcher
     from incumbent.system.clock import BoottimeClock, Deadlines, wall_ms
     from incumbent.system.process_state import process_identity
 

@@ -11,8 +11,10 @@ from weakref import WeakValueDictionary
 
 from incumbent.engines.api import Engine
 from incumbent.errors import EngineUnavailable, Unsupported
-from incumbent.leadership.session.pool import SessionPool
-from incumbent.leadership.session.seen_tokens import SeenTokens
+from incumbent.leadership.core.pool import SessionPool
+from incumbent.leadership.core.seen_tokens import SeenTokens
+from incumbent.leadership.reports.history_writer import HistoryWriter
+from incumbent.leadership.state.election_state import ElectionState, read_election
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import (
     CALL_S_MAX,
@@ -23,8 +25,6 @@ from incumbent.leadership.support.environment import (
 )
 from incumbent.leadership.support.queue_lock import QueueLock
 from incumbent.leadership.support.turns import Lane, LaneTurn, Turns
-from incumbent.leadership.view.election_state import ElectionState, read_election
-from incumbent.leadership.view.history_writer import HistoryWriter
 from incumbent.system.timers import Timers
 
 if TYPE_CHECKING:

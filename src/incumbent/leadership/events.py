@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TypeAlias
 
-from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.reasons import Reason
 
 
 class EventKind(StrEnum):

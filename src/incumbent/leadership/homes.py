@@ -12,7 +12,7 @@ from incumbent.leadership.blocking.remote import BeforeBlock, Remote, TryBlock
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.election import Campaign
-from incumbent.leadership.hold import Hold, HoldRequest, LoopHold
+from incumbent.leadership.hosts.hold import Hold, HoldRequest, LoopHold
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)

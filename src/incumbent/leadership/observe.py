@@ -7,7 +7,8 @@ from contextlib import aclosing
 from typing import Final
 
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.rules.leader import (
+from incumbent.leadership.core.lease import NS_PER_S
+from incumbent.leadership.reports.leader import (
     UNKNOWN,
     Leader,
     Sighting,
@@ -15,10 +16,9 @@ from incumbent.leadership.rules.leader import (
     leader_of,
     needs_history,
 )
-from incumbent.leadership.rules.lease import NS_PER_S
+from incumbent.leadership.state.dead_members import before_first_live, read_without_dead
+from incumbent.leadership.state.election_state import ElectionState
 from incumbent.leadership.support.environment import log
-from incumbent.leadership.view.dead_members import before_first_live, read_without_dead
-from incumbent.leadership.view.election_state import ElectionState
 from incumbent.leadership.watch import follow_group, read_within_ttl
 from incumbent.system.backoff import Backoff
 

@@ -18,8 +18,20 @@ from incumbent.engines.inputs import check_name
 from incumbent.errors import IncumbentError, InvalidInput
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.observe import read_settled
+from incumbent.leadership.reasons import EVICTIONS, Reason
+from incumbent.leadership.reports.explanation import Statement
+from incumbent.leadership.reports.leader import (
+    Candidate,
+    ElectionStatus,
+    candidates_of,
+    find_leader,
+    leader_of,
+)
+from incumbent.leadership.reports.scheduled import RUN_CELLS
+from incumbent.leadership.reports.summary import explain_election
 from incumbent.leadership.results import Outcome, ResultCode
-from incumbent.leadership.rules.control import (
+from incumbent.leadership.state.cells import change_control
+from incumbent.leadership.state.control import (
     DRAINED_MAX,
     REASON_CHARS_MAX,
     Control,
@@ -28,17 +40,12 @@ from incumbent.leadership.rules.control import (
     Successor,
     is_drained,
 )
-from incumbent.leadership.rules.explanation import Statement
-from incumbent.leadership.rules.history import Record, as_told
-from incumbent.leadership.rules.leader import Candidate, ElectionStatus, candidates_of, find_leader, leader_of
-from incumbent.leadership.rules.lease import EVICTIONS, Reason
-from incumbent.leadership.rules.names import host_of, is_called
-from incumbent.leadership.rules.preference import QueueEntry, obstacle
-from incumbent.leadership.rules.scheduled import RUN_CELLS
-from incumbent.leadership.rules.summary import explain_election
+from incumbent.leadership.state.dead_members import read_without_dead
+from incumbent.leadership.state.election_state import ElectionState
+from incumbent.leadership.state.history import Record, as_told
+from incumbent.leadership.state.names import host_of, is_called
+from incumbent.leadership.state.queue import QueueEntry, obstacle
 from incumbent.leadership.support.environment import log
-from incumbent.leadership.view.dead_members import read_without_dead
-from incumbent.leadership.view.election_state import ElectionState, change_control
 from incumbent.leadership.watch import wait_until
 
 OBEY_S: Final = 10.0

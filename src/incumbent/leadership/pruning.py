@@ -15,14 +15,14 @@ from typing import Final
 
 from incumbent.engines.api import Cell, Engine, StoredGroup
 from incumbent.errors import EngineError, NotAllowed
-from incumbent.leadership.listing import answered, as_listing, for_each_group, stored_groups
-from incumbent.leadership.rules import control as controls
-from incumbent.leadership.rules import history as histories
-from incumbent.leadership.rules.control import CONTROL_CELL, Control
-from incumbent.leadership.rules.history import HISTORY_CELL, Record
-from incumbent.leadership.rules.scheduled import read_jobs
-from incumbent.leadership.rules.summary import ElectionKind, kind_of
-from incumbent.leadership.view.dead_members import all_expire_in, read_without_dead
+from incumbent.leadership.reports.listing import answered, as_listing, for_each_group, stored_groups
+from incumbent.leadership.reports.scheduled import read_jobs
+from incumbent.leadership.reports.summary import ElectionKind, kind_of
+from incumbent.leadership.state import control as controls
+from incumbent.leadership.state import history as histories
+from incumbent.leadership.state.control import CONTROL_CELL, Control
+from incumbent.leadership.state.dead_members import all_expire_in, read_without_dead
+from incumbent.leadership.state.history import HISTORY_CELL, Record
 
 SLOTS_CELL: Final = "slots"
 """In a semaphore's queue: its number of slots. See `recipes/semaphore.py`."""

@@ -9,9 +9,9 @@ from typing import TypeVar
 from incumbent.engines.api import Engine
 from incumbent.errors import EngineError
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.state.election_state import ElectionState
 from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.support.environment import TRANSIENT, Tasks, log
-from incumbent.leadership.view.election_state import ElectionState
 from incumbent.system.backoff import Backoff
 
 T = TypeVar("T")

@@ -25,10 +25,10 @@ from typing import TypeAlias, TypeVar
 from incumbent.durations import Duration
 from incumbent.leadership import connect as asynchronous
 from incumbent.leadership.blocking.blocking import Cluster, connection_of
-from incumbent.leadership.blocking.calling_thread import CallingThread
 from incumbent.leadership.blocking.remote import BlockingWrapper, Remote
-from incumbent.leadership.hold import Hold, HoldRequest
-from incumbent.leadership.rules.leader import UNKNOWN, Sighting, Unknown
+from incumbent.leadership.hosts.calling_thread import CallingThread
+from incumbent.leadership.hosts.hold import Hold, HoldRequest
+from incumbent.leadership.reports.leader import UNKNOWN, Sighting, Unknown
 from incumbent.leadership.term import Term
 from incumbent.recipes import lock, membership, ring, schedule, semaphore
 from incumbent.recipes.membership import News, Peer

@@ -15,7 +15,7 @@ from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput, LockTaken, Unsupported
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.connect import Cluster
-from incumbent.leadership.hold import Hold, as_call
+from incumbent.leadership.hosts.hold import Hold, as_call
 from incumbent.leadership.term import Term
 from incumbent.recipes.lock import Lock, checked_max_hold
 from incumbent.text import get_logger

@@ -18,8 +18,8 @@ from incumbent.errors import (
     SessionGone,
 )
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.rules.lease import Reason
-from incumbent.leadership.session.keepalive import SessionKeepalive
+from incumbent.leadership.core.keepalive import SessionKeepalive
+from incumbent.leadership.reasons import Reason
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger

@@ -7,12 +7,12 @@ from typing import Final
 
 from incumbent.durations import Duration, seconds
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
+from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.election import Election, as_lock, new_run, try_run
-from incumbent.leadership.hold import Hold, HoldRequest
 from incumbent.leadership.homes import home_of
-from incumbent.leadership.rules.leader import UNKNOWN, Sighting
-from incumbent.leadership.rules.preference import Preference
+from incumbent.leadership.hosts.hold import Hold, HoldRequest
+from incumbent.leadership.reports.leader import UNKNOWN, Sighting
 from incumbent.leadership.term import Term
 from incumbent.recipes.open_transaction import transaction_check
 

@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from incumbent.engines.api import Roster
 from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.leadership.hold import Hold, HoldRequest, LoopHold
-from incumbent.leadership.rules.leader import UNKNOWN, Unknown
-from incumbent.leadership.rules.member_value import member_value, read_member
-from incumbent.leadership.view.dead_members import read_without_dead
+from incumbent.leadership.hosts.hold import Hold, HoldRequest, LoopHold
+from incumbent.leadership.reports.leader import UNKNOWN, Unknown
+from incumbent.leadership.state.dead_members import read_without_dead
+from incumbent.leadership.state.member_value import member_value, read_member
 from incumbent.leadership.watch import follow_group, read_within_ttl
 from incumbent.recipes.lasting_member import LastingMember, membership_id
 

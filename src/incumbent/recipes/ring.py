@@ -14,7 +14,7 @@ from typing import Final
 
 from incumbent.engines.api import Roster
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.leadership.rules.member_value import candidate_of
+from incumbent.leadership.state.member_value import candidate_of
 from incumbent.leadership.term import Term
 from incumbent.recipes.planned_cell import PlannedCell
 from incumbent.recipes.view import View, decode, encode

@@ -30,7 +30,7 @@ from incumbent.errors import (
 )
 from incumbent.leadership.campaign.work import CancellationWatch, LeaderWork
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.leadership.rules.scheduled import SCHEDULE_CELL
+from incumbent.leadership.reports.scheduled import SCHEDULE_CELL
 from incumbent.leadership.term import Term
 from incumbent.recipes.cron import cron_ticks
 from incumbent.recipes.ticks import (

@@ -26,16 +26,16 @@ from incumbent.engines.api import Cell, CellWrite, Roster
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, VersionConflict
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.campaign.enter_within import enter_within, no_answer, try_enter
+from incumbent.leadership.campaign.giving_up import is_taken
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.election import as_lock, new_run, try_run
-from incumbent.leadership.hold import Hold, HoldRequest
 from incumbent.leadership.homes import home_of
-from incumbent.leadership.rules.giving_up import is_taken
-from incumbent.leadership.rules.leader import UNKNOWN, Sighting
-from incumbent.leadership.rules.lease import NS_PER_S
+from incumbent.leadership.hosts.hold import Hold, HoldRequest
+from incumbent.leadership.reports.leader import UNKNOWN, Sighting
+from incumbent.leadership.state.dead_members import all_expire_in, poll_interval
 from incumbent.leadership.term import Term
-from incumbent.leadership.view.dead_members import all_expire_in, poll_interval
 from incumbent.leadership.watch import GroupWatch
 from incumbent.recipes.idle_semaphores import idle_semaphores
 from incumbent.recipes.open_transaction import transaction_check

@@ -27,7 +27,7 @@ from incumbent.errors import (
     VersionConflict,
 )
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.rules.scheduled import ONCE_PER_CELL
+from incumbent.leadership.reports.scheduled import ONCE_PER_CELL
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
 

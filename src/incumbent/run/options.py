@@ -13,7 +13,7 @@ TTL_S: Final = 5.0
 STOP_GRACE_S: Final = 8.0
 """Docker and Kubernetes kill a container 10 s or more after they asked it to end."""
 GRACE_PARTS: Final = 4
-"""The grace after a loss is taken from the lease, and renewals need the rest. The same bound as in `leadership.supervision`."""
+"""The grace after a loss is taken from the lease, and renewals need the rest. The same bound as in `leadership.hosts.options`."""
 DEFAULT_GRACE_PARTS: Final = 6
 HEALTH_START_S: Final = 30.0
 DURATION_S_MAX: Final = 3660 * 86400.0

@@ -15,13 +15,13 @@ from typing import Final
 
 from incumbent.errors import EngineUnavailable, LeadershipLost, NotAllowed
 from incumbent.leadership.campaign.candidate import BehindAnother
+from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.campaign.run import WaitingWork
 from incumbent.leadership.campaign.wait_limit import WaitLimit
 from incumbent.leadership.connect import Cluster, connect_supervisor, context_of
 from incumbent.leadership.election import Campaign, Election
-from incumbent.leadership.rules.lease import RELEASED, Reason
-from incumbent.leadership.rules.preference import Preference
-from incumbent.leadership.supervision.options import PROBE_PARTS
+from incumbent.leadership.hosts.options import PROBE_PARTS
+from incumbent.leadership.reasons import RELEASED, Reason
 from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.term import Term, body_of
 from incumbent.recipes.schedule import wall_s

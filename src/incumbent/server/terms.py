@@ -19,7 +19,7 @@ from http import HTTPStatus
 from typing import Final, Protocol
 
 from incumbent.errors import NotAllowed
-from incumbent.leadership.rules.lease import RELEASED, Reason
+from incumbent.leadership.reasons import RELEASED, Reason
 from incumbent.server.board import Board, CandidateStatus
 from incumbent.server.http import JSON, TEXT, PageAnswer, Pages
 from incumbent.system.clock import wall_ms

@@ -1,3 +1,3 @@
-from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Leader, Unknown
+from incumbent.leadership.reports.leader import UNKNOWN, Candidate, Leader, Unknown
 
 __all__ = ["UNKNOWN", "Candidate", "Leader", "Unknown"]

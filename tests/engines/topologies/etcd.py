@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 
 import pytest
 
-from tests.engines.etcd_service import serving
+from tests.engines.etcd.service import serving
 from tests.engines.topologies.balancer import RoundRobin, balancer
 from tests.engines.topologies.topology import FORGETTING, LOST_WRITES, RETIREMENT, TAKEOVER, Servers, Topology
 from tests.servers.spaces import apart

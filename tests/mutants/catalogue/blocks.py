@@ -2,12 +2,12 @@
 
 from tests.mutants.mutant import Mutant, suite
 
-HOLD = "leadership/hold.py"
-SHARED = "leadership/blocking/shared_hold.py"
+HOLD = "leadership/hosts/hold.py"
+SHARED = "leadership/hosts/shared_hold.py"
 
 
 def application(test):
-    return (suite(f"tests/recipes/test_application_cluster.py::{test}"),)
+    return (suite(f"tests/leadership/hosts/test_application_cluster.py::{test}"),)
 
 
 BLOCKS = (
@@ -16,7 +16,11 @@ BLOCKS = (
         HOLD,
         "            self._unused.pop()\n",
         "            pass\n",
-        (suite("tests/recipes/test_sharing.py::test_blocks_are_exclusive_however_they_are_shared[0]"),),
+        (
+            suite(
+                "tests/leadership/hosts/test_sharing.py::test_blocks_are_exclusive_however_they_are_shared[0]"
+            ),
+        ),
     ),
     Mutant(
         "block: a lock ends with the thread that entered it",
@@ -39,7 +43,7 @@ BLOCKS = (
         "User(self, None)",
         (
             suite(
-                "tests/recipes/test_interrupted.py::test_an_exception_at_any_line_leaves_nothing_held[hold]"
+                "tests/leadership/hosts/test_interrupted.py::test_an_exception_at_any_line_leaves_nothing_held[hold]"
             ),
         ),
     ),
@@ -66,7 +70,7 @@ BLOCKS = (
     ),
     Mutant(
         "block: a term promises time beyond max_hold",
-        "leadership/rules/lease.py",
+        "leadership/core/lease.py",
         "        self._limit_ns = limit_ns\n",
         "",
         application("test_max_hold_releases_the_lock_of_a_hung_thread"),

@@ -7,13 +7,13 @@ from typing import Final
 from tests.mutants.mutant import Mutant, suite
 
 DIRECTORY: Final = "engines/local/directory.py"
-LOCAL_INPUT: Final = "tests/engines/test_local_input.py"
-REDIS_INPUT: Final = "tests/engines/test_redis_input.py"
-POSTGRES_SILENCE: Final = "tests/engines/test_postgres_silence.py"
-POSTGRES_FUNCTIONS: Final = "tests/engines/test_postgres_functions.py"
-LOCAL_PROCESSES: Final = "tests/engines/test_local_processes.py"
-ZOOKEEPER: Final = "tests/engines/test_zookeeper_engine.py"
-ZOOKEEPER_ANSWERS: Final = "tests/engines/test_zookeeper_lost_answers.py"
+LOCAL_INPUT: Final = "tests/engines/local/test_input.py"
+REDIS_INPUT: Final = "tests/engines/redis/test_input.py"
+POSTGRES_SILENCE: Final = "tests/engines/postgres/test_silence.py"
+POSTGRES_FUNCTIONS: Final = "tests/engines/postgres/test_functions.py"
+LOCAL_PROCESSES: Final = "tests/engines/local/test_processes.py"
+ZOOKEEPER: Final = "tests/engines/zookeeper/test_engine.py"
+ZOOKEEPER_ANSWERS: Final = "tests/engines/zookeeper/test_lost_answers.py"
 
 ENGINES: Final[tuple[Mutant, ...]] = (
     Mutant(
@@ -21,7 +21,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/zookeeper/session_requests.py",
         "                        self._xids,\n",
         "                        session_connection.fresh_xids(),\n",
-        (suite("tests/engines/test_zookeeper_visits.py"),),
+        (suite("tests/engines/zookeeper/test_visits.py"),),
         promises=("P3",),
     ),
     Mutant(
@@ -29,7 +29,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/zookeeper/wire.py",
         "            return xid, WireAnswer(zxid, reader.failure())\n",
         "            return xid, WireAnswer(zxid, OK)\n",
-        (suite("tests/engines/test_zookeeper_visits.py"),),
+        (suite("tests/engines/zookeeper/test_visits.py"),),
         promises=("P1",),
     ),
     Mutant(
@@ -37,7 +37,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/cluster/members.py",
         "        if queue[0].create_revision == member.revision\n",
         "        if len(queue) < 3\n",
-        (suite("tests/engines/test_cluster_conformance_memory.py"),),
+        (suite("tests/engines/cluster/test_conformance_memory.py"),),
         promises=("P1",),
     ),
     Mutant(
@@ -45,7 +45,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/cluster/members.py",
         "    if len(found.kvs) > SHORT_QUEUE_MAX or",
         "    if",
-        (suite("tests/engines/test_cluster_engine.py"),),
+        (suite("tests/engines/cluster/test_engine.py"),),
         promises=("P1",),
     ),
     Mutant(
@@ -53,7 +53,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/cluster/members.py",
         "            Condition(left_key(group, member), Compare.MOD, Is.LESS, since + 1),\n",
         "",
-        (suite("tests/engines/test_cluster_lost_answers.py"),),
+        (suite("tests/engines/cluster/test_lost_answers.py"),),
         promises=("P2",),
     ),
     Mutant(
@@ -77,7 +77,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "leadership/campaign/candidate.py",
         "                request.repeat_if_failed()\n",
         "                self._join_request = None if request._task.exception() else request\n",
-        (suite("tests/leadership/test_campaign.py"),),
+        (suite("tests/leadership/campaign/test_campaign.py"),),
         promises=("P2",),
     ),
     Mutant(
@@ -85,7 +85,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/cluster/members.py",
         "Condition(key, Compare.CREATE, Is.GREATER, member.revision - 1, end),",
         "",
-        (suite("tests/engines/test_cluster_conformance_memory.py"),),
+        (suite("tests/engines/cluster/test_conformance_memory.py"),),
         promises=("P7",),
     ),
     Mutant(
@@ -93,7 +93,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/cluster/members.py",
         "        Condition(INCARNATION_KEY, Compare.MOD, Is.LESS, member.revision),\n",
         "",
-        (suite("tests/engines/test_cluster_engine.py"),),
+        (suite("tests/engines/cluster/test_engine.py"),),
         promises=("P31",),
     ),
     Mutant(
@@ -181,7 +181,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/zookeeper/session_requests.py",
         "or self.unsettled or any(call.anew for call in batch):",
         "or self.unsettled:",
-        (suite("tests/engines/test_zookeeper_renewal.py"),),
+        (suite("tests/engines/zookeeper/test_renewal.py"),),
         promises=("P47",),
     ),
     Mutant(
@@ -204,7 +204,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/zookeeper/layout.py",
         "    if not 0 <= sequence < SEQUENCE_MAX:",
         "    if False:",
-        (suite("tests/engines/test_zookeeper_url.py"),),
+        (suite("tests/engines/zookeeper/test_url.py"),),
         promises=("P35",),
     ),
     Mutant(
@@ -228,7 +228,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/zookeeper/history.py",
         "        if 0 < zxid < asked_after:",
         "        if False:",
-        (suite("tests/engines/test_zookeeper_restored.py", "tests/engines/test_zookeeper_url.py"),),
+        (suite("tests/engines/zookeeper/test_restored.py", "tests/engines/zookeeper/test_url.py"),),
         promises=("P31",),
     ),
     Mutant(
@@ -372,7 +372,7 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/postgres/pool.py",
         "return OutcomeUnknown(words) if call.sent and query.writes else EngineUnavailable(words)",
         "return EngineUnavailable(words)",
-        (suite("tests/engines/test_postgres_failures.py"),),
+        (suite("tests/engines/postgres/test_failures.py"),),
         promises=("P3",),
     ),
     Mutant(

@@ -11,11 +11,11 @@ STORE: Final = "engines/etcd/store.py"
 SIGHT: Final = "engines/etcd/history.py"
 ENGINE: Final = "engines/etcd/engine.py"
 LEASES: Final = "engines/etcd/leases.py"
-URL: Final = "tests/engines/test_etcd_url.py"
+URL: Final = "tests/engines/etcd/test_url.py"
 
 
 def on_etcd(*tests: str) -> Suite:
-    return suite(*(f"tests/engines/test_etcd_{test}" for test in tests))
+    return suite(*(f"tests/engines/etcd/test_{test}" for test in tests))
 
 
 ETCD: Final[tuple[Mutant, ...]] = (

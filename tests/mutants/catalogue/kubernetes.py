@@ -7,15 +7,15 @@ from typing import Final
 from tests.mutants.mutant import Mutant, suite
 
 PLACE: Final = "engines/kubernetes/"
-ENGINE: Final = suite("tests/engines/test_kubernetes_engine.py")
-TURNS: Final = suite("tests/engines/test_kubernetes_turns.py")
+ENGINE: Final = suite("tests/engines/kubernetes/test_engine.py")
+TURNS: Final = suite("tests/engines/kubernetes/test_turns.py")
 CLAIMS: Final = PLACE + "claims.py"
-TROUBLE: Final = suite("tests/engines/test_kubernetes_trouble.py")
+TROUBLE: Final = suite("tests/engines/kubernetes/test_trouble.py")
 LATE: Final = suite(
-    "tests/engines/test_kubernetes_trouble.py::test_what_arrives_after_a_later_leave_is_deleted"
+    "tests/engines/kubernetes/test_trouble.py::test_what_arrives_after_a_later_leave_is_deleted"
 )
-RESTORES: Final = suite("tests/engines/test_kubernetes_restores.py")
-REFUSALS: Final = suite("tests/engines/test_kubernetes_refusals.py")
+RESTORES: Final = suite("tests/engines/kubernetes/test_restores.py")
+REFUSALS: Final = suite("tests/engines/kubernetes/test_refusals.py")
 
 KUBERNETES: Final[tuple[Mutant, ...]] = (
     Mutant(
@@ -23,14 +23,14 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
         PLACE + "ending.py",
         "        if not cursor:\n            return\n",
         "        return\n",
-        (suite("tests/engines/test_kubernetes_limits.py::test_a_large_session_is_ended_page_by_page"),),
+        (suite("tests/engines/kubernetes/test_limits.py::test_a_large_session_is_ended_page_by_page"),),
     ),
     Mutant(
         "a Lease with a live holder counts as abandoned",
         PLACE + "informer.py",
         "        return bool(member) and member not in self._known",
         "        return bool(member)",
-        (suite("tests/engines/test_kubernetes_cleanup.py::test_a_held_lease_is_never_due_for_sweeping"),),
+        (suite("tests/engines/kubernetes/test_cleanup.py::test_a_held_lease_is_never_due_for_sweeping"),),
     ),
     Mutant(
         "who took the Lease does not look again",

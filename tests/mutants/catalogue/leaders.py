@@ -6,29 +6,29 @@ from typing import Final
 
 from tests.mutants.mutant import Mutant, suite
 
-TENURE: Final = "leadership/rules/lease.py"
+TENURE: Final = "leadership/core/lease.py"
 TERM: Final = "leadership/term.py"
-KEEPER: Final = "leadership/session/keepalive.py"
-POOL: Final = "leadership/session/pool.py"
+KEEPER: Final = "leadership/core/keepalive.py"
+POOL: Final = "leadership/core/pool.py"
 CAMPAIGN: Final = "leadership/campaign/campaign.py"
 ACTIVE_TERM: Final = "leadership/campaign/active_term.py"
 CANDIDACY: Final = "leadership/campaign/candidate.py"
-TOKENS: Final = "leadership/session/seen_tokens.py"
+TOKENS: Final = "leadership/core/seen_tokens.py"
 CONNECT: Final = "leadership/connect.py"
 OBSERVE: Final = "leadership/observe.py"
 OVERSEER: Final = "leadership/campaign/monitor.py"
 WATCHDOG: Final = "guardian/watchdog.py"
-OVERLAP: Final = "tests/leadership/test_overlap.py"
-LOSING: Final = "tests/leadership/test_losing.py"
-REFUSALS: Final = "tests/leadership/test_refusals.py"
-ESCALATION: Final = "tests/leadership/test_forced_end.py"
+OVERLAP: Final = "tests/leadership/core/test_overlap.py"
+LOSING: Final = "tests/leadership/core/test_losing.py"
+REFUSALS: Final = "tests/leadership/campaign/test_refusals.py"
+ESCALATION: Final = "tests/leadership/hosts/test_forced_end.py"
 OF_WATCHDOG: Final = "tests/guardian/test_watchdog.py"
-OVERSEEING: Final = "tests/leadership/test_supervision.py"
-TELLING: Final = "tests/leadership/test_listeners.py"
-OF_TENURE: Final = "tests/leadership/test_lease.py"
-OF_CAMPAIGN: Final = "tests/leadership/test_campaign.py"
-OF_MANY: Final = "tests/leadership/test_many.py"
-OF_REAL_TIME: Final = "tests/leadership/test_real_time.py"
+OVERSEEING: Final = "tests/leadership/hosts/test_supervision.py"
+TELLING: Final = "tests/leadership/hosts/test_listeners.py"
+OF_TENURE: Final = "tests/leadership/core/test_lease.py"
+OF_CAMPAIGN: Final = "tests/leadership/campaign/test_campaign.py"
+OF_MANY: Final = "tests/leadership/campaign/test_many.py"
+OF_REAL_TIME: Final = "tests/leadership/hosts/test_real_time.py"
 OF_OBSERVE: Final = "tests/leadership/test_observe.py"
 
 LEADERS: Final[tuple[Mutant, ...]] = (
@@ -101,7 +101,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
         "system/clock.py",
         "partial(time.clock_gettime_ns, _CLOCK_ID)",
         "lambda: time.time_ns()",
-        (suite("tests/engines/test_local_input.py::test_wall_clock_steps_change_nothing"),),
+        (suite("tests/engines/local/test_input.py::test_wall_clock_steps_change_nothing"),),
         promises=("P9",),
     ),
     Mutant(
@@ -305,7 +305,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a probe that hangs is waited for",
-        "leadership/supervision/health_probe.py",
+        "leadership/hosts/health_probe.py",
         "        await asyncio.wait({answer}, timeout=self._timeout_s)",
         "        await asyncio.wait({answer})",
         (suite(f"{OVERSEEING}::test_a_probe_that_fails_or_hangs_ends_its_own_term_only"),),
@@ -313,7 +313,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a body whose task is gone is waited for",
-        "leadership/hold.py",
+        "leadership/hosts/hold.py",
         "        task.add_done_callback(self._on_task_done)\n",
         "",
         (suite(OVERSEEING),),
@@ -329,7 +329,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "what a slow listener missed may be half a term",
-        "leadership/support/listeners.py",
+        "leadership/hosts/listeners.py",
         "        if term is not None:",
         "        if False:",
         (suite(TELLING),),
@@ -337,7 +337,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a body that runs on after its grace is left alone",
-        "leadership/campaign/forced_end.py",
+        "leadership/hosts/forced_end.py",
         "        self._body.force(self._how, self._election, self._term_state.ended_for)\n",
         "",
         (suite(ESCALATION),),
@@ -345,7 +345,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a deadline that was being moved is told after the end",
-        "leadership/campaign/forced_end.py",
+        "leadership/hosts/forced_end.py",
         "            self._over = True\n",
         "",
         (suite(ESCALATION),),
@@ -431,17 +431,17 @@ LEADERS: Final[tuple[Mutant, ...]] = (
         "system/portal.py",
         "                self.cancelled = True\n                self.on_cancelled()",
         "                raise",
-        (suite("tests/leadership/test_blocking.py"),),
+        (suite("tests/leadership/blocking/test_blocking.py"),),
         promises=("P28", "P39"),
     ),
     Mutant(
         "a block whose thread is gone is waited for",
-        "leadership/blocking/shared_hold.py",
+        "leadership/hosts/shared_hold.py",
         "        return bool(self._hold) or self.thread.is_alive",
         "        return True",
         (
             suite(
-                "tests/leadership/test_blocking.py::test_a_thread_that_ends_without_leaving_its_block_is_released"
+                "tests/leadership/blocking/test_blocking.py::test_a_thread_that_ends_without_leaving_its_block_is_released"
             ),
         ),
         promises=("P21",),
@@ -459,35 +459,35 @@ LEADERS: Final[tuple[Mutant, ...]] = (
         "leadership/campaign/work.py",
         "timer.reserve_time_to_stop()",
         "pass",
-        (suite("tests/leadership/test_work.py::test_slow_stop_ends_before_the_successor_starts"),),
+        (suite("tests/leadership/campaign/test_work.py::test_slow_stop_ends_before_the_successor_starts"),),
     ),
     Mutant(
         "work: a context manager is not exited",
         "leadership/campaign/work.py",
         "await stack.aclose()",
         "pass",
-        (suite("tests/leadership/test_work.py::test_context_manager_is_entered_for_each_term"),),
+        (suite("tests/leadership/campaign/test_work.py::test_context_manager_is_entered_for_each_term"),),
     ),
     Mutant(
         "work: the process outlives its term",
         "leadership/campaign/work.py",
         "            if exit_now is not None:\n",
         "            if False:\n",
-        (suite("tests/leadership/test_work.py::test_process_exits_with_its_term[raises]"),),
+        (suite("tests/leadership/campaign/test_work.py::test_process_exits_with_its_term[raises]"),),
     ),
     Mutant(
         "work: a blocked event loop prevents the exit",
         "leadership/campaign/work.py",
         "else OnStuck.EXIT,",
         "else None,",
-        (suite("tests/leadership/test_work.py::test_process_exits_with_its_term[blocks the loop]"),),
+        (suite("tests/leadership/campaign/test_work.py::test_process_exits_with_its_term[blocks the loop]"),),
     ),
     Mutant(
         "work begins beside its standby",
         "leadership/campaign/run.py",
         "                await waiting.stop()\n",
         "",
-        (suite("tests/leadership/test_run.py"),),
+        (suite("tests/leadership/campaign/test_run.py"),),
         promises=("P25",),
     ),
     Mutant(
@@ -519,7 +519,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
         TERM,
         "        self.forked = True\n        self.until_ns = 0\n",
         "",
-        (suite("tests/leadership/test_real_time.py"),),
+        (suite("tests/leadership/hosts/test_real_time.py"),),
         promises=("P75",),
     ),
 )

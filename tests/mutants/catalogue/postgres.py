@@ -11,7 +11,7 @@ FUNCTIONS: Final = "engines/postgres/functions.py"
 
 
 def on_postgres(*tests: str) -> Suite:
-    return suite(*(f"tests/engines/test_postgres_{test}" for test in tests))
+    return suite(*(f"tests/engines/postgres/test_{test}" for test in tests))
 
 
 POSTGRES: Final[tuple[Mutant, ...]] = (

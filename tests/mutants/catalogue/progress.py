@@ -27,7 +27,7 @@ PROGRESS = (
     ),
     Mutant(
         "free lock: a try gives up behind members that are giving up",
-        "leadership/rules/giving_up.py",
+        "leadership/campaign/giving_up.py",
         " and not _gives_up(member, control)",
         "",
         (suite(f"{OF_FREE_LOCK}::test_none_means_that_another_caller_got_it[few-lock]"),),

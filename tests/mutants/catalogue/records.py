@@ -6,14 +6,14 @@ MODEL, SESSIONS, GROUPS, RESTORES, CLEANUP, POLLING = (
     f"engines/records/{name}.py" for name in ("model", "sessions", "groups", "restores", "cleanup", "polling")
 )
 SIMULATION = (
-    suite("tests/records/test_simulation.py::test_a_few_seeds"),
-    suite("tests/records/test_simulation.py::test_many_seeds"),
+    suite("tests/engines/records/test_simulation.py::test_a_few_seeds"),
+    suite("tests/engines/records/test_simulation.py::test_many_seeds"),
 )
-RARE_ORDERS = (suite("tests/records/test_engine.py"),)
+RARE_ORDERS = (suite("tests/engines/records/test_engine.py"),)
 
 
 def on_mysql(test):
-    return (suite(f"tests/engines/test_mysql_{test}"),)
+    return (suite(f"tests/engines/mysql/test_{test}"),)
 
 
 def of_fence(test):

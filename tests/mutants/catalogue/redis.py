@@ -10,7 +10,7 @@ SCRIPTS: Final = "engines/redis/scripts.py"
 
 
 def on_redis(*tests: str) -> Suite:
-    return suite(*(f"tests/engines/test_redis_{test}" for test in tests))
+    return suite(*(f"tests/engines/redis/test_{test}" for test in tests))
 
 
 REDIS: Final[tuple[Mutant, ...]] = (

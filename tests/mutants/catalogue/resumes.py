@@ -6,16 +6,16 @@ from typing import Final
 
 from tests.mutants.mutant import Mutant, suite
 
-RESUME: Final = "leadership/session/session_file.py"
+RESUME: Final = "leadership/core/session_file.py"
 SAVED: Final = "guardian/saved_sessions.py"
 SIDECAR: Final = "guardian/sidecar.py"
-WATCHES: Final = "leadership/session/death_watches.py"
-POOL: Final = "leadership/session/pool.py"
+WATCHES: Final = "leadership/hosts/death_watches.py"
+POOL: Final = "leadership/core/pool.py"
 LIFELOCK: Final = "system/process_lock.py"
 MACHINE: Final = "system/machine_id.py"
-OF_RESUME: Final = "tests/leadership/test_session_file.py"
-ALIVE: Final = "tests/sidecar/test_alive.py"
-DEAD: Final = "tests/sidecar/test_dead.py"
+OF_RESUME: Final = "tests/leadership/core/test_session_file.py"
+ALIVE: Final = "tests/guardian/sidecar/test_alive.py"
+DEAD: Final = "tests/guardian/sidecar/test_dead.py"
 DEFERRED: Final = "tests/guardian/test_deferred.py"
 OF_LIFELOCK: Final = "tests/system/test_process_lock.py"
 

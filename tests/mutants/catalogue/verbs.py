@@ -6,15 +6,15 @@ from typing import Final
 
 from tests.mutants.mutant import Mutant, suite
 
-PREFERENCE: Final = "leadership/rules/preference.py"
+PREFERENCE: Final = "leadership/campaign/preference.py"
 HANDOVER: Final = "leadership/campaign/handover.py"
 STANCE: Final = "leadership/campaign/candidate_policy.py"
 OPERATE: Final = "leadership/operations.py"
-ROLL: Final = "leadership/rules/leader.py"
-OF_PREFERENCE: Final = "tests/leadership/test_preference.py"
-OF_HANDOVER: Final = "tests/leadership/test_handover.py"
+ROLL: Final = "leadership/reports/leader.py"
+OF_PREFERENCE: Final = "tests/leadership/campaign/test_preference.py"
+OF_HANDOVER: Final = "tests/leadership/campaign/test_handover.py"
 OF_OPERATIONS: Final = "tests/leadership/test_operations.py"
-OF_REPORTING: Final = "tests/leadership/test_reporting.py"
+OF_REPORTING: Final = "tests/leadership/reports/test_reporting.py"
 
 VERBS: Final[tuple[Mutant, ...]] = (
     Mutant(

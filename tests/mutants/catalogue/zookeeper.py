@@ -8,7 +8,7 @@ from tests.mutants.mutant import Mutant, Suite, suite
 
 
 def on_zookeeper(*tests: str) -> Suite:
-    return suite(*(f"tests/engines/test_zookeeper_{test}" for test in tests))
+    return suite(*(f"tests/engines/zookeeper/test_{test}" for test in tests))
 
 
 ZOOKEEPER: Final[tuple[Mutant, ...]] = (

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from incumbent.errors import InvalidInput, OutcomeUnknown
-from incumbent.leadership.rules.member_value import member_value
+from incumbent.leadership.state.member_value import member_value
 from incumbent.recipes.partition_logs import blocking
 from incumbent.server import recipes
 from incumbent.server.http import StatusServer

@@ -13,7 +13,7 @@ from incumbent.engines import registry
 from incumbent.engines.api import Guarantees
 from incumbent.engines.examination import Examination, Severity
 from incumbent.errors import EngineUnavailable, Unsupported
-from incumbent.leadership.doctor import Diagnosis, Measured, Proposal, Spread, diagnose
+from incumbent.leadership.reports.doctor import Diagnosis, Measured, Proposal, Spread, diagnose
 from incumbent.text import join_lines
 
 TIMEOUT_S: Final = 60.0

@@ -32,13 +32,13 @@ from incumbent.errors import (
 )
 from incumbent.leadership.connect import connect
 from incumbent.leadership.election import Election
+from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_end
+from incumbent.leadership.reports.leader import UNKNOWN, Candidate, Leader, Sighting
+from incumbent.leadership.reports.summary import FAILURES
 from incumbent.leadership.results import Outcome, ResultCode
-from incumbent.leadership.rules.control import Control, drained_names
-from incumbent.leadership.rules.explanation import Statement, StatementCode, describe_end
-from incumbent.leadership.rules.history import Record
-from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Leader, Sighting
-from incumbent.leadership.rules.names import is_called
-from incumbent.leadership.rules.summary import FAILURES
+from incumbent.leadership.state.control import Control, drained_names
+from incumbent.leadership.state.history import Record
+from incumbent.leadership.state.names import is_called
 from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system import linux

@@ -12,7 +12,7 @@ from incumbent.errors import InvalidInput
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Election
 from incumbent.leadership.results import Outcome, ResultCode
-from incumbent.leadership.rules.names import is_called
+from incumbent.leadership.state.names import is_called
 from incumbent.recipes.cache_ring.node import SLOTS_CELL
 from incumbent.recipes.cache_ring.slots import decode_slots
 from incumbent.recipes.partitions.admin import read_overview, remove_node

@@ -20,11 +20,11 @@ from incumbent.cli.options import find_url
 from incumbent.durations import seconds
 from incumbent.errors import InvalidInput
 from incumbent.leadership.connect import Cluster, connect
-from incumbent.leadership.listing import answered
 from incumbent.leadership.pruning import KeptFor, PruneOptions, prune
-from incumbent.leadership.rules.explanation import StatementCode, describe_error
-from incumbent.leadership.rules.scheduled import ScheduledJob
-from incumbent.leadership.rules.summary import ElectionKind, ElectionSummary
+from incumbent.leadership.reports.explanation import StatementCode, describe_error
+from incumbent.leadership.reports.listing import answered
+from incumbent.leadership.reports.scheduled import ScheduledJob
+from incumbent.leadership.reports.summary import ElectionKind, ElectionSummary
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system.clock import wall_ms

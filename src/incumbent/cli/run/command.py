@@ -17,7 +17,7 @@ from incumbent.cli.options import find_url, parse_address, url_reader
 from incumbent.engines.inputs import check_name, check_ttl
 from incumbent.engines.registry import check_url
 from incumbent.errors import IncumbentError, InvalidInput
-from incumbent.leadership.rules.preference import Preference
+from incumbent.leadership.campaign.preference import Preference
 from incumbent.run import signals
 from incumbent.run.entries import errors_of, read_entries
 from incumbent.run.environment import PRIVATE_URL

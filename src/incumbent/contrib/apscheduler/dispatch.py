@@ -42,8 +42,8 @@ from incumbent.contrib.job_leader import Deployed, JobLeader
 from incumbent.contrib.tick_record import digest
 from incumbent.durations import Duration, seconds
 from incumbent.errors import LeadershipLost
-from incumbent.leadership.rules.lease import Reason
-from incumbent.leadership.supervision.body import error_of
+from incumbent.leadership.hosts.body import error_of
+from incumbent.leadership.reasons import Reason
 from incumbent.leadership.term import Term
 from incumbent.system import native
 from incumbent.text import get_logger

@@ -16,7 +16,7 @@ from django.db import Error
 from django.db.transaction import TransactionManagementError
 
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken
-from incumbent.leadership.hold import Hold, extend_to_thread
+from incumbent.leadership.hosts.hold import Hold, extend_to_thread
 from incumbent.leadership.term import Term
 from incumbent.recipes.open_transaction import outermost_block, without_transaction_check
 from incumbent.text import get_logger

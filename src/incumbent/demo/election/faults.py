@@ -9,7 +9,7 @@ from enum import StrEnum
 from typing import Final
 
 from incumbent.demo.election.nodes import WAIT_S_MAX, DemoFailed, DemoNodes, Message, wait_ms
-from incumbent.leadership.recorder import CLOCK
+from incumbent.leadership.reports.recorder import CLOCK
 from incumbent.system.process_control import CONTINUE, STOP
 
 ATTEMPTS_MAX: Final = 5

@@ -14,7 +14,7 @@ from urllib.parse import quote
 from incumbent.demo.election.guardians import GuardianProcesses
 from incumbent.demo.ports import reserve_port
 from incumbent.errors import IncumbentError
-from incumbent.leadership.recorder import CLOCK, Recorder
+from incumbent.leadership.reports.recorder import CLOCK, Recorder
 from incumbent.system.helper_call import call_of
 from incumbent.system.helper_link import DETACHED
 from incumbent.system.process_control import KILL, STOP, send

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from incumbent.leadership import recorder as public
 from incumbent.leadership.events import TermEvent
+from incumbent.leadership.reports import recorder as public
 
 CLOCK = public.CLOCK
 process_name = public.Recorder.process_name

@@ -17,7 +17,7 @@ from typing import Final
 
 from incumbent.errors import StaleToken
 from incumbent.fencing.sqlite import Fence
-from incumbent.leadership.recorder import CLOCK, Recorder
+from incumbent.leadership.reports.recorder import CLOCK, Recorder
 from incumbent.system.parent_death import die_with
 
 ELECTION: Final = "scheduler"

@@ -26,8 +26,8 @@ from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.errors import EngineUnavailable, IncumbentError, LeadershipLost, Overloaded
 from incumbent.ids import name_of
 from incumbent.leadership.connect import Cluster, connect
-from incumbent.leadership.recorder import CLOCK, Recorder
-from incumbent.leadership.rules.member_value import candidate_of
+from incumbent.leadership.reports.recorder import CLOCK, Recorder
+from incumbent.leadership.state.member_value import candidate_of
 from incumbent.leadership.term import Term
 from incumbent.system.parent_death import die_with
 

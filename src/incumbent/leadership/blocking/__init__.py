@@ -1,1 +1,1 @@
-"""The same elections for threads: the blocking classes, and the event loop that they run on."""
+"""The cluster that threads, other event loops and forked children share."""

@@ -20,20 +20,20 @@ from incumbent.errors import InvalidInput, Unsupported
 from incumbent.leadership import connect as asynchronous
 from incumbent.leadership import election as elections
 from incumbent.leadership import operations as operate
-from incumbent.leadership.blocking.calling_thread import CallingThread, run_until_cancelled
 from incumbent.leadership.blocking.connection import Connection, Connections, Opener, open_connections
 from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
-from incumbent.leadership.blocking.shared_hold import blocks_of
+from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.campaign.work import BlockingWork, LeaderWork
 from incumbent.leadership.events import Listener
-from incumbent.leadership.hold import Hold, HoldRequest
+from incumbent.leadership.hosts.calling_thread import CallingThread, run_until_cancelled
+from incumbent.leadership.hosts.hold import Hold, HoldRequest
+from incumbent.leadership.hosts.options import Healthy
+from incumbent.leadership.hosts.shared_hold import blocks_of
+from incumbent.leadership.hosts.sigterm import end_on_sigterm
+from incumbent.leadership.reports.leader import UNKNOWN, Candidate, Sighting
+from incumbent.leadership.reports.summary import ElectionSummary
 from incumbent.leadership.results import Handover
-from incumbent.leadership.rules.leader import UNKNOWN, Candidate, Sighting
-from incumbent.leadership.rules.preference import Preference
-from incumbent.leadership.rules.summary import ElectionSummary
-from incumbent.leadership.supervision.options import Healthy
 from incumbent.leadership.support.environment import Environment
-from incumbent.leadership.support.sigterm import end_on_sigterm
 from incumbent.leadership.term import Term
 from incumbent.system.portal import Portal
 

@@ -11,13 +11,13 @@ from functools import wraps
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeAlias, TypeVar
 
 from incumbent.durations import Duration, seconds
-from incumbent.leadership.blocking.calling_thread import CallingThread
 from incumbent.leadership.blocking.connection import Connection
-from incumbent.leadership.blocking.shared_hold import SharedHold
 from incumbent.leadership.campaign.enter_within import no_answer
 from incumbent.leadership.connect import Cluster
-from incumbent.leadership.hold import HoldRequest
-from incumbent.leadership.rules.leader import UNKNOWN, Unknown
+from incumbent.leadership.hosts.calling_thread import CallingThread
+from incumbent.leadership.hosts.hold import HoldRequest
+from incumbent.leadership.hosts.shared_hold import SharedHold
+from incumbent.leadership.reports.leader import UNKNOWN, Unknown
 
 P = ParamSpec("P")
 R = TypeVar("R")

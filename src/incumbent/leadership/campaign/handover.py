@@ -17,14 +17,17 @@ from msgspec.structs import replace
 
 from incumbent.engines.api import Claimed
 from incumbent.errors import EngineError
+from incumbent.leadership.campaign.preference import successor_of
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.core.lease import NS_PER_S
+from incumbent.leadership.reasons import Reason
+from incumbent.leadership.reports.tracing import trace_handover
 from incumbent.leadership.results import Handover, ResultCode
-from incumbent.leadership.rules.control import Control, Successor
-from incumbent.leadership.rules.lease import NS_PER_S, Reason
-from incumbent.leadership.rules.preference import QueueEntry, obstacle, successor_of
+from incumbent.leadership.state.cells import change_control
+from incumbent.leadership.state.control import Control, Successor
+from incumbent.leadership.state.election_state import ElectionState
+from incumbent.leadership.state.queue import QueueEntry, obstacle
 from incumbent.leadership.support.environment import log
-from incumbent.leadership.support.tracing import trace_handover
-from incumbent.leadership.view.election_state import ElectionState, change_control
 from incumbent.leadership.watch import wait_until
 
 SEEN_S_MAX: Final = 10.0

@@ -11,7 +11,7 @@ from functools import partial
 
 from incumbent.engines.api import Claimed, Member, Session, Waiting
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.rules.control import CONTROL_CELL
+from incumbent.leadership.state.control import CONTROL_CELL
 from incumbent.leadership.support.turns import LaneTurn
 
 

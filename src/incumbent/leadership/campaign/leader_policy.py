@@ -15,22 +15,18 @@ from incumbent.engines.api import Claimed
 from incumbent.errors import IncumbentError, Overloaded
 from incumbent.leadership.campaign.candidacy import Candidacy
 from incumbent.leadership.campaign.handover import HandoverProcedure, LeadingCampaign
+from incumbent.leadership.campaign.preference import REASONS, KeepPlace, Yield, decide_as_leader
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.core.lease import NS_PER_MS, NS_PER_S
+from incumbent.leadership.reasons import EVICTIONS, Reason
 from incumbent.leadership.results import Handover, ResultCode
-from incumbent.leadership.rules.control import NOTHING_SAID, Control, LeaderReply, LeaderRequest
-from incumbent.leadership.rules.lease import EVICTIONS, NS_PER_MS, NS_PER_S, Reason
-from incumbent.leadership.rules.member_value import CandidateInfo, member_value
-from incumbent.leadership.rules.preference import (
-    REASONS,
-    DecisionReason,
-    KeepPlace,
-    Yield,
-    decide_as_leader,
-    named,
-)
+from incumbent.leadership.state.cells import change_control
+from incumbent.leadership.state.control import NOTHING_SAID, Control, LeaderReply, LeaderRequest
+from incumbent.leadership.state.election_state import ElectionState
+from incumbent.leadership.state.member_value import CandidateInfo, member_value
+from incumbent.leadership.state.queue import DecisionReason, named
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.support.turns import Lane
-from incumbent.leadership.view.election_state import ElectionState, change_control
 
 ROOM_S: Final = 1.0
 """A leader that makes room for a named successor waits this long for the candidates between them to step back. A candidate that

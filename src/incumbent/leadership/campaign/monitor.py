@@ -17,13 +17,14 @@ from incumbent.errors import IncarnationChanged, IncumbentError, MemberGone, Ses
 from incumbent.leadership.campaign.candidate import claim_again_s
 from incumbent.leadership.campaign.leader_policy import LeaderPolicy
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.rules.lease import NS_PER_S, Reason
-from incumbent.leadership.supervision.health_probe import HealthProbe
-from incumbent.leadership.supervision.options import SupervisionOptions
+from incumbent.leadership.core.lease import NS_PER_S
+from incumbent.leadership.core.term_state import TermState
+from incumbent.leadership.hosts.health_probe import HealthProbe
+from incumbent.leadership.hosts.options import SupervisionOptions
+from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import log, log_aside
 from incumbent.leadership.support.turns import Lane
-from incumbent.leadership.term import TermState
 from incumbent.leadership.watch import GroupWatch, renewed_watch
 from incumbent.system.backoff import BACKOFF_MAX_S, Backoff
 

@@ -11,8 +11,8 @@ from incumbent.errors import LeadershipLost
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, WorkFinished
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.rules.lease import RELEASED, YIELDED, Reason
-from incumbent.leadership.supervision.options import SupervisionOptions
+from incumbent.leadership.hosts.options import SupervisionOptions
+from incumbent.leadership.reasons import RELEASED, YIELDED, Reason
 from incumbent.leadership.support.environment import log
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import start_task

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import Final
 
 from incumbent.leadership.campaign.campaign import CampaignRun
-from incumbent.leadership.rules.lease import Reason
-from incumbent.leadership.supervision.options import GRACE_PARTS, SupervisionOptions
+from incumbent.leadership.hosts.options import GRACE_PARTS, SupervisionOptions
+from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import Final
 
-from incumbent.leadership.view.dead_members import SLACK_S
+from incumbent.leadership.state.dead_members import SLACK_S
 
 EXPIRIES_MAX: Final = 2
 """Consecutive expiries that one limit allows for. A semaphore may need two: in its queue and in a slot."""

@@ -28,11 +28,11 @@ from typing import Any, Final, NoReturn, TypeAlias, TypeVar
 
 from incumbent.errors import InvalidInput, LeadershipLost
 from incumbent.leadership.campaign.campaign import CampaignRun
-from incumbent.leadership.campaign.leftovers import Leftovers, is_our_module
 from incumbent.leadership.campaign.stop_timer import StopTimer
-from incumbent.leadership.rules.lease import Reason
-from incumbent.leadership.supervision.body import EXIT_CODE, WorkEnded
-from incumbent.leadership.supervision.options import GRACE_PARTS, OnStuck, SupervisionOptions
+from incumbent.leadership.hosts.body import EXIT_CODE, WorkEnded
+from incumbent.leadership.hosts.leftovers import Leftovers, is_our_module
+from incumbent.leadership.hosts.options import GRACE_PARTS, OnStuck, SupervisionOptions
+from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term, body_of, was_told
 

@@ -1,1 +1,1 @@
-"""What all of leadership uses: clock, tasks, retries, logging, listeners."""
+"""What the other folders share: the clock, background tasks, retries and limits."""

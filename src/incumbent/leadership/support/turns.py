@@ -14,7 +14,6 @@ import math
 from collections import OrderedDict
 from typing import Final
 
-from incumbent.leadership.rules.lease import NS_PER_S
 from incumbent.ports import Clock
 
 IN_FLIGHT_MIN: Final = 4
@@ -45,14 +44,14 @@ class Turns:
         self.claims = Lane(self)  # of candidates that are already in a queue
         self.checks = Lane(self)  # of leaders
         self.releases = Lane(self, RELEASE_SHARE)
-        self.slow_ns = round(min(ttl / SLOW_PARTS, SLOW_S_MAX) * NS_PER_S)
+        self.slow_ns = round(min(ttl / SLOW_PARTS, SLOW_S_MAX) * 1e9)
         self._ttl = ttl
         self._halved_ns: int | None = None
 
     def patience_s(self) -> float:
         """Return how much longer to wait before assuming an outage: until a TTL after a burst last advanced."""
         times = [lane.advanced_ns for lane in (self.joins, self.claims) if lane.advanced_ns is not None]
-        return self._ttl - (self.now_ns() - max(times)) / NS_PER_S if times else 0.0
+        return self._ttl - (self.now_ns() - max(times)) / 1e9 if times else 0.0
 
     def adjust(self, began_ns: int, now_ns: int, fastest_ns: float) -> None:
         """Adapt the limit to a response that other calls were waiting for."""

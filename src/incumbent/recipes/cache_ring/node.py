@@ -13,7 +13,7 @@ import msgspec
 from incumbent.engines.api import Roster
 from incumbent.errors import InvalidInput, MemberGone, NotOwner
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.leadership.rules.member_value import member_value, read_member
+from incumbent.leadership.state.member_value import member_value, read_member
 from incumbent.leadership.term import Term
 from incumbent.recipes.cache_ring.slots import (
     SLOT_NODES_MAX,

@@ -11,7 +11,7 @@ import msgspec
 
 from incumbent.errors import InvalidInput
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.rules.member_value import member_value
+from incumbent.leadership.state.member_value import member_value
 from incumbent.recipes.lasting_member import LastingMember
 from incumbent.recipes.partitions.node import PARTITIONS_CELL, members_of
 from incumbent.recipes.partitions.plan import NodeRemoval, check_removal

@@ -12,8 +12,8 @@ import msgspec
 from incumbent.engines.api import Roster
 from incumbent.errors import EngineError, InvalidInput, MemberGone, NotOwner
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.leadership.rules import control
-from incumbent.leadership.rules.member_value import member_value, read_member
+from incumbent.leadership.state import control
+from incumbent.leadership.state.member_value import member_value, read_member
 from incumbent.leadership.term import Term
 from incumbent.leadership.watch import read_within_ttl
 from incumbent.recipes.engine_needs import check_cell, check_guarantees

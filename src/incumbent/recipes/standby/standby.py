@@ -31,8 +31,8 @@ from incumbent.errors import (
     VersionConflict,
 )
 from incumbent.leadership.connect import Cluster, context_of
-from incumbent.leadership.rules.leader import Leader
-from incumbent.leadership.rules.lease import Reason
+from incumbent.leadership.reasons import Reason
+from incumbent.leadership.reports.leader import Leader
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.leadership.term import Term
 from incumbent.leadership.watch import follow_group

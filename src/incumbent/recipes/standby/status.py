@@ -7,7 +7,7 @@ from typing import ClassVar, NamedTuple
 
 from incumbent.engines.api import Engine
 from incumbent.errors import InvalidInput
-from incumbent.leadership.rules.member_value import candidate_of
+from incumbent.leadership.state.member_value import candidate_of
 from incumbent.recipes.standby.cell import CELL, FORCE_ADVICE, StandbyCell, decode_cell
 from incumbent.recipes.standby.known_replicas import forget_replica, read_replicas
 

@@ -15,7 +15,7 @@ from incumbent.consensus.api import Message
 from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.errors import invariant
 from incumbent.ids import NodeId, RequestId
-from incumbent.leadership.election import RELEASE_DELAY_S
+from incumbent.leadership.core.lease import RELEASE_DELAY_S
 from incumbent.node.api import RequestResult
 from incumbent.sim.network import MS
 from incumbent.sim.topology import Topology

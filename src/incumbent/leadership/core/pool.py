@@ -1,0 +1,179 @@
+"""The sessions of one cluster object: opened when first needed, shared by its elections, ended when it is closed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, Protocol
+
+from incumbent.engines.api import Engine, Ref, Session
+from incumbent.errors import IncarnationChanged, NotAllowed, Unsupported
+from incumbent.leadership.core.keepalive import SessionKeepalive
+from incumbent.leadership.core.lease import NS_PER_S, hold_ns
+from incumbent.leadership.reasons import Reason
+from incumbent.leadership.support.engine_status import EngineStatus
+from incumbent.leadership.support.environment import Environment, Tasks, after_known_wait, log, until_answered
+from incumbent.system.backoff import Backoff
+
+RESET_PAUSE_S_MIN: Final = 0.25
+RESET_PAUSE_S_MAX: Final = 10.0
+"""A restored engine refuses sessions until an operator has raised its incarnation. Between two sessions that end for this reason
+there is a pause, which doubles each time."""
+
+
+class DeathWatch(Protocol):
+    """Has a session ended once this process is dead: a guardian at once, a session file when the process is started again.
+
+    It never raises. Where it cannot work it logs that, and the TTL alone protects.
+    """
+
+    async def watch(self, ref: Ref, release_delay: float) -> None: ...
+
+    async def forget(self, ref: Ref) -> None: ...
+
+
+class SessionPool:
+    """One session for each release delay. Opened when first needed, and opened anew when it is over."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        environment: Environment,
+        tasks: Tasks,
+        engine_status: EngineStatus,
+        *,
+        ttl: float,
+        death_watches: Sequence[DeathWatch],
+        start_guardian: Callable[[], Awaitable[None]],
+    ) -> None:
+        self.start_guardian = start_guardian
+        """Await this before using a session for a lasting role, so that even an early crash is reported."""
+        self._engine = engine
+        self._environment = environment
+        self._tasks = tasks
+        self._engine_status = engine_status
+        self._ttl = ttl
+        self._death_watches = death_watches
+        self._openings: dict[float, asyncio.Task[SessionKeepalive]] = {}
+        self._after_reset = self._new_pauses()
+
+    async def live(self, release_delay: float) -> SessionKeepalive:
+        """Return the live session with that release delay. Waits as long as the engine is unavailable.
+
+        Raises Unsupported if the engine cannot keep such a session, and InvalidInput if it refuses the TTL.
+        """
+        # Shielded: several campaigns may wait for this session, and one that is cancelled must not stop the others.
+        return await asyncio.shield(self.opening(release_delay))
+
+    def opening(self, release_delay: float) -> asyncio.Task[SessionKeepalive]:
+        """The task whose result `live` returns. It is shared, so do not cancel it."""
+        opening = self._openings.get(release_delay)
+        if opening is None or (opening.done() and not _is_live(opening)):
+            opening = self._tasks.spawn(self._open(release_delay, opening), "incumbent-open-session")
+            self._openings[release_delay] = opening
+        return opening
+
+    async def _open(
+        self, release_delay: float, former: asyncio.Task[SessionKeepalive] | None
+    ) -> SessionKeepalive:
+        if former is not None and _was_reset(former):
+            await self._pause_after(former)
+        # The same id for every retry, so that a retry finds the session that an earlier attempt opened.
+        request_id = self._environment.rng.randbytes(16).hex()
+        sent_ns = 0
+
+        async def ask() -> Session:
+            nonlocal sent_ns
+            sent_ns = self._environment.clock.now_ns()  # before the request leaves
+            return await self._engine.open_session(self._ttl, request_id, release_delay=release_delay)
+
+        rng, status = self._environment.rng, self._engine_status
+        session = await after_known_wait(lambda: until_answered(ask, rng, status), rng, status)
+        ttl_ns, lag_ns = round(session.ttl * NS_PER_S), round(session.lag * NS_PER_S)
+        if hold_ns(ttl_ns, lag_ns) < ttl_ns // 2:
+            await self._end(session.ref)
+            raise Unsupported(
+                f"this engine records renewals up to {session.lag} s late, which is too much for a TTL of {session.ttl} s; "
+                f"use a longer one"
+            )
+        keepalive = SessionKeepalive(
+            self._engine, self._environment, self._tasks, self._engine_status, session, sent_ns
+        )
+        for watch in self._death_watches:
+            if former is not None and not former.cancelled() and former.exception() is None:
+                await watch.forget(former.result().session.ref)
+            await watch.watch(session.ref, release_delay)
+        return keepalive
+
+    async def give_up(self, keepalive: SessionKeepalive) -> None:
+        """End that session and everything that it holds."""
+        keepalive.end(Reason.SESSION_GONE)
+        await self._end(keepalive.session.ref)
+
+    def _new_pauses(self) -> Backoff:
+        return Backoff(self._environment.rng, min_s=RESET_PAUSE_S_MIN, max_s=RESET_PAUSE_S_MAX)
+
+    async def _pause_after(self, former: asyncio.Task[SessionKeepalive]) -> None:
+        if former.exception() is None:
+            keepalive = former.result()
+            # The engine may still have that session, and its members would block the queue.
+            self._tasks.spawn(self._end(keepalive.session.ref), "incumbent-end-session")
+            if self._environment.clock.now_ns() - keepalive.opened_ns > 2 * RESET_PAUSE_S_MAX * NS_PER_S:
+                self._after_reset = self._new_pauses()  # the session worked for a while
+        if not self._engine_status.known_wait_s():  # the callers' own pauses are shorter
+            await self._after_reset.pause()
+
+    async def close(self, *, abandon: frozenset[SessionKeepalive]) -> None:
+        """End all sessions and everything that they hold. Those in `abandon` have a body that still runs: their renewals stop,
+        and the engine ends them after their TTL."""
+        openings = tuple(self._openings.values())
+        self._openings.clear()
+        for opening in openings:
+            # At its end `asyncio.run` cancels the renewals too, maybe before it gets here. Then the session is closed in this process,
+            # and still open in the engine.
+            if not opening.done() or not (_is_live(opening) or _is_closed(opening)):
+                opening.cancel()
+                continue
+            keepalive = opening.result()
+            keepalive.end(Reason.CLOSED)
+            if keepalive not in abandon:
+                await self._end(keepalive.session.ref)
+                for watch in self._death_watches:
+                    await watch.forget(keepalive.session.ref)
+
+    async def _end(self, ref: Ref) -> None:
+        try:
+            async with asyncio.timeout(self._ttl):
+                await until_answered(
+                    lambda: self._engine.end_session(ref), self._environment.rng, self._engine_status
+                )
+        except TimeoutError:
+            log.warning(
+                "the engine did not respond, so the session ends after its TTL%s", self._engine_status.detail
+            )
+        except IncarnationChanged as error:
+            log.info("the session ends after its TTL: %s", error)
+        except NotAllowed as error:
+            log.warning("the engine did not end the session; it ends after its TTL: %s", error)
+        except Exception:
+            log.exception("the engine did not end the session; it ends after its TTL")
+
+
+def _was_reset(opening: asyncio.Task[SessionKeepalive]) -> bool:
+    """Return whether the engine refused or ended that session because it was restored."""
+    if opening.cancelled():
+        return False
+    error = opening.exception()
+    return (
+        opening.result().over is Reason.ENGINE_RESET
+        if error is None
+        else isinstance(error, IncarnationChanged)
+    )
+
+
+def _is_live(opening: asyncio.Task[SessionKeepalive]) -> bool:
+    return not opening.cancelled() and opening.exception() is None and opening.result().over is None
+
+
+def _is_closed(opening: asyncio.Task[SessionKeepalive]) -> bool:
+    return not opening.cancelled() and opening.exception() is None and opening.result().over is Reason.CLOSED

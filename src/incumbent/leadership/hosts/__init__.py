@@ -1,0 +1,1 @@
+"""Where the application's work runs: threads, event loops, generators and processes."""

@@ -1,0 +1,1 @@
+"""Describes elections to people and monitoring systems. Safety depends on nothing here."""

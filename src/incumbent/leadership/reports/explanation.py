@@ -1,0 +1,303 @@
+"""PURE. Explains why there is no leader, or why this one: sentences for people, stable codes for programs."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from incumbent.leadership.reasons import Reason
+from incumbent.leadership.reports.leader import find_leader
+from incumbent.leadership.reports.scheduled import ScheduledJob
+from incumbent.leadership.state.control import Control, drained_names
+from incumbent.leadership.state.history import LEASE_EXPIRED, NOT_KNOWN, PROCESS_DIED, Record, is_open
+from incumbent.leadership.state.names import host_of
+from incumbent.leadership.state.queue import DecisionReason, QueueEntry, named, obstacle
+
+STUCK_AFTER_MS: Final = 5000
+"""Work that still runs this long after its term is reported as stuck."""
+FAILURES_MIN: Final = 3
+"""This many failures in a row are a problem."""
+STEADY_MS: Final = 20 * 60_000
+"""Work that ran for this long before it failed is not part of such a series."""
+RECOVERED_MS: Final = 60_000
+"""The series is over after this long without a failure, or after twice the time between its failures."""
+JOBS_NAMED_MAX: Final = 3
+
+ENDINGS: Final[Mapping[str, str]] = {
+    Reason.RESIGNED: "it resigned",
+    Reason.BODY_ENDED: "its work ended",
+    Reason.CLOSED: "it shut down",
+    Reason.HANDED_OVER: "it handed over",
+    Reason.PREEMPTED: "it yielded to a higher priority",
+    Reason.DRAINED: "it was drained",
+    Reason.EXPIRED: "its process was paused until the lease expired",
+    Reason.RENEW_TIMEOUT: "it could not reach the engine to renew its lease",
+    Reason.LOOP_STALL: "its event loop was blocked until the lease expired",
+    Reason.SESSION_GONE: "the engine ended its session",
+    Reason.EVICTED: "it was removed from the queue",
+    Reason.MAINTENANCE: "it was evicted for maintenance",
+    Reason.FAULTY: "it was evicted as faulty",
+    Reason.SUPERSEDED: "the engine reported another leader",
+    Reason.ENGINE_RESET: "the engine was restored or replaced",
+    Reason.REFUSED: "the engine rejected its requests",
+    Reason.UNHEALTHY: "its health check failed",
+    Reason.STUCK: "its work made no progress in time",
+    Reason.BODY_DIED: "its block was dropped without being exited",
+    Reason.FORKED: "its process forked",
+    Reason.RENEWER_DIED: "a bug in incumbent stopped its renewals",
+    PROCESS_DIED: "its process died",
+    LEASE_EXPIRED: "it stopped renewing its lease",
+    NOT_KNOWN: "it disappeared without reporting why",
+}
+
+
+class StatementCode(StrEnum):
+    """The `code` of a `Statement`. The values are stable, and the API overview explains each one."""
+
+    LEADS = "leads"  # there is a leader
+    STARTING = "starting"  # a candidate is first and has not written yet that it leads
+    NO_CANDIDATES = "no_candidates"  # the queue is empty
+    NOBODY_MAY = "nobody_may"  # all candidates are drained or not eligible
+    PAUSED = "paused"
+    NO_PROOF = "no_proof"  # the engine gives the first candidate no token: it does not lead yet, or the engine was restored
+    DRAINED = "drained"  # a candidate is drained
+    INELIGIBLE = "ineligible"  # a candidate is not eligible
+    FOREIGN = "foreign"  # another library's candidate, which obeys no request
+    NAMED = "named"  # the candidate that was named to lead next
+    NEXT = "next"  # the candidate that would lead next
+    ENGINE = "engine"  # what the engine reports of itself
+    BLOCKED = "blocked"  # the replicas that this election coordinates accept no writes
+    SILENT = "silent"  # the leader has stopped renewing, and its session has not been ended yet
+    OVERDUE = "overdue"  # scheduled work has not run although it was due
+    LAST = "last"  # how the last leadership ended
+    STOPPING = "stopping"  # a term has just ended, and its work is still cleaning up
+    STUCK = "stuck"  # a term has ended, and nobody can lead because its work doesn't stop
+    FAILED = "failed"  # a job's last run failed, or the last leader's work did and there is no candidate
+    FAILING = "failing"  # terms keep ending in failures
+    IDLE = "idle"  # there are no candidates, and none is expected now
+    DEGRADED = "degraded"  # one more failed replica would block writes
+
+
+class Statement(NamedTuple):
+    """One part of the explanation that `Operations.why` returns."""
+
+    code: StatementCode
+    """A stable code for programs."""
+    text: str
+    """A sentence for people."""
+
+
+def explain(
+    queue: Sequence[QueueEntry],
+    token: int | None,
+    control: Control,
+    records: tuple[Record, ...],
+    *,
+    election: str = "ELECTION",
+    now_ms: int = 0,
+    jobs: Sequence[ScheduledJob] = (),
+    may_idle: bool = False,
+    is_lock: bool = False,
+) -> tuple[Statement, ...]:
+    """Return the statements, the most important first. `summary.explain_election` works out the keyword arguments.
+
+    `token` is the first member's, or None if it may not claim. `may_idle`: having no candidates is normal now.
+    """
+    leader = find_leader(queue, token, control, records)
+    # An exception under a lock is the application's business, such as a 404 response.
+    failures = [] if is_lock else list(_failures(records, jobs, now_ms, is_empty=not queue))
+    if leader is not None:
+        state = [*failures, *_overdue(jobs), *_why_this_one(leader, token or 0, records)]
+    elif not queue:
+        state = [*failures, *_no_candidates(jobs, is_idle=may_idle, has_failed=bool(failures))]
+    else:
+        state = [*_why_nobody(queue[0], token, control, election, now_ms), *_paused(control), *failures]
+    if leader is not None or not queue:
+        state += _paused(control, has_leader=leader is not None)
+    for one in queue:
+        state += _about(one, control)
+    # The hosts of a cron job are not in the queue between its runs.
+    present = {name for one in queue for name in (one.candidate, host_of(one.candidate))}
+    state += (
+        Statement(StatementCode.DRAINED, f"{name} is drained until you run `incumbent undrain` for it.")
+        for name in drained_names(control)
+        if name not in present
+    )
+    if (chosen := named(queue, control.successor, control)) is not None:
+        state.append(Statement(StatementCode.NAMED, f"{chosen.candidate} was chosen to lead next."))
+    following = next((q for q in queue if q != leader and obstacle(q, control) is None), None)
+    if leader is not None and following is not None and control.paused is None:
+        state.append(Statement(StatementCode.NEXT, f"{following.candidate} is next in the queue."))
+    if leader is None and records and records[-1].reason is not None:
+        state.append(Statement(StatementCode.LAST, f"The last leader was {_ended(records[-1])}."))
+    return tuple(state)
+
+
+def describe_end(record: Record) -> str:
+    """Return a clause that says how a term ended, such as "its work failed with ValueError"."""
+    if record.reason is None:
+        return "it has not reported why its term ended"
+    if record.reason == Reason.BODY_ENDED and (record.error or record.finished):
+        return f"its work failed with {record.error}" if record.error else "its work finished"
+    how = describe_reason(record.reason)
+    return f"{how}, and its work failed with {record.error}" if record.error else how
+
+
+def describe_reason(reason: str) -> str:
+    return ENDINGS.get(reason, f"its term ended ({reason})")  # a later release may add reasons
+
+
+def describe_error(error: str) -> str:
+    """Describe a `ScheduledJob.error`."""
+    return f"was interrupted: {ENDINGS[error]}" if error in ENDINGS else f"failed with {error}"
+
+
+def _why_this_one(leader: QueueEntry, token: int, records: tuple[Record, ...]) -> Iterator[Statement]:
+    leads = f"{leader.candidate} leads" + (f" with token {token}" if token else "")
+    if leader.info is None:
+        yield Statement(StatementCode.LEADS, f"{leads}. It is another library's candidate.")
+    elif records and not is_open(records, token):
+        yield Statement(
+            StatementCode.STARTING, f"{leads}, or is about to: its term is not in the history yet."
+        )
+    else:
+        yield Statement(StatementCode.LEADS, f"{leads}, because it is first in the queue.")
+    before = next((r for r in reversed(records) if not token or r.token < token), None)
+    if before is not None:
+        yield Statement(StatementCode.LAST, f"The previous leader was {_ended(before)}.")
+
+
+def _no_candidates(jobs: Sequence[ScheduledJob], *, is_idle: bool, has_failed: bool) -> Iterator[Statement]:
+    overdue = list(_overdue(jobs))
+    if is_idle:
+        yield from overdue
+        yield Statement(StatementCode.NO_CANDIDATES, "There are no candidates.")
+        if not overdue and not has_failed:
+            yield Statement(StatementCode.IDLE, "That is normal: no work is due now.")
+    else:
+        yield Statement(
+            StatementCode.NO_CANDIDATES,
+            "There is no leader, because there are no candidates. Start one or, if one is running, check its log.",
+        )
+        yield from overdue
+
+
+def _why_nobody(
+    first: QueueEntry, token: int | None, control: Control, election: str, now_ms: int
+) -> Iterator[Statement]:
+    name = first.candidate
+    if first.info is not None and first.ended:
+        ago_ms = max(0, now_ms - (first.info.ended_ms or now_ms))
+        ended = f"The term of {name} has ended ({describe_reason(first.ended)})"
+        if first.ended != Reason.STUCK and ago_ms < STUCK_AFTER_MS:
+            yield Statement(
+                StatementCode.STOPPING, f"{ended}. The next leader starts when its work has stopped."
+            )
+        else:
+            evict = shlex.join(["incumbent", "evict", "URL", election, name, "--force"])
+            yield Statement(
+                StatementCode.STUCK,
+                f"{ended}, but its work is still running, so nobody else can lead. End that process, or run "
+                f"`{evict}` if it is safe for the old work to overlap with the new leader's.",
+            )
+    elif control.paused is not None:
+        return
+    elif token is None and obstacle(first, control) is None:
+        yield Statement(
+            StatementCode.NO_PROOF,
+            f"There is no leader: {name} is first, but has no token yet. If this lasts, the engine was probably "
+            "restored; check that candidate's log.",
+        )
+    else:
+        yield Statement(
+            StatementCode.NOBODY_MAY,
+            f"There is no leader: {name} is first, but is drained or not eligible. Undrain a candidate, or start "
+            "one that is eligible.",
+        )
+
+
+def _paused(control: Control, *, has_leader: bool = False) -> Iterator[Statement]:
+    if (paused := control.paused) is not None:
+        by = f" by {paused.by}" if paused.by else ""
+        why = f" ({paused.why})" if paused.why else ""
+        effect = "The current leader continues, but no new one" if has_leader else "No leader"
+        yield Statement(
+            StatementCode.PAUSED,
+            f"The election was paused{by}{why}. {effect} will be elected until you run `incumbent resume`.",
+        )
+
+
+def _about(one: QueueEntry, control: Control) -> Iterator[Statement]:
+    name = one.candidate
+    if one.info is None:
+        yield Statement(
+            StatementCode.FOREIGN, f"{name} is another library's candidate, and ignores commands."
+        )
+    match obstacle(one, control):
+        case DecisionReason.DRAINED:
+            drained = host_of(name) if host_of(name) in control.drained else name
+            yield Statement(
+                StatementCode.DRAINED, f"{name} is drained until you run `incumbent undrain` for {drained}."
+            )
+        case DecisionReason.INELIGIBLE:
+            yield Statement(StatementCode.INELIGIBLE, f"{name} reports that it is not eligible.")
+        case _:
+            pass
+
+
+def _failures(
+    records: tuple[Record, ...], jobs: Sequence[ScheduledJob], now_ms: int, *, is_empty: bool
+) -> Iterator[Statement]:
+    series = _series_of_failures(records, now_ms)
+    count = sum(record.restarts + record.failed for record in series)
+    failed_jobs = [job for job in jobs if job.error]
+    for job in failed_jobs[:JOBS_NAMED_MAX]:
+        run = f"The last run of {job.name}" if job.name else "The last run"
+        log = f"the log of {job.host}" if job.host else "its log"
+        yield Statement(StatementCode.FAILED, f"{run} {describe_error(job.error or '')}. Check {log}.")
+    if count >= FAILURES_MIN:
+        last = series[0]
+        how = describe_end(last) if last.failed else f"its command failed with {last.restart_error}"
+        yield Statement(
+            StatementCode.FAILING,
+            f"The leader has failed {count} times in a row. The last was {last.candidate}: {how}. Check its log.",
+        )
+    elif is_empty and not failed_jobs and records and records[-1].failed and records[-1].error:
+        last = records[-1]
+        yield Statement(
+            StatementCode.FAILED,
+            f"The work of {last.candidate} failed with {last.error}, and no candidate is left. Check its log, "
+            "and start it again.",
+        )
+
+
+def _series_of_failures(records: tuple[Record, ...], now_ms: int) -> list[Record]:
+    """Return the latest terms that failed in quick succession, newest first, unless the work has recovered since."""
+    series, longest_ms, last_ms = list[Record](), 0, 0
+    for record in reversed(records):
+        failed_ms = record.ended_ms if record.failed else record.restarted_ms
+        if failed_ms is None:
+            if record.reason is None:
+                continue  # the current term
+            break
+        lasted_ms = (failed_ms - record.began_ms) // (record.restarts + record.failed or 1)
+        if lasted_ms > STEADY_MS:
+            break
+        series.append(record)
+        longest_ms, last_ms = max(longest_ms, lasted_ms), max(last_ms, failed_ms)
+    return series if now_ms - last_ms < max(RECOVERED_MS, 2 * longest_ms) else []
+
+
+def _overdue(jobs: Sequence[ScheduledJob]) -> Iterator[Statement]:
+    if late := [job.name for job in jobs if job.overdue]:
+        what = f"{len(late)} jobs are" if len(late) > 1 else f"{late[0] or 'The next run'} is"
+        yield Statement(
+            StatementCode.OVERDUE,
+            f"{what} overdue. Check that the scheduler is running, and that no run hangs.",
+        )
+
+
+def _ended(record: Record) -> str:
+    return f"{record.candidate} (token {record.token}): {describe_end(record)}"

@@ -1,1 +1,0 @@
-"""PURE. The rules of an election: lease arithmetic, who leads next, operator settings and history."""

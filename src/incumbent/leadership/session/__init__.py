@@ -1,1 +1,0 @@
-"""The session with the engine, its renewals, and the tokens that this process has seen."""

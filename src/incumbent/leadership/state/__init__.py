@@ -1,0 +1,1 @@
+"""What an election stores in the engine: its queue, the operators' settings and the history."""
