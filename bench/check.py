@@ -25,7 +25,10 @@ from bench.report import parser, show  # noqa: E402  - the path comes first
 from incumbent.engines.api import Claimed, Member  # noqa: E402
 from incumbent.leadership.core.lease import SessionLease, TermLease  # noqa: E402
 from incumbent.leadership.core.term_state import TermState  # noqa: E402
+from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.hosts.body import Body  # noqa: E402
+from incumbent.leadership.hosts.cancellation import Cancellation
+from incumbent.leadership.support.queue_lock import QueueLock
 from incumbent.leadership.term import Term  # noqa: E402
 from incumbent.system.clock import BoottimeClock  # noqa: E402
 
@@ -41,9 +44,7 @@ async def led() -> Term:
     tenure.joined()
     tenure.elected(now_ns, now_ns)
     seat = TermState(tenure, clock, lambda: None)
-    task = asyncio.current_task()
-    assert task is not None
-    body = Body(asyncio.get_running_loop(), task)
+    body = Body(Workers(), Cancellation("e"), QueueLock().is_wanted)
     return Term(seat, body, election="e", candidate="a", claimed=Claimed(Member("e", "a", 1), 1))
 
 

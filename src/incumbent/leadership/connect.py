@@ -355,16 +355,9 @@ async def _connected(
         )
         history_writer = HistoryWriter(engine, world.rng, world.wall_ms, tasks, ttl, world.process())
         tokens = SeenTokens() if url is None else seen_at(url.parsed or url.text)
+        shown = "" if url is None else str(url)
         context = ClientContext(
-            engine,
-            world,
-            sessions,
-            tasks,
-            history_writer,
-            ttl,
-            engine_status,
-            tokens,
-            "" if url is None else str(url),
+            engine, world, sessions, tasks, ttl, engine_status, tokens, history_writer, shown
         )
         if session_file is not None:
             tasks.spawn(session_file.end_former(engine, world), "incumbent-resume")
@@ -397,9 +390,8 @@ async def _close(context: ClientContext, open_campaigns: set[CampaignRun]) -> No
             DRAIN_S_MAX,
         )
     finally:
-        running = frozenset(c.keepalive for c in open_campaigns if c.body_runs and c.keepalive is not None)
         try:
-            await context.sessions.close(abandon=running)
+            await context.sessions.close()
         finally:
             with suppress(TimeoutError):
                 async with asyncio.timeout(context.ttl / LEAVING_PARTS):

@@ -3,28 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from asyncio import events
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakValueDictionary
 
-from incumbent.engines.api import Engine
-from incumbent.errors import EngineUnavailable, Unsupported
-from incumbent.leadership.core.pool import SessionPool
-from incumbent.leadership.core.seen_tokens import SeenTokens
+from incumbent.errors import EngineUnavailable
+from incumbent.leadership.core.context import CoreContext
 from incumbent.leadership.reports.history_writer import HistoryWriter
 from incumbent.leadership.state.election_state import ElectionState, read_election
-from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import (
-    CALL_S_MAX,
-    Environment,
-    Tasks,
     after_known_wait,
-    until_answered,
 )
 from incumbent.leadership.support.queue_lock import QueueLock
-from incumbent.leadership.support.turns import Lane, LaneTurn, Turns
+from incumbent.leadership.support.turns import Lane, Turns
 from incumbent.system.timers import Timers
 
 if TYPE_CHECKING:
@@ -34,26 +26,18 @@ T = TypeVar("T")
 
 
 @dataclass
-class ClientContext:
-    engine: Engine
-    environment: Environment
-    sessions: SessionPool
-    tasks: Tasks
+class ClientContext(CoreContext):
     history_writer: HistoryWriter
-    ttl: float
-    engine_status: EngineStatus
-    tokens: SeenTokens
     url: str  # without its secrets; "" if an engine object was given
     closed: bool = False
     _watchdog: asyncio.Task[WatchdogClient] | None = None
     queue_locks: WeakValueDictionary[str, QueueLock] = field(default_factory=WeakValueDictionary)
 
     def __post_init__(self) -> None:
-        self.loop = asyncio.get_running_loop()
+        super().__post_init__()
         # Separate, so that a burst of locks does not delay an election.
         self.election_turns = Turns(self.environment.clock, self.ttl)
         self.lock_turns = Turns(self.environment.clock, self.ttl)
-        self._call_timeouts = Timers(CALL_S_MAX)
         self._timers = dict[float, Timers]()
 
     def timers(self, delay_s: float) -> Timers:
@@ -66,11 +50,6 @@ class ClientContext:
             return f". The URL is {self.url}" if self.url and "bump URL" in str(error) else ""
         url = self.url or "URL"
         return f". To let the processes that saw this lead now, run `incumbent engine bump {url}`"
-
-    def ask(self, act: Callable[[], Awaitable[T]], turn: LaneTurn | None = None) -> Coroutine[Any, Any, T]:
-        """Make an engine call until it is answered; see `until_answered`. Pass the turn that the call occupies."""
-        self.check_loop()
-        return until_answered(act, self.environment.rng, self.engine_status, turn, self._call_timeouts)
 
     async def ask_in(self, lane: Lane, act: Callable[[], Awaitable[T]], *, continues: bool = False) -> T:
         """Like `ask`, after waiting for a turn in `lane`."""
@@ -115,11 +94,3 @@ class ClientContext:
         if self.closed:
             raise EngineUnavailable("this cluster object is closed")
         self.check_loop()
-
-    def check_loop(self) -> None:
-        """Raise Unsupported on another event loop, where a call would hang."""
-        if events._get_running_loop() not in (self.loop, None):  # noqa: SLF001
-            raise Unsupported(
-                "this cluster object belongs to another event loop or process; connect again here, or use "
-                "incumbent.blocking.connect(), whose locks work on every event loop and after a fork"
-            )

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from incumbent.engines.inputs import check_name
 from incumbent.errors import IncumbentError, InvalidInput
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.core.eviction import remove_by_force, remove_waiters
 from incumbent.leadership.observe import read_settled
 from incumbent.leadership.reasons import EVICTIONS, Reason
 from incumbent.leadership.reports.explanation import Statement
@@ -44,7 +45,7 @@ from incumbent.leadership.state.dead_members import read_without_dead
 from incumbent.leadership.state.election_state import ElectionState
 from incumbent.leadership.state.history import Record, as_told
 from incumbent.leadership.state.names import host_of, is_called
-from incumbent.leadership.state.queue import QueueEntry, obstacle
+from incumbent.leadership.state.queue import QueueEntry, obstacle, possible_holder
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.watch import wait_until
 
@@ -213,8 +214,8 @@ class Operations:
     ) -> Outcome:
         """Remove every candidate with this name. Its process can rejoin at the end of the queue.
 
-        A waiting candidate is removed immediately. A leader is asked to step down, and leaves when its work
-        has stopped.
+        A candidate that waits behind another is removed immediately. The first one is asked to leave, and does
+        so when its work has stopped.
 
         Args:
             candidate: The candidate's name.
@@ -234,27 +235,34 @@ class Operations:
                 "cannot be reported to a leader that is removed by force",
                 "omit either reason or force",
             )
-        state = await self._look(history=True)
+        context, election, state = self._context, self.election, await self._look()
         found = [q for q in state.queue if q.candidate == candidate]
-        leader = _holder(state)
         if not found:
             return Outcome(code=ResultCode.NO_CANDIDATE, candidate=candidate)
-        for one in found:
-            if one != leader or force:
-                removed = await self._context.engine.remove(self.election, one.id, one.order)
-                if removed and one == leader and state.roster.token is not None:
+        done = Outcome(code=ResultCode.DONE, candidate=candidate)
+        if force:
+            for one in reversed(found):  # so that no other candidate of that name follows the leader
+                if (
+                    await remove_by_force(context, election, one)
+                    and one is state.queue[0]
+                    and state.roster.token
+                ):
                     # A leader that needs force may never write this itself.
-                    self._context.history_writer.ended(self.election, state.roster.token, Reason.EVICTED)
-        if leader is None or leader not in found or force:
-            return Outcome(code=ResultCode.DONE, candidate=candidate)
-        if leader.info is None:
+                    context.history_writer.ended(election, state.roster.token, Reason.EVICTED)
+            return done
+        if (first := await remove_waiters(context, election, found)) is None:
+            return done
+        if first.info is None:
             return Outcome(code=ResultCode.FOREIGN, candidate=candidate)
-        # Last, so that no other candidate of that name follows it.
-        return await self._ask_leader(leader, "evict", str(reason))
+        outcome = await self._ask_leader(first, "evict", str(reason))
+        if outcome.ok or possible_holder([first]):
+            return outcome
+        # It is first without leading, and hasn't left by itself: it is unresponsive, or of an earlier release.
+        return outcome if await remove_waiters(context, election, [first], also_first=True) else done
 
     async def resign(self) -> Outcome:
         """Ask the leader to step down, and wait until it has left. To force it, use `evict`."""
-        leader = _holder(await self._look(history=True))
+        leader = possible_holder((await self._look(history=True)).queue)
         if leader is None:
             return Outcome(code=ResultCode.NO_LEADER)
         if leader.info is None:
@@ -331,11 +339,6 @@ class Operations:
 
 def _leader(state: ElectionState) -> QueueEntry | None:
     return find_leader(state.queue, state.roster.token, state.control, state.records)
-
-
-def _holder(state: ElectionState) -> QueueEntry | None:
-    """Return the member whose work may be running: the leader, or one whose work has outlasted its term."""
-    return state.queue[0] if state.queue and state.queue[0].ended else _leader(state)
 
 
 def _same(one: QueueEntry | None, other: QueueEntry) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AbstractContextManager
+from functools import cached_property
 from types import TracebackType
 
 from incumbent.durations import Duration, seconds
@@ -11,16 +12,23 @@ from incumbent.engines.api import Claimed
 from incumbent.errors import LeadershipLost, LeaseTooShort
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.core.term_state import TermState
-from incumbent.leadership.hosts.body import Body
+from incumbent.leadership.hosts.body import Body, ThreadMarker
 from incumbent.leadership.reasons import Reason, State
 
 
 class Notice:
-    """Tells the body that leadership is about to be handed over."""
+    """Notifies the work that leadership is about to be handed over."""
 
-    def __init__(self) -> None:
-        self.heard = False  # the body has asked at least once, so the hand-over waits for it
-        self.given = asyncio.Event()
+    is_given = False
+    heard = False  # the work has checked at least once, so the handover waits for it
+
+    @cached_property
+    def event(self) -> asyncio.Event:
+        return asyncio.Event()
+
+    def set(self, *, given: bool) -> None:
+        self.is_given = given
+        (self.event.set if given else self.event.clear)()
 
 
 class Term:
@@ -116,10 +124,14 @@ class Term:
     def in_this_thread(self) -> AbstractContextManager[None]:
         """Mark the current thread as doing the term's work: ``with term.in_this_thread():``.
 
-        With ``on_stuck="raise"``, `LeadershipLost` is raised in this thread if the work outlasts its grace
-        period. Use it when async code passes work to a thread. `incumbent.blocking` does it for you.
+        The lock or leadership isn't released until every such block has ended. Use it in each thread to which you
+        pass work. With ``on_stuck="raise"``, `LeadershipLost` is raised in these threads if the work outlasts its
+        grace period.
+
+        Raises:
+            LeadershipLost: The thread has started too late, after the term's other work had ended.
         """
-        return self._body
+        return ThreadMarker(self._body, lambda: self.reason)
 
     @property
     def handover_requested(self) -> bool:
@@ -129,12 +141,12 @@ class Term:
         `wait_handover` is cancelled with no drain period.
         """
         self._notice.heard = True
-        return self._notice.given.is_set()
+        return self._notice.is_given
 
     async def wait_handover(self) -> None:
         """Wait until `handover_requested` is True. Call this on the cluster object's event loop."""
         self._notice.heard = True
-        await self._notice.given.wait()
+        await self._notice.event.wait()
 
     @property
     def state(self) -> State:

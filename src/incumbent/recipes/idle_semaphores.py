@@ -21,6 +21,7 @@ from incumbent.leadership.context import ClientContext
 from incumbent.leadership.pruning import SLOTS_CELL, PruneOptions, prune_one
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system.fork import OwningProcess
+from incumbent.system.recent import Recent
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -41,6 +42,7 @@ class IdleSemaphores:
 
     def __init__(self, context: ClientContext) -> None:
         self._context = context
+        self.refused_s = Recent[str, float](KEPT_MAX)  # when each was last reported as full
         self._users = Counter[str]()
         self._idle = OrderedDict[str, None]()  # least recently used first
         self._removing: asyncio.Task[None] | None = None

@@ -19,6 +19,7 @@ from incumbent.errors import (
 )
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.keepalive import SessionKeepalive
+from incumbent.leadership.core.release import ReleaseReason, release
 from incumbent.leadership.reasons import Reason
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import start_task
@@ -151,7 +152,7 @@ class LastingMember:
                 # An operator may have removed this member. A claim finds that out and changes nothing.
                 await self._context.ask(lambda: engine.claim(member))
         if not self._context.closed:  # else the session ends, and removes the member
-            await self._context.ask(lambda: engine.leave(member))
+            await self._context.ask(lambda: release(engine, member, ReleaseReason.NEVER_LED))
 
     async def _say(self, member: Member) -> None:
         said, value = self._wanted, self._value

@@ -16,6 +16,7 @@ from contextlib import (
     AbstractContextManager,
     AsyncExitStack,
     asynccontextmanager,
+    suppress,
 )
 from dataclasses import dataclass
 from functools import partial
@@ -23,7 +24,7 @@ from typing import Final, TypeVar
 
 from incumbent.durations import Duration
 from incumbent.engines.api import Cell, CellWrite, Roster
-from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, VersionConflict
+from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, LeadershipLost, VersionConflict
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.campaign.enter_within import enter_within, no_answer, try_enter
 from incumbent.leadership.campaign.giving_up import is_taken
@@ -35,7 +36,7 @@ from incumbent.leadership.homes import home_of
 from incumbent.leadership.hosts.hold import Hold, HoldRequest
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting
 from incumbent.leadership.state.dead_members import all_expire_in, poll_interval
-from incumbent.leadership.term import Term
+from incumbent.leadership.term import Term, body_of
 from incumbent.leadership.watch import GroupWatch
 from incumbent.recipes.idle_semaphores import idle_semaphores
 from incumbent.recipes.open_transaction import transaction_check
@@ -48,6 +49,8 @@ T = TypeVar("T")
 SLOTS_MAX: Final = 128
 """The first member of the queue watches one group for each slot."""
 CELL: Final = "slots"
+REFUSAL_S: Final = 2.0
+"""A cluster object reports at most this often that it found a semaphore full."""
 AGREED_S: Final = 10.0
 """How long an object relies on the stored number of slots. The record can be removed and written again."""
 
@@ -196,8 +199,9 @@ class SlotElections:
             for number in numbers:
                 async with try_run(self._slots[number], 0) as term:
                     if term is not None:
-                        yield Slot(number, term, self._fence(number))
+                        yield self._slot(number, term)
                         return
+            await self._report_refusal()
         yield None
 
     @asynccontextmanager
@@ -226,8 +230,32 @@ class SlotElections:
             self._agreed_until_ns = None
         return self._idle.using(self._queue.name)
 
-    def _fence(self, number: int) -> str:
-        return f"{self.name}#{number}"
+    def _slot(self, number: int, term: Term) -> Slot:
+        version: int | None = None
+
+        async def is_wanted() -> bool:
+            """Whether somebody waits or was turned away. This is only called for a generator's block."""
+            nonlocal version
+            before, engine, queue = version, self._context.engine, self._queue.name
+            with suppress(IncumbentError):
+                version = (await self._ask(lambda: engine.read_cell(queue, CELL))).version
+                return before not in (None, version) or bool(
+                    (await self._ask(lambda: engine.roster(queue))).members
+                )
+            return False
+
+        body_of(term).is_wanted = is_wanted
+        return Slot(number, term, f"{self.name}#{number}")
+
+    async def _report_refusal(self) -> None:
+        """Raise the version of the semaphore's cell, because a caller that only reads is invisible to the holders."""
+        engine, queue, now_s = self._context.engine, self._queue.name, self._context.engine_status.now_s()
+        if now_s - self._idle.refused_s.get(queue, -REFUSAL_S) >= REFUSAL_S:
+            self._idle.refused_s[queue] = now_s
+            with suppress(IncumbentError, TimeoutError):  # the next refusal tries again
+                async with asyncio.timeout(REFUSAL_S):
+                    if (cell := await engine.read_cell(queue, CELL)).value is not None:
+                        await engine.write_cells(queue, [CellWrite(CELL, cell.value, cell.version)], None)
 
     async def _agree(self) -> None:
         """Check that all processes use the same number of slots."""
@@ -284,7 +312,7 @@ class SlotElections:
                 term = await trial.enter_async_context(try_run(election, self._context.ttl))
                 if term is not None:
                     await held.enter_async_context(trial.pop_all())
-                    return Slot(number, term, self._fence(number))
+                    return self._slot(number, term)
             start = number + 1
 
     async def _free(self, start: int) -> int:

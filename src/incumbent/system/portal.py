@@ -11,6 +11,7 @@ import os
 import queue
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from contextlib import suppress
+from contextvars import Context
 from functools import partial
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
@@ -99,11 +100,11 @@ class Portal:
         job.start()
         return job
 
-    def soon(self, callback: Callable[[], object]) -> None:
+    def soon(self, callback: Callable[[], object], context: Context | None = None) -> None:
         """Call it on the event loop, unless that has ended."""
         if not self.forked:
             with suppress(RuntimeError):
-                self.loop.call_soon_threadsafe(callback)
+                self.loop.call_soon_threadsafe(callback, context=context)
 
     def stop(self) -> None:
         """Begin to end the event loop. What still runs is cancelled, but a block that doesn't end keeps the thread alive."""
@@ -156,8 +157,8 @@ class Job(Generic[T]):
         self._task: asyncio.Task[T] | None = None
         self._waiters: list[Callable[[], object]] = []
 
-    def start(self) -> None:
-        """Raises Unsupported if the caller could never get the result."""
+    def start(self, context: Context | None = None) -> None:
+        """The default context is the caller's. Raises Unsupported if the caller could never get the result."""
         portal = self.portal
         if portal.forked or portal.thread.is_current:
             self.finish()
@@ -170,7 +171,7 @@ class Job(Generic[T]):
         if portal.closed:
             self.finish()
         else:
-            portal.soon(self._begin)
+            portal.soon(self._begin, context)
 
     def wait(self, until: Callable[[], object] = bool, timeout_s: float | None = None) -> None:
         """Wait until the job has ended or `until` returns true. `notify` makes it check again."""

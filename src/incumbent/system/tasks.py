@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Coroutine
 from contextvars import Context
 from typing import Any, TypeVar
@@ -23,6 +24,14 @@ def start_task(
     task = loop.create_task(_after_yielding(work), name=name, context=context)
     task.add_done_callback(lambda _: work.close())  # it may be cancelled before it begins
     return task
+
+
+def background_context() -> Context:
+    """Return a context that has only the current trace, because the caller's variables can keep its objects alive."""
+    context, tracing = Context(), sys.modules.get("opentelemetry.context")
+    if tracing is not None and hasattr(tracing, "attach"):  # another thread may still be importing it
+        context.run(tracing.attach, tracing.get_current())
+    return context
 
 
 async def _after_yielding(work: Coroutine[Any, Any, T]) -> T:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
-from contextvars import Context, copy_context
+from contextvars import Context
 from typing import Any
 
 
@@ -18,15 +18,15 @@ class Timers:
 
     def __init__(self, delay_s: float) -> None:
         self.delay_s = delay_s
-        self._due = OrderedDict[Callable[[], object], tuple[float, Context]]()
+        self._due = OrderedDict[Callable[[], object], float]()
         self._loop: asyncio.AbstractEventLoop | None = None  # set while the shared timer is pending
 
     def set(self, callback: Callable[[], object]) -> None:
-        """Call `callback` once, in a copy of the current context. It must not be set already."""
+        """Call `callback` once, in an empty context. It must not be set already."""
         if self._loop is None:
             self._loop = asyncio.get_running_loop()
             self._arm(self._loop, self._loop.time() + self.delay_s)
-        self._due[callback] = (self._loop.time() + self.delay_s, copy_context())
+        self._due[callback] = self._loop.time() + self.delay_s
 
     def cancel(self, callback: Callable[[], object]) -> None:
         self._due.pop(callback, None)
@@ -37,12 +37,12 @@ class Timers:
     def _fire(self, loop: asyncio.AbstractEventLoop, when_s: float) -> None:
         now_s = max(when_s, loop.time())  # the loop may call this up to one clock tick early
         try:
-            while self._due and next(iter(self._due.values()))[0] <= now_s:
-                callback, (_, context) = self._due.popitem(last=False)
-                context.run(callback)
+            while self._due and next(iter(self._due.values())) <= now_s:
+                callback, _ = self._due.popitem(last=False)
+                callback()
         finally:
             if self._due:
-                self._arm(loop, next(iter(self._due.values()))[0])
+                self._arm(loop, next(iter(self._due.values())))
             else:
                 self._loop = None
 

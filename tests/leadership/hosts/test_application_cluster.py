@@ -16,7 +16,7 @@ import incumbent
 from incumbent import UNKNOWN, Reason
 from incumbent.engines import registry
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, NotAllowed, Unsupported
-from incumbent.leadership.campaign import active_term
+from incumbent.leadership.core import member
 from incumbent.leadership.hosts import dropped_generators, hold
 from incumbent.recipes import Lock, Membership, Schedule, Semaphore, blocking, held_term, locked
 from incumbent.system import portal
@@ -31,7 +31,7 @@ def quick(monkeypatch):
     monkeypatch.setattr(portal, "LOOK_S", 0.01)
     monkeypatch.setattr(hold, "DROPPED_LOOK_S", 0.01)
     monkeypatch.setattr(hold, "NESTED_WARNING_S", 0.02)
-    monkeypatch.setattr(active_term, "OVERRUN_S", 0.05)
+    monkeypatch.setattr(member, "OVERRUN_S", 0.05)
 
 
 @pytest.fixture

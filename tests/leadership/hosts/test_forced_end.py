@@ -11,14 +11,17 @@ import threading
 import time
 from contextlib import suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from incumbent.engines.api import Session
 from incumbent.errors import LeadershipLost, Unsupported
 from incumbent.leadership.connect import Cluster
+from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.hosts import body as body_module
-from incumbent.leadership.hosts.body import Body
+from incumbent.leadership.hosts.body import Body, ThreadMarker
+from incumbent.leadership.hosts.cancellation import Cancellation
 from incumbent.leadership.hosts.options import OnStuck
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import log
@@ -284,9 +287,20 @@ def work_until(done: list[bool]) -> None:
         time.sleep(0.001)
 
 
+LOOP_THREAD = native.ThreadOrGreenlet()
+
+
+def new_body(*, in_task=False):
+    """The work of a term that the current task has entered."""
+    body = Body(Workers(), Cancellation("e"), None)
+    if in_task:
+        body.workers.add(Mock(is_running=lambda: True))
+    return body
+
+
 async def test_raising_in_a_thread_ends_python_code_and_nothing_after_it() -> None:
     """P27: the exception is repeated while the body runs, and never raised after that."""
-    body = Body(asyncio.get_running_loop(), asyncio.create_task(asyncio.sleep(0)))
+    body = new_body()
     raised: list[str] = []
     done: list[bool] = []
     steps = queue.SimpleQueue[str]()
@@ -299,7 +313,7 @@ async def test_raising_in_a_thread_ends_python_code_and_nothing_after_it() -> No
             raised.append(str(error))
 
     def work() -> None:
-        with body:
+        with ThreadMarker(body, lambda: None):
             step("first")
             step("second")
         step("left")
@@ -309,7 +323,7 @@ async def test_raising_in_a_thread_ends_python_code_and_nothing_after_it() -> No
     try:
         for name in ("first", "second", "left"):
             assert steps.get(timeout=30) == name
-            body.force(OnStuck.RAISE, "e", Reason.STUCK)
+            body.force(OnStuck.RAISE, "e", Reason.STUCK, LOOP_THREAD)
     finally:
         done.append(True)
         thread.join()
@@ -318,7 +332,7 @@ async def test_raising_in_a_thread_ends_python_code_and_nothing_after_it() -> No
 
 async def test_an_exception_for_a_thread_that_is_leaving_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
     """The thread must not wait for a lock here: on Python 3.14 the exception left it locked."""
-    body = Body(asyncio.get_running_loop(), asyncio.create_task(asyncio.sleep(0)))
+    body = new_body()
     done: list[bool] = []
     steps = queue.SimpleQueue[str]()
     raise_in = native._raise_in_thread
@@ -327,13 +341,13 @@ async def test_an_exception_for_a_thread_that_is_leaving_is_dropped(monkeypatch:
         if issubclass(error, LeadershipLost):
             done.append(True)
             deadline_s = time.monotonic() + 30
-            while body.works_in_thread:
+            while body.marked():
                 assert time.monotonic() < deadline_s
                 time.sleep(0.001)
         raise_in(thread_id, error)
 
     def work() -> None:
-        with body:
+        with ThreadMarker(body, lambda: None):
             steps.put("entered")
             work_until(done)
         steps.put("left")
@@ -342,26 +356,24 @@ async def test_an_exception_for_a_thread_that_is_leaving_is_dropped(monkeypatch:
     thread = threading.Thread(target=work)
     thread.start()
     assert steps.get(timeout=30) == "entered"
-    body.force(OnStuck.RAISE, "e", Reason.STUCK)
+    body.force(OnStuck.RAISE, "e", Reason.STUCK, LOOP_THREAD)
     assert steps.get(timeout=30) == "left"
     thread.join()
-    body.end()
 
 
 async def test_force_does_not_wait_for_the_log() -> None:
     """P27: the stuck body may hold the log's lock itself."""
-    task = asyncio.create_task(asyncio.Event().wait())
-    body = Body(asyncio.get_running_loop(), task)
+    body = new_body(in_task=True)
     handler = logging.StreamHandler()
     log.addHandler(handler)
     handler.acquire()
     try:
-        force = threading.Thread(target=body.force, args=(OnStuck.RAISE, "e", Reason.STUCK))
+        force = threading.Thread(target=body.force, args=(OnStuck.RAISE, "e", Reason.STUCK, LOOP_THREAD))
         force.start()
         force.join(10)
         assert not force.is_alive()
         with pytest.raises(asyncio.CancelledError):
-            await task
+            await asyncio.sleep(10)
     finally:
         handler.release()
         log.removeHandler(handler)
@@ -370,10 +382,9 @@ async def test_force_does_not_wait_for_the_log() -> None:
 async def test_a_body_that_has_ended_is_never_forced() -> None:
     task = asyncio.current_task()
     assert task is not None
-    body = Body(asyncio.get_running_loop(), task)
-    body.end()
+    body = new_body()
     for how in OnStuck:
-        body.force(how, "e", Reason.STUCK)
+        body.force(how, "e", Reason.STUCK, LOOP_THREAD)
     await asyncio.sleep(0.01)
     assert task.cancelling() == 0
 
@@ -383,9 +394,7 @@ async def test_a_body_at_an_await_is_cancelled_again() -> None:
     body: list[Body] = []
 
     async def ignore() -> int:
-        task = asyncio.current_task()
-        assert task is not None
-        body.append(Body(asyncio.get_running_loop(), task))
+        body.append(new_body(in_task=True))
         cancellations = 0
         while cancellations < 3:
             try:
@@ -397,7 +406,7 @@ async def test_a_body_at_an_await_is_cancelled_again() -> None:
     task = asyncio.create_task(ignore())
     await asyncio.sleep(0)
     while not task.done():
-        await asyncio.to_thread(body[0].force, OnStuck.RAISE, "e", Reason.STUCK)
+        await asyncio.to_thread(body[0].force, OnStuck.RAISE, "e", Reason.STUCK, LOOP_THREAD)
         await asyncio.sleep(0)
     assert await task == 3
 

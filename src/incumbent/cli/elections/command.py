@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from incumbent.cli.elections.recipes import RecipeStatus, recipe_status, remove, until_drained
+from incumbent.cli.elections.recipes import RecipeStatus, read_queue, recipe_status, remove, until_drained
 from incumbent.cli.options import find_url
 from incumbent.durations import seconds
 from incumbent.engines import registry
@@ -39,6 +39,7 @@ from incumbent.leadership.results import Outcome, ResultCode
 from incumbent.leadership.state.control import Control, drained_names
 from incumbent.leadership.state.history import Record
 from incumbent.leadership.state.names import is_called
+from incumbent.leadership.state.queue import possible_holder
 from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system import linux
@@ -203,12 +204,11 @@ async def _until_stepped_down(election: Election, outcome: Outcome, timeout_s: f
     with suppress(TimeoutError, *TRANSIENT):
         async with asyncio.timeout(timeout_s):
             while True:
-                drained = [
-                    one for one in await election.candidates() if is_called(one.candidate, outcome.candidate)
-                ]
-                if not all(one.ours for one in drained):
+                queue = await read_queue(election)
+                drained = [one for one in queue if is_called(one.candidate, outcome.candidate)]
+                if any(one.info is None for one in drained):
                     return replace(outcome, code=ResultCode.FOREIGN)
-                if not any(one.leads or one.ended for one in drained):
+                if possible_holder(queue) not in drained:  # the history may lack a busy holder
                     return outcome
                 await asyncio.sleep(STEPPED_DOWN_POLL_S)
     return replace(outcome, code=ResultCode.NOT_YET)

@@ -13,6 +13,7 @@ from incumbent.leadership.context import ClientContext
 from incumbent.leadership.election import Election
 from incumbent.leadership.results import Outcome, ResultCode
 from incumbent.leadership.state.names import is_called
+from incumbent.leadership.state.queue import QueueEntry
 from incumbent.recipes.cache_ring.node import SLOTS_CELL
 from incumbent.recipes.cache_ring.slots import decode_slots
 from incumbent.recipes.partitions.admin import read_overview, remove_node
@@ -133,6 +134,10 @@ async def _slots(election: Election) -> RecipeStatus | None:
     lines = [f"{len(view.owners)} slots, {moving} moving"]
     lines += [f"{count:7}  {name}" for name, count in sorted(owned.items())]
     return RecipeStatus({"slots": {"owned": dict(owned), "moving": moving}}, lines)
+
+
+async def read_queue(election: Election) -> tuple[QueueEntry, ...]:
+    return (await _context(election).read_election(election.name)).queue
 
 
 def _context(election: Election) -> ClientContext:

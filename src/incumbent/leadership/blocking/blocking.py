@@ -25,10 +25,11 @@ from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
 from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.campaign.work import BlockingWork, LeaderWork
 from incumbent.leadership.events import Listener
+from incumbent.leadership.hosts.block import Block
 from incumbent.leadership.hosts.calling_thread import CallingThread, run_until_cancelled
 from incumbent.leadership.hosts.hold import Hold, HoldRequest
 from incumbent.leadership.hosts.options import Healthy
-from incumbent.leadership.hosts.shared_hold import blocks_of
+from incumbent.leadership.hosts.shared_hold import acquisitions_of
 from incumbent.leadership.hosts.sigterm import end_on_sigterm
 from incumbent.leadership.reports.leader import UNKNOWN, Candidate, Sighting
 from incumbent.leadership.reports.summary import ElectionSummary
@@ -145,7 +146,8 @@ class Cluster:
             grace=grace,
             one_off=one_off,
         )
-        return Election(Remote(self._connection, make, marks_thread=True))
+        has_callbacks = healthy is not None or preference is not None
+        return Election(Remote(self._connection, make, marks_thread=True, has_callbacks=has_callbacks))
 
 
 def connection_of(cluster: object) -> Callable[[], Connection]:
@@ -165,21 +167,21 @@ def portal_of(cluster: Cluster) -> tuple[Portal, asynchronous.Cluster]:
 
 
 def _close(connection: Connection, within_s: float | None) -> None:
-    blocks = blocks_of(connection.portal) if connection.is_started else []
     here = [
-        (block, user)
-        for block in blocks
-        for user in tuple(block.users)
-        if block.entered and user.thread.is_current and not user.has_left
+        (held, block)
+        for held in (acquisitions_of(connection.portal) if connection.is_started else [])
+        if held.entered
+        for block in held.workers.unfinished(Block)
+        if block.is_in_this_thread and not block.has_left
     ]
-    if any(user.is_async and user.task and _is_suspended(user.task) for _, user in here):
+    if any((task := block.task) and _is_suspended(task) for _, block in here):
         raise Unsupported(
             "close() would block the event loop, on which a task still holds a lock; "
             "use `await asyncio.to_thread(cluster.close)`"
         )
-    for block, user in here:  # they can't end while this thread waits
-        user.has_left = True
-        block.outlasted.changed()
+    for held, block in here:  # they can't end while this thread waits
+        block.has_left = True
+        held.outlasted.changed()
     connection.close(within_s)
 
 

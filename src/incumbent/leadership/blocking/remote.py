@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeAlias, TypeVar
 
 from incumbent.durations import Duration, seconds
@@ -48,9 +48,16 @@ class Remote(Generic[R]):
         *,
         before_block: BeforeBlock | None = None,
         marks_thread: bool = False,
+        has_callbacks: bool = False,
     ) -> None:
         self.connection, self._make = connection, make
-        self._before_block, self._marks_thread = before_block, marks_thread
+        self._shared: Callable[..., SharedHold[Any]] = partial(
+            SharedHold,
+            connection,
+            before_block=before_block,
+            marks_thread=marks_thread,
+            has_callbacks=has_callbacks,
+        )
         self._made: dict[Cluster, R] = {}
         here = connection()
         here.check_open()
@@ -164,13 +171,6 @@ class Remote(Generic[R]):
             return block(self.on(connection.cluster), timeout, raise_on_outage=raise_on_outage)
 
         return self._shared(request, make)
-
-    def _shared(
-        self, request: HoldRequest, make: Callable[[Connection], AbstractAsyncContextManager[T]]
-    ) -> SharedHold[T]:
-        return SharedHold(
-            self.connection, request, make, before_block=self._before_block, marks_thread=self._marks_thread
-        )
 
 
 class BlockingWrapper(Generic[R]):

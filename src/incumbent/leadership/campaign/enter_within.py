@@ -24,17 +24,20 @@ async def enter_within(
     block: AbstractAsyncContextManager[T], timeout_s: float, more_s: Callable[[], float] | None = None
 ) -> AsyncGenerator[T | None, None]:
     """Enter `block` and give its value, or None if it was not entered in time. See `WaitLimit`."""
-    async with AsyncExitStack() as stack:
-        begun: T | None = None
+
+    async def enter() -> T | None:  # a function, so that the block doesn't keep `limit` and with it the task
         limit = asyncio.timeout(None)
         try:
             async with limit:
                 with WaitLimit(timeout_s, lambda: limit.reschedule(0), more_s):
-                    begun = await stack.enter_async_context(block)
+                    return await stack.enter_async_context(block)
         except TimeoutError:
             if not limit.expired():
                 raise
-        yield begun
+        return None
+
+    async with AsyncExitStack() as stack:
+        yield await enter()
 
 
 @asynccontextmanager

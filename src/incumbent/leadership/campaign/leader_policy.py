@@ -24,7 +24,7 @@ from incumbent.leadership.state.cells import change_control
 from incumbent.leadership.state.control import NOTHING_SAID, Control, LeaderReply, LeaderRequest
 from incumbent.leadership.state.election_state import ElectionState
 from incumbent.leadership.state.member_value import CandidateInfo, member_value
-from incumbent.leadership.state.queue import DecisionReason, named
+from incumbent.leadership.state.queue import DecisionReason, QueueEntry, named
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.support.turns import Lane
 
@@ -56,19 +56,26 @@ class LeaderPolicy:
         self._campaign = campaign
         self._lane = lane
         self._elected_ns = context.environment.clock.now_ns()
+        self._me: QueueEntry | None = None  # as of the last look
         self._room_since_ns: int | None = None
         self._obeyed = ""  # the last hand-over request that this leader accepted
         self._handing: asyncio.Task[Handover] | None = None
 
     # --- looking --------------------------------------------------------------------------------------------------
 
-    async def look(self) -> Reason | float | None:
+    async def look(self, *, woken: bool) -> Reason | float | None:
         """Called at each change of the queue. Returns a reason to end the term, the seconds after which to look again, or None."""
         environment = self._context.environment
         state = await self._context.ask_in(self._lane, lambda: self._context.read_election(self._election))
         me = state.find(self._claimed.member)
         if me is None:
             return None  # the next claim's answer says why
+        # A caller of `try_hold(0)` has usually left again, so any change that isn't this member's own counts.
+        # The first moments are left out, because the history is written then.
+        queue_lock, before, self._me = self._context.queue_lock(self._election), self._me, me
+        is_settled = environment.clock.now_ns() - self._elected_ns > PUBLISH_START_S / 2 * NS_PER_S
+        queue_lock.has_waiters = len(state.queue) > 1
+        queue_lock.was_asked_for |= queue_lock.has_waiters or (woken and is_settled and me == before)
         control = state.control
         if control != NOTHING_SAID:
             self._campaign.record()

@@ -68,7 +68,9 @@ class TermMonitor:
         self._starts.set(self._begin)
         if probe is not None:
             self._tasks.append(
-                context.tasks.spawn(self._ask_program(probe), f"incumbent-monitor-{election}-health")
+                context.tasks.spawn(
+                    self._ask_program(probe), f"incumbent-monitor-{election}-health", calls_back=True
+                )
             )
         if supervision.progress_timeout is not None:
             self._expect_progress()
@@ -102,7 +104,7 @@ class TermMonitor:
         yes again.
         """
         context, rng = self._context, self._context.environment.rng
-        backoff, watch = Backoff(rng), None
+        backoff, watch, woken = Backoff(rng), None, False
         unclear: Backoff | None = None
         unclear_until_ns = 0
         try:
@@ -115,11 +117,11 @@ class TermMonitor:
                     ):
                         return Reason.SUPERSEDED
                     unclear = None
-                    due = await leader_policy.look()
+                    due = await leader_policy.look(woken=woken)
                     if isinstance(due, Reason):
                         return due
                     await asyncio.sleep(LOOK_AGAIN_S_MIN)
-                    await watch.wait(min(claim_again_s(rng), math.inf if due is None else due))
+                    woken = await watch.wait(min(claim_again_s(rng), math.inf if due is None else due))
                 # A lost session ends the term by itself, with its own reason.
                 except (MemberGone, SessionGone):
                     return Reason.EVICTED

@@ -39,6 +39,7 @@ async def run(
     backoff = Backoff(context.environment.rng, max_s=STAND_AGAIN_S_MAX)
     while True:
         campaign = new_campaign()
+        campaign.kept_task = asyncio.current_task()
         elected_ns: int | None = None
         finished, result = False, None
         try:
@@ -54,16 +55,18 @@ async def run(
                 return cast(T, result)
         except WorkFinished as ended:
             return cast(T, ended.result)
-        except LeadershipLost:
+        except LeadershipLost as lost:
             # The loss of another election may pass through `work`. It ends the run, unless this term was lost, too.
-            if campaign.ended_for in RELEASED - YIELDED - {Reason.RESIGNED}:
+            if campaign.ended_for in RELEASED - YIELDED - {Reason.RESIGNED} and not (
+                finished and campaign.was_removed
+            ):
                 raise
             if finished:
                 log.warning(
                     "%s: the work ended after its term was over (%s), without checking it; another leader may have worked at "
                     "the same time",
                     campaign.election,
-                    campaign.ended_for,
+                    lost.reason,
                 )
                 return cast(T, result)
         if elected_ns is not None and clock.now_ns() - elected_ns > STEADY_TTLS * context.ttl * 1e9:

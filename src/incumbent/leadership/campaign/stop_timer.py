@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from incumbent.leadership.campaign.campaign import CampaignRun
@@ -11,6 +11,7 @@ from incumbent.leadership.hosts.options import GRACE_PARTS, SupervisionOptions
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term
+from incumbent.system.tasks import start_task
 
 REPORT_AGAIN_S: Final = 60.0
 CHECK_S_MIN: Final = 0.001
@@ -52,6 +53,29 @@ class StopTimer:
         """If renewals fail, end the term a grace period before the lease. With `on_stuck`, that is already so."""
         self._reserves = not self._ends_early
         self._after(0, self._check)
+
+    async def run_stop(self, stop: Awaitable[None], timeout_s: float | None) -> None:
+        """Await the work's stop. Cancel it after `timeout_s`, or once its grace period is over and the lease is gone."""
+
+        async def cancel_without_lease() -> None:
+            await asyncio.sleep(self.grace_s)
+            await self._campaign.wait_lease_gone(self.grace_s)
+            if not limit.expired():
+                log.warning(
+                    "%s: the lease is gone, so the stop of %s is cancelled", self._term.election, self._name
+                )
+                limit.reschedule(0)
+
+        limit = asyncio.timeout(timeout_s)
+        watcher = start_task(cancel_without_lease(), name="incumbent-stop")
+        try:
+            async with limit:
+                await stop
+        except TimeoutError:
+            if not limit.expired():
+                raise
+        finally:
+            watcher.cancel()
 
     def _after(self, delay_s: float, callback: Callable[[], None]) -> None:
         self.__exit__()

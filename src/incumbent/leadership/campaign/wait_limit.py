@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from typing import Final
 
 from incumbent.leadership.state.dead_members import SLACK_S
@@ -58,7 +58,7 @@ class WaitLimit:
 
     def _set_timer(self, when: float) -> None:
         self._when = when  # on uvloop, a timer that is already due has no `when()`
-        self._timer = self._loop.call_at(when, self._expire)
+        self._timer = self._loop.call_at(when, self._expire, context=Context())
 
     def _expire(self) -> None:
         if self._more_s is not None and (more_s := self._more_s()) > 0:

@@ -30,6 +30,7 @@ from incumbent.errors import InvalidInput, LeadershipLost
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.campaign.stop_timer import StopTimer
 from incumbent.leadership.hosts.body import EXIT_CODE, WorkEnded
+from incumbent.leadership.hosts.frames import yields_in_task_group
 from incumbent.leadership.hosts.leftovers import Leftovers, is_our_module
 from incumbent.leadership.hosts.options import GRACE_PARTS, OnStuck, SupervisionOptions
 from incumbent.leadership.reasons import Reason
@@ -157,12 +158,7 @@ class LeaderWork:
                 return function()
 
         async def call(function: Callable[[], T]) -> Any:
-            if self._in_thread is None:
-                return function()
-            try:
-                return await self._in_thread(partial(marked, function))
-            finally:
-                body_of(term).unmark()  # the thread may have been interrupted before it could
+            return function() if self._in_thread is None else await self._in_thread(partial(marked, function))
 
         def begin() -> Any:
             made = self(term)
@@ -186,7 +182,7 @@ class LeaderWork:
                 result = await call(begin)
                 if self._is_entered(result, term):
                     timer.reserve_time_to_stop()
-                    await _hold(result, call, cancellation, timer.grace_s)
+                    await _hold(result, call, cancellation, timer)
                     result = None
                 elif self._in_thread is None:
                     result = await _awaitable(result)
@@ -210,7 +206,8 @@ class LeaderWork:
             log.warning(
                 "%s: %s has ended, but left %s running, which will continue when another process leads. Make "
                 "the work a context manager that stops what it starts, or pass exit_with_term=True to end this "
-                "process with its term. Shared resources, such as connection pools, should be created earlier",
+                "process with its term. Shared resources, such as connection pools, should be created earlier. "
+                "A listed thread may also have been started by other code during the term",
                 term.election,
                 self._name,
                 ", ".join(running[:NAMES_MAX]) + more,
@@ -240,7 +237,7 @@ def _awaitable(made: object) -> Awaitable[object]:
     return made
 
 
-async def _hold(manager: Manager, call: InThread, cancellation: CancellationWatch, grace_s: float) -> None:
+async def _hold(manager: Manager, call: InThread, cancellation: CancellationWatch, timer: StopTimer) -> None:
     """Enter the context manager, and exit it when this task is cancelled.
 
     It never sees the cancellation, which would skip the code after a ``yield`` that has no ``finally``.
@@ -255,22 +252,10 @@ async def _hold(manager: Manager, call: InThread, cancellation: CancellationWatc
         with suppress(asyncio.CancelledError):
             await cancellation.wait()
     finally:
-        # Leaving a task group waits for its tasks, which only a cancellation ends.
-        limit = asyncio.timeout(grace_s / 2 if _is_in_task_group(manager) else None)
-        try:
-            async with limit:
-                await stack.aclose()
-        except TimeoutError:
-            if not limit.expired():
-                raise
+        # Leaving a task group waits for its tasks, so that stop would never end, even after a resignation.
+        await timer.run_stop(stack.aclose(), timer.grace_s / 2 if yields_in_task_group(manager) else None)
     if cancellation.is_requested:  # else it was the manager's own, as from a timeout around its `yield`
         raise asyncio.CancelledError
-
-
-def _is_in_task_group(manager: Manager) -> bool:
-    """Whether this is a suspended `asynccontextmanager` function that has a task group of asyncio or anyio."""
-    frame = getattr(getattr(manager, "gen", None), "ag_frame", None)
-    return frame is not None and any(type(each).__name__ == "TaskGroup" for each in frame.f_locals.values())
 
 
 class CancellationWatch:

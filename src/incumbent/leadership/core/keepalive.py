@@ -15,6 +15,7 @@ from typing import Final, Protocol
 from incumbent.engines.api import Engine, Session
 from incumbent.errors import IncarnationChanged, SessionGone, Unsupported
 from incumbent.leadership.core.lease import NS_PER_S, SessionLease
+from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
 from incumbent.leadership.support.environment import (
@@ -73,6 +74,7 @@ class SessionKeepalive:
             sent_ns=sent_ns,
             rng=environment.rng,
         )
+        self.workers = set[Workers]()  # of its terms, until they may be released
         self._engine = engine
         self._environment = environment
         self._pid = os.getpid()

@@ -86,19 +86,6 @@ class SessionLease:
     s, and its reply is awaited for up to 2 s. From 4 s on the renewal is overdue (JEOPARDY). At 5.988 s the holder gives up.
     """
 
-    __slots__ = (
-        "_failures",
-        "_loop_asked_ns",
-        "_next_ns",
-        "_number",
-        "_rng",
-        "_sent_ns",
-        "_started_ns",
-        "_tried",
-        "hold_ns",
-        "ttl_ns",
-    )
-
     def __init__(self, *, ttl_ns: int, lag_ns: int, sent_ns: int, rng: Random) -> None:
         """`sent_ns` is the clock's time before the request that opened the session. That request counts as a renewal."""
         invariant(ttl_ns > 0 and lag_ns >= 0, "a lease has a length", ttl_ns=ttl_ns, lag_ns=lag_ns)
@@ -228,17 +215,6 @@ class TermLease:
     is a copy of its own: a renewal moves it only while the term holds.
     """
 
-    __slots__ = (
-        "_grace_ns",
-        "_lease",
-        "_limit_ns",
-        "deadline_ns",
-        "ended_ns",
-        "overdue_ns",
-        "reason",
-        "state",
-    )
-
     def __init__(self, lease: SessionLease, *, grace_ns: int | None = None) -> None:
         """`grace_ns` is the time that the body has to end after a loss before it is ended by force. The force must act inside the
         lease, so the term ends earlier by the grace and TTL/20. None: no force is used, and the term lasts as long as the lease."""
@@ -248,7 +224,7 @@ class TermLease:
         self._limit_ns: int | None = None
         self.state = State.OUT
         self.deadline_ns = 0  # in HELD and JEOPARDY: only rises, and only by a confirmed renewal (P13)
-        self.overdue_ns = 0
+        self.began_ns = self.overdue_ns = 0
         self.reason: Reason | None = None  # set once, when the leadership ends
         self.ended_ns: int | None = None
 
@@ -286,6 +262,7 @@ class TermLease:
         )
         self._take(StateChange.ELECTED)
         self._limit_ns = limit_ns
+        self.began_ns = now_ns
         self._copy_deadline()
 
     def renewed(self, now_ns: int) -> bool:

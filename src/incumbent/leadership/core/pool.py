@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Final, Protocol
 
 from incumbent.engines.api import Engine, Ref, Session
 from incumbent.errors import IncarnationChanged, NotAllowed, Unsupported
 from incumbent.leadership.core.keepalive import SessionKeepalive
 from incumbent.leadership.core.lease import NS_PER_S, hold_ns
+from incumbent.leadership.core.release import ReleaseReason, release
+from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import Environment, Tasks, after_known_wait, log, until_answered
@@ -91,7 +93,7 @@ class SessionPool:
         session = await after_known_wait(lambda: until_answered(ask, rng, status), rng, status)
         ttl_ns, lag_ns = round(session.ttl * NS_PER_S), round(session.lag * NS_PER_S)
         if hold_ns(ttl_ns, lag_ns) < ttl_ns // 2:
-            await self._end(session.ref)
+            await self._release(session.ref, ReleaseReason.NEVER_LED)
             raise Unsupported(
                 f"this engine records renewals up to {session.lag} s late, which is too much for a TTL of {session.ttl} s; "
                 f"use a longer one"
@@ -108,7 +110,7 @@ class SessionPool:
     async def give_up(self, keepalive: SessionKeepalive) -> None:
         """End that session and everything that it holds."""
         keepalive.end(Reason.SESSION_GONE)
-        await self._end(keepalive.session.ref)
+        await self._end(keepalive)
 
     def _new_pauses(self) -> Backoff:
         return Backoff(self._environment.rng, min_s=RESET_PAUSE_S_MIN, max_s=RESET_PAUSE_S_MAX)
@@ -117,15 +119,14 @@ class SessionPool:
         if former.exception() is None:
             keepalive = former.result()
             # The engine may still have that session, and its members would block the queue.
-            self._tasks.spawn(self._end(keepalive.session.ref), "incumbent-end-session")
+            self._tasks.spawn(self._end(keepalive), "incumbent-end-session")
             if self._environment.clock.now_ns() - keepalive.opened_ns > 2 * RESET_PAUSE_S_MAX * NS_PER_S:
                 self._after_reset = self._new_pauses()  # the session worked for a while
         if not self._engine_status.known_wait_s():  # the callers' own pauses are shorter
             await self._after_reset.pause()
 
-    async def close(self, *, abandon: frozenset[SessionKeepalive]) -> None:
-        """End all sessions and everything that they hold. Those in `abandon` have a body that still runs: their renewals stop,
-        and the engine ends them after their TTL."""
+    async def close(self) -> None:
+        """End all sessions. One whose work still runs is only no longer renewed, and expires after its TTL."""
         openings = tuple(self._openings.values())
         self._openings.clear()
         for opening in openings:
@@ -136,17 +137,22 @@ class SessionPool:
                 continue
             keepalive = opening.result()
             keepalive.end(Reason.CLOSED)
-            if keepalive not in abandon:
-                await self._end(keepalive.session.ref)
+            if all(workers.close_if_idle() for workers in keepalive.workers):
+                await self._end(keepalive)
                 for watch in self._death_watches:
                     await watch.forget(keepalive.session.ref)
 
-    async def _end(self, ref: Ref) -> None:
+    async def _end(self, keepalive: SessionKeepalive) -> None:
+        """End a session that is over in this process, once the work of its terms has stopped."""
+        for workers in tuple(keepalive.workers):
+            await workers.close()
+        await self._release(keepalive.session.ref, ReleaseReason.NO_WORKERS, keepalive.workers)
+
+    async def _release(self, ref: Ref, reason: ReleaseReason, workers: Collection[Workers] = ()) -> None:
+        rng, status = self._environment.rng, self._engine_status
         try:
             async with asyncio.timeout(self._ttl):
-                await until_answered(
-                    lambda: self._engine.end_session(ref), self._environment.rng, self._engine_status
-                )
+                await until_answered(lambda: release(self._engine, ref, reason, workers), rng, status)
         except TimeoutError:
             log.warning(
                 "the engine did not respond, so the session ends after its TTL%s", self._engine_status.detail

@@ -36,6 +36,7 @@ from incumbent.guardian.saved_sessions import (
     remove_if_temporary,
 )
 from incumbent.leadership.core.lease import NS_PER_S
+from incumbent.leadership.core.release import ReleaseReason, release
 from incumbent.leadership.support.environment import Environment, log, until_answered
 from incumbent.ports import Clock
 from incumbent.system.atomic_file import write_atomically
@@ -118,7 +119,9 @@ class SessionFile:
         try:
             # After this time the session has expired by itself.
             async with asyncio.timeout(held.ttl + held.release_delay):
-                await until_answered(lambda: engine.end_session(held.ref), environment.rng)
+                await until_answered(
+                    lambda: release(engine, held.ref, ReleaseReason.PROVEN_DEAD), environment.rng
+                )
         except TimeoutError:
             log.warning(
                 "the engine did not respond; the previous process's session will expire after its TTL"

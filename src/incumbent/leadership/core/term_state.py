@@ -30,7 +30,7 @@ class TermState:
         self.now_ns = clock.now_ns
         self.until_ns = term_lease.deadline_ns
         self.forked = False
-        self.beat_ns = clock.now_ns()  # when the body last reported progress
+        self.began_ns = self.beat_ns = term_lease.began_ns  # `beat_ns`: when the work last reported progress
         self.told = False  # whether the body has asked and been told that the term is over
         self._term_lease = term_lease
         self._on_over: Callable[[], object] = on_over

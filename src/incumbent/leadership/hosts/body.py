@@ -1,4 +1,4 @@
-"""The leader's work: in which task or thread it runs, whether it still runs, and how it is ended by force."""
+"""The leader's work: its outcome, its marked threads, and how it is ended by force."""
 
 from __future__ import annotations
 
@@ -6,10 +6,15 @@ import asyncio
 import logging
 import os
 import signal
-from contextlib import suppress
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 from incumbent.errors import LeadershipLost
+from incumbent.leadership.core.workers import Workers
+from incumbent.leadership.hosts.block import Block
+from incumbent.leadership.hosts.cancellation import Cancellation
+from incumbent.leadership.hosts.frames import running_statement, tracked_exit
 from incumbent.leadership.hosts.options import OnStuck
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import log_aside
@@ -22,9 +27,6 @@ EXIT_CODE: Final = 75
 STOP_CODES: Final = (0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
 """The exit codes of a process that has not failed."""
 ERROR_CHARS_MAX: Final = 64
-
-THREAD_LOOK_S: Final = 1.0
-"""How often to check whether a thread that outlives its task has ended."""
 
 
 class WorkEnded(Exception):
@@ -67,71 +69,37 @@ def error_of(exception: BaseException | None) -> str | None:
 
 
 class Body:
-    """Runs in a task of the event loop, and perhaps in a thread that marked itself. Used from the event loop and from the alarm's
-    thread."""
+    """The work of one term. `is_wanted` returns whether somebody else has asked for the lock since its last call."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, task: asyncio.Task[object]) -> None:
-        self.task = task
-        self.error: str | None = None  # how the work failed
-        self.finished = False  # whether it returned by itself, rather than failing or being stopped
-        self._has_outcome = False
-        self._loop = loop
-        self._loop_thread = native.ThreadOrGreenlet()
-        self._lock = native.new_lock()
-        self._thread: native.ThreadOrGreenlet | None = None
-        self._thread_left = asyncio.Event()  # set on the loop
-        self._ended = False
-        self._is_raising = self._was_raised = False
+    error: str | None = None  # how the work failed
+    finished = False  # whether it returned by itself, rather than failing or being stopped
+    _has_outcome = _is_raising = _was_raised = False
 
-    @property
-    def running(self) -> bool:
-        return not self._ended
+    def __init__(
+        self, workers: Workers, cancellation: Cancellation, is_wanted: Callable[[], Awaitable[bool]]
+    ) -> None:
+        self.workers, self.cancellation, self.is_wanted = workers, cancellation, is_wanted
 
-    def __enter__(self) -> None:
-        """From now on the work runs in this thread."""
-        self._thread = native.ThreadOrGreenlet()
+    def marked(self) -> list[Block]:
+        return [block for block in self.workers.unfinished(Block) if block.is_marked and block.is_running()]
 
-    def __exit__(self, *_: object) -> None:
-        """The work has left this thread, so no exception is raised here from now on. One that is being raised right now is
-        dropped: the campaign reports the end of the term itself."""
+    def unmark(self, block: Block) -> None:
+        """In the block's thread: raise no more exceptions there, and drop one that is being raised right now."""
         # No lock here: the exception could arrive just after it is taken, and it would never be released.
         while True:
             try:
-                self._thread = None
+                block.is_marked = False
                 self._wait_for_force()
                 if self._was_raised:
                     native.withdraw_interruption()
                 break
             except LeadershipLost:
                 continue
-        with suppress(RuntimeError):  # the loop is closed, so no caller waits
-            self._loop.call_soon_threadsafe(self._thread_left.set)
-
-    def unmark(self) -> None:
-        """On the event loop: the work in the marked thread has ended, whether or not that thread reported it."""
-        self._thread = None
 
     def _wait_for_force(self) -> None:
         # A separate function, because in Python 3.12 and 3.13 a `try` does not cover the backward jump of a loop in it.
         while self._is_raising:
             yield_to_other_threads()
-
-    @property
-    def works_in_thread(self) -> bool:
-        """Whether a marked thread still does the work, perhaps after the task has ended."""
-        thread = self._thread
-        return thread is not None and thread.is_alive
-
-    async def wait_thread(self) -> None:
-        while True:
-            self._thread_left.clear()
-            if not self.works_in_thread:
-                return
-            with suppress(TimeoutError):  # Python does not report the end of a thread
-                await asyncio.wait_for(self._thread_left.wait(), THREAD_LOOK_S)
-
-    def in_this_thread(self) -> bool:
-        return (thread := self._thread) is not None and thread.is_current
 
     def set_outcome(self, error: str | None, *, finished: bool) -> None:
         """The first outcome counts, so code that knows an exit code can report it before the block ends."""
@@ -143,46 +111,73 @@ class Body:
         finished = exception is None or (isinstance(exception, WorkEnded) and exception.finished)
         self.set_outcome(None if finished else error_of(exception), finished=finished)
 
-    def end(self) -> None:
-        """The body has ended: no force is used any more."""
-        with self._lock:
-            self._ended = True
+    def force(
+        self, how: OnStuck, election: str, reason: Reason, loop_thread: native.ThreadOrGreenlet
+    ) -> None:
+        """On the alarm's thread, when the grace is over."""
+        if self.workers.is_idle():
+            return
+        text = "%s: the work is still running after its grace period (%s); applying on_stuck=%s"
+        log_aside(logging.CRITICAL, text, election, reason, how)
+        match how:
+            case OnStuck.EXIT:
+                os._exit(EXIT_CODE)
+            case OnStuck.KILL:  # the other process does this first, unless it has died
+                os.kill(os.getpid(), KILL)
+            case OnStuck.RAISE:
+                self._is_raising = self._was_raised = True
+                try:
+                    self._raise(reason, loop_thread)
+                finally:
+                    self._is_raising = False
 
-    def force(self, how: OnStuck, election: str, reason: Reason) -> None:
-        """The grace is over. On the alarm's thread."""
-        with self._lock:
-            if self._ended:
-                return
-            log_aside(
-                logging.CRITICAL,
-                "%s: the work is still running after its grace period (%s); applying on_stuck=%s",
-                election,
-                reason,
-                how,
-            )
-            match how:
-                case OnStuck.EXIT:
-                    os._exit(EXIT_CODE)
-                case OnStuck.KILL:  # the other process does this first, unless it has died
-                    os.kill(os.getpid(), KILL)
-                case OnStuck.RAISE:
-                    self._is_raising = self._was_raised = True
-                    try:
-                        self._raise(reason)
-                    finally:
-                        self._is_raising = False
-
-    def _raise(self, reason: Reason) -> None:
+    def _raise(self, reason: Reason, loop_thread: native.ThreadOrGreenlet) -> None:
         class Forced(LeadershipLost):
             """The interpreter creates it, without arguments."""
 
             def __init__(self) -> None:
                 super().__init__(reason, "raised because the work did not stop in time")
 
-        if (thread := self._thread) is not None:
-            thread.interrupt(Forced, lambda: self._thread is thread)
-        # In the event loop's thread only while the body itself runs there: anywhere else the exception would end the event loop.
-        elif asyncio.current_task(self._loop) is self.task:
-            self._loop_thread.interrupt(Forced, lambda: asyncio.current_task(self._loop) is self.task)
-        else:
-            self._loop.call_soon_threadsafe(self.task.cancel)
+        loop, task = self.cancellation.loop, self.cancellation.task()
+        if marked := self.marked():
+            for block in marked:
+                if (thread := block.thread) is not None:
+                    thread.interrupt(Forced, partial(getattr, block, "is_marked"))
+        # In the event loop's thread only while the block itself runs there: anywhere else, it would end the event loop.
+        elif task is not None and asyncio.current_task(loop) is task:
+            if not self.cancellation.is_withdrawn:
+                loop_thread.interrupt(Forced, lambda: asyncio.current_task(loop) is task)
+        elif task is not None:
+            loop.call_soon_threadsafe(lambda: self.cancellation.is_withdrawn or task.cancel())
+
+
+def body_in(value: object) -> Body | None:
+    """Return the work of a `Term` or a semaphore's `Slot`, and None for any other value of a block."""
+    return getattr(getattr(value, "term", value), "_body", None)
+
+
+class MarkedBlock(Block):
+    marker: ThreadMarker
+
+
+class ThreadMarker:
+    """The result of `Term.in_this_thread`. Several threads can enter it at the same time."""
+
+    def __init__(self, body: Body, reason: Callable[[], Reason | None]) -> None:
+        self._body, self._reason = body, reason
+
+    def __enter__(self) -> None:
+        block = MarkedBlock(None, running_statement(self))
+        block.marker, block.thread, block.is_marked = self, native.ThreadOrGreenlet(), True
+        if not self._body.workers.add(block):
+            raise LeadershipLost(self._reason() or Reason.BODY_ENDED, "this thread started after the release")
+
+    @tracked_exit
+    def __exit__(self, *_: object) -> None:
+        # A generator can leave on another thread, and a direct call can come through another marker.
+        blocks = self._body.workers.unfinished(MarkedBlock)
+        own = [block for block in blocks if block.marker is self]
+        here = [block for block in own or blocks if block.is_in_this_thread]
+        for block in (here or own)[-1:]:
+            self._body.unmark(block)
+            self._body.workers.finish(block)

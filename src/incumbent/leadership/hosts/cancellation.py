@@ -1,33 +1,87 @@
-"""Interrupts the block of an ``async with`` statement, in the way that `asyncio.timeout` does."""
+"""Interrupts the block of an ``async with`` statement, as `asyncio.timeout` does, in whichever task runs it."""
 
 from __future__ import annotations
 
 import asyncio
+import weakref
+from contextvars import Context
+from typing import Any, Final
+
+from incumbent.leadership.core.workers import Workers
+from incumbent.leadership.hosts.block import holding_blocks
+from incumbent.leadership.hosts.frames import awaited_generators
+from incumbent.leadership.support.environment import log
+
+SEARCH_S_MIN: Final = 0.005
+SEARCH_S_MAX: Final = 0.5
+"""The pause between searches for a task that has resumed a generator. It doubles each time."""
+
+_runners: Final = weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, dict[int, asyncio.Task[Any]]]()
 
 
 class Cancellation:
-    """At most one cancellation of the task that creates this object. Use it on that task's event loop."""
+    """Create it in the task that enters, and use it on that event loop. It keeps no task alive."""
 
-    __slots__ = ("_cancelling_before", "sent", "task")
+    workers: Workers | None = None  # if the application's blocks run on this event loop
+    sent = is_withdrawn = False
 
-    def __init__(self) -> None:
+    def __init__(self, name: str) -> None:
         task = asyncio.current_task()
         assert task is not None
-        self.task: asyncio.Task[object] = task
-        self.sent = False
+        self._name, self.loop = name, task.get_loop()
+        self.entering_task = self.task = weakref.ref(task)  # `task` is the one last known to run the block
         self._cancelling_before = task.cancelling()
 
     def send(self) -> None:
-        if not self.sent:
-            self.sent = True
-            self.task.cancel("the term is over, or the cluster object is closed")
+        """Cancel each task once."""
+        if self.sent or self.is_withdrawn:
+            return
+        self.sent, self._cancelled = True, weakref.WeakSet[asyncio.Task[Any]]()
+        blocks = None if self.workers is None else holding_blocks(self.workers)
+        for generator in (
+            {None} if blocks is None else {block.generator for block in blocks if block.is_async}
+        ):
+            if not ((generator and self._cancel_runner(generator)) or self._cancel(self.entering_task())):
+                log.warning(
+                    "%s: the term has ended, but its block can't be cancelled, because the task that entered it has "
+                    "finished. Use `async with` in the task that does the work or consumes the stream, or call "
+                    "term.check() before each step",
+                    self._name,
+                )
 
     def withdraw(self, error: BaseException | None) -> bool:
-        """Remove this cancellation from the task's count, and return whether it alone caused `error`.
+        """Remove this cancellation from the tasks' counts, and return whether it alone caused `error`.
 
         If the program has cancelled the task at the same moment, the CancelledError must propagate.
         """
+        self.is_withdrawn = True
         if not self.sent:
             return False
-        ours_alone = self.task.uncancel() <= self._cancelling_before
-        return ours_alone and isinstance(error, asyncio.CancelledError)
+        before = {self.entering_task(): self._cancelling_before}
+        ours_alone = [task.uncancel() <= before.get(task, 0) for task in self._cancelled]
+        return bool(ours_alone) and all(ours_alone) and isinstance(error, asyncio.CancelledError)
+
+    def _cancel_runner(self, generator: int, pause_s: float = SEARCH_S_MIN) -> bool:
+        """Cancel the task that runs the generator. If it is suspended, return False and keep looking."""
+        if self.workers is None or all(each.generator != generator for each in holding_blocks(self.workers)):
+            return False
+        if self.loop not in _runners:  # one search for all the locks that were lost together
+            _runners[self.loop] = {
+                each: task for task in asyncio.all_tasks() for each in awaited_generators(task)
+            }
+            self.loop.call_soon(_runners.pop, self.loop)
+        task = _runners[self.loop].get(generator)
+        if task is not None and generator in awaited_generators(task):
+            return self._cancel(task)
+        longer_s = min(2 * pause_s, SEARCH_S_MAX)
+        self.loop.call_later(pause_s, self._cancel_runner, generator, longer_s, context=Context())
+        return False
+
+    def _cancel(self, task: asyncio.Task[Any] | None) -> bool:
+        if task is None or task.done():
+            return False
+        if task not in self._cancelled:
+            self._cancelled.add(task)
+            self.task = weakref.ref(task)
+            task.cancel("the term is over, or the cluster object is closed")
+        return True

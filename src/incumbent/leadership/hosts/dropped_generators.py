@@ -2,7 +2,7 @@
 
 Starlette, for one, doesn't close a streamed response's generator when the client disconnects, and leaves it in a
 reference cycle. Only the garbage collector can then end its block, and that never runs while every request waits
-for the lock. So it is run from here while a generator holds one.
+for the lock. A collection stops the whole process, so one is forced only after somebody else has asked for the lock.
 """
 
 from __future__ import annotations
@@ -12,12 +12,13 @@ import gc
 import math
 from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from types import FrameType
+from contextvars import Context
 from typing import Final, TypeVar
 
-from incumbent.leadership.hosts.frames import GENERATOR, is_context_manager
+from incumbent.leadership.hosts.body import Body, body_in
 from incumbent.system.background import BackgroundThread
 from incumbent.system.clock import BoottimeClock, thread_cpu_s
+from incumbent.system.tasks import start_task
 
 T = TypeVar("T")
 
@@ -26,40 +27,28 @@ INTERVAL_S: Final = 1.0
 PAUSE_FACTOR: Final = 50
 """The pause after a collection is at least this many times its CPU time, so they take at most 2% of the time."""
 PAUSE_S_MAX: Final = 60.0
-FRAMES_MAX: Final = 6
-"""How many calls can lie between a generator and the block that it enters."""
 
 _next_ns = -math.inf
 
 
-def is_in_generator(frame: FrameType | None) -> bool:
-    """Whether `frame` is a generator or was called by one. Those of `contextlib.contextmanager` are always finished."""
-    for _ in range(FRAMES_MAX):
-        if frame is None:
-            break
-        if frame.f_code.co_flags & GENERATOR and not is_context_manager(frame):
-            return True
-        frame = frame.f_back
-    return False
-
-
 @asynccontextmanager
 async def collecting(manager: AbstractAsyncContextManager[T]) -> AsyncGenerator[T, None]:
-    """Enter `manager`, and collect garbage regularly until it is left."""
-    loop = asyncio.get_running_loop()
-    timer: asyncio.TimerHandle
-
-    def tick() -> None:
-        nonlocal timer
-        timer = loop.call_later(INTERVAL_S, tick)
-        _collect_if_due()
-
+    """Enter `manager` for a generator's block."""
     async with manager as value:
-        timer = loop.call_later(INTERVAL_S, tick)
+        task = start_task(_collect_on_demand(body_in(value)), name="incumbent-collector", context=Context())
         try:
             yield value
         finally:
-            timer.cancel()
+            with suppress(RuntimeError):  # the event loop is closed
+                task.cancel()
+
+
+async def _collect_on_demand(body: Body | None) -> None:
+    while body is not None:
+        await asyncio.sleep(INTERVAL_S)
+        # Once the term has ended, the queue is no longer watched, and only the block delays the next holder.
+        if BoottimeClock().now_ns() >= _next_ns and (body.cancellation.sent or await body.is_wanted()):
+            _collect_if_due()
 
 
 def _collect_if_due() -> None:

@@ -32,8 +32,10 @@ class ForcedEnd:
         self._body = body
         self._deadlines = deadlines
         self._watchdog = watchdog
+        self._loop_thread = native.ThreadOrGreenlet()
         # Reentrant: asking for the term's state may end the term, and that calls `moved` again.
         self._lock = native.new_rlock()
+        self._forcing = native.new_lock()
         self._over = False  # the body has ended: no deadline is set any more
         self.moved()
 
@@ -51,8 +53,9 @@ class ForcedEnd:
 
     def body_ended(self) -> None:
         """On the event loop. When this returns, the process is not killed any more."""
-        self._body.end()
-        with self._lock:
+        with self._forcing, self._lock:
+            if self._over:
+                return
             self._over = True
             self._deadlines.clear(self)
             if self._watchdog is not None:
@@ -64,7 +67,8 @@ class ForcedEnd:
             return
         if self._how is None:
             return  # the watchdog alone ends the work
-        self._body.force(self._how, self._election, self._term_state.ended_for)
+        with self._forcing:
+            self._body.force(self._how, self._election, self._term_state.ended_for, self._loop_thread)
         with self._lock:
             if not self._over:  # the body may catch what is raised: repeat it while the body runs
                 again_ns = self._term_state.now_ns() + self._term_state.act_ns

@@ -1,20 +1,50 @@
-"""Finds out which ``with`` statement runs a block, and whether the program can still leave that block."""
+"""Everything that is inferred from frames and reference counts.
+
+Each result errs on the safe side. A block that can't be recognised, as in compiled code, keeps its lock, shares it
+with nobody, and is cancelled in the task that entered it.
+"""
+
+# ruff: noqa: SLF001
 
 from __future__ import annotations
 
+import asyncio
+import gc
 import inspect
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextvars import Context
 from functools import partial
-from types import FrameType
+from opcode import opmap
+from types import FrameType, MethodType
 from typing import Any, Final, TypeVar, cast
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 GENERATOR: Final = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 ENTERING: Final = ("__enter__", "__aenter__")
-STACKS: Final = ("enter_context", "enter_async_context")
+WITH: Final = frozenset(map(opmap.get, ("BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")))
+AFTER_WITH: Final = frozenset(
+    map(
+        opmap.get,
+        [
+            "CACHE",
+            "CALL",
+            "EXTENDED_ARG",
+            "GET_AWAITABLE",
+            "LOAD_COMMON_CONSTANT",
+            "LOAD_CONST",
+            "PUSH_NULL",
+            "SEND",
+        ],
+    )
+)
+"""The instructions with which a ``with`` statement calls and awaits its enter method."""
+WRAPPERS: Final = ("async_generator_asend", "anext_awaitable", "coroutine_wrapper")
+"""The interpreter's awaitables that have no attribute for what they run."""
+FRAMES_MAX: Final = 6
+"""How many calls can lie between a generator and an exit stack that it fills."""
 
 
 class Presence:
@@ -39,17 +69,6 @@ class Presence:
 _REFERENCES_ALONE: Final = Presence().references()
 
 
-class Tracked:
-    """The base of a context manager that uses `tracked_exit`."""
-
-    def __init__(self) -> None:
-        self._statements: dict[int, Presence] = {}  # by thread
-
-    def _running_statement(self) -> Presence | None:
-        """While this is being entered, return its ``with`` statement, or None if it is entered by other means."""
-        return self._statements.get(threading.get_ident()) or None
-
-
 class _Exit(partial[Any]):
     __slots__ = ("token",)
     token: object
@@ -59,46 +78,103 @@ class _TrackedExit:
     def __init__(self, method: Callable[..., Any]) -> None:
         self._method = method
 
-    def __get__(self, manager: Tracked | None, _: type | None = None) -> Callable[..., Any]:
+    def __get__(self, manager: object, _: type | None = None) -> Callable[..., Any]:
         if manager is None:
             return self._method
-        bound = _Exit(self._method, manager)
-        manager._statements[threading.get_ident()] = statement = Presence()  # noqa: SLF001
+        if not _is_entering(sys._getframe().f_back):
+            return MethodType(self._method, manager)
+        bound, statement = _Exit(self._method, manager), Presence()
         bound.token = statement.token
+        vars(manager).setdefault("_statements", {})[threading.get_ident()] = statement
         return bound
 
 
 def tracked_exit(method: F) -> F:
-    """Decorate `__exit__` or `__aexit__`, so that `Tracked._running_statement` works.
+    """Decorate `__exit__`, so that `running_statement` works.
 
     A signal handler can raise at the last line of `__enter__` or the first of `__exit__`, where no ``try`` helps, and
     the traceback then keeps the context manager alive. But a ``with`` statement looks up the exit method before it
-    enters, and drops the result when it ends. So each lookup returns a new object.
+    enters, and drops the result when it ends. So each such lookup returns a new object.
     """
     return cast(F, _TrackedExit(method))
 
 
-def statement_frame(frame: FrameType | None, statement: Presence | None) -> FrameType | None:
-    """Return the call whose ``with`` statement runs the block that `frame` enters, also through other context managers.
+def running_statement(manager: object) -> Presence | None:
+    """In `__enter__`, return the ``with`` statement that calls it, or None if it is called by other means."""
+    return vars(manager).get("_statements", {}).pop(threading.get_ident(), None) or None
 
-    Returns None for an exit stack and for a direct call of `__enter__`, because those blocks can be handed to
-    another thread or task.
+
+def block_site() -> tuple[FrameType | None, bool]:
+    """In an enter method, return the call whose ``with`` statement runs the block, and whether that is in a generator.
+
+    This sees through other context managers. The call is None for an exit stack and for a direct call of the
+    method, because those blocks can be handed to another thread or task.
     """
-    if frame is None or (statement is None and frame.f_code.co_name not in ENTERING):
-        return None
-    while frame is not None and (frame.f_code.co_name in ENTERING or is_context_manager(frame)):
+    frame = sys._getframe(1).f_back
+    while frame is not None and (frame.f_code.co_name in ENTERING or _is_context_manager(frame)):
         frame = frame.f_back
-    return None if frame is None or frame.f_code.co_name in STACKS else frame
+    if frame is not None and _is_entering(frame):
+        return frame, bool(frame.f_code.co_flags & GENERATOR)
+    for _ in range(FRAMES_MAX):
+        if frame is None:
+            break
+        if frame.f_code.co_flags & GENERATOR and not _is_context_manager(frame):
+            return None, frame.f_code.co_name != "<genexpr>"
+        frame = frame.f_back
+    return None, False
 
 
-def is_context_manager(frame: FrameType) -> bool:
+def _is_entering(frame: FrameType | None) -> bool:
+    """Whether `frame` is at the start of a ``with`` statement. Compiled code has no frame, so it may be the caller's."""
+    if frame is None:
+        return False
+    code, at = frame.f_code.co_code, frame.f_lasti
+    while at > 0 and code[at] in AFTER_WITH:
+        at -= 2
+    return at > 0 and code[at] in WITH
+
+
+def _is_context_manager(frame: FrameType) -> bool:
     """Whether this is a generator that `contextlib.contextmanager` is entering."""
     caller = frame.f_back if frame.f_code.co_flags & GENERATOR else None
     return caller is not None and caller.f_code.co_name in ENTERING
 
 
-def is_on_stack(wanted: FrameType | None) -> bool:
-    frame: FrameType | None = sys._getframe()  # noqa: SLF001
-    while frame is not None and frame is not wanted:
+def running_calls() -> Iterator[FrameType]:
+    """Yield the calls on this thread's stack, the innermost first."""
+    frame = sys._getframe().f_back
+    while frame is not None:
+        yield frame
         frame = frame.f_back
-    return frame is not None
+
+
+def awaited_generators(task: asyncio.Task[Any]) -> Iterator[int]:
+    """Yield the `id` of the frame of each async generator whose next item the task is waiting for."""
+    awaited: Any = task.get_coro()
+    while awaited is not None:
+        if inspect.isasyncgen(awaited):
+            yield id(awaited.ag_frame)
+            awaited = awaited.ag_await
+        elif type(awaited).__name__ in WRAPPERS:
+            awaited = gc.get_referents(awaited)[0]
+        else:
+            awaited = awaited.cr_await if inspect.iscoroutine(awaited) else None
+
+
+def yields_in_task_group(manager: object) -> bool:
+    """Whether this is a suspended `asynccontextmanager` function that has a task group of asyncio or anyio."""
+    frame = getattr(getattr(manager, "gen", None), "ag_frame", None)
+    groups = (asyncio.TaskGroup, getattr(sys.modules.get("anyio.abc"), "TaskGroup", asyncio.TaskGroup))
+    return frame is not None and any(issubclass(type(each), groups) for each in frame.f_locals.values())
+
+
+def context_of_task(task: asyncio.Task[Any]) -> Context:
+    if sys.version_info >= (3, 12):
+        return task.get_context()
+    # Python 3.11 has no accessor, but the context is the first one that the task refers to.
+    return next((each for each in gc.get_referents(task) if isinstance(each, Context)), Context())
+
+
+def module_of_task(task: asyncio.Task[Any]) -> object:
+    frame = getattr(task.get_coro(), "cr_frame", None)
+    return None if frame is None else frame.f_globals.get("__name__")

@@ -6,7 +6,7 @@ Whatever is held, the same rules apply:
 - A block lasts for as long as it can still be left, whichever thread or task leaves it.
 - A block that would wait for an enclosing block is reported or, if it is reentrant, shares its lock.
 
-`LoopHold` applies them on the cluster's own event loop, and `blocking.shared_hold.SharedHold` everywhere else.
+`LoopHold` applies them on the cluster's own event loop, and `shared_hold.SharedHold` everywhere else.
 """
 
 # ruff: noqa: SLF001  - nested blocks read each other's state
@@ -14,27 +14,21 @@ Whatever is held, the same rules apply:
 from __future__ import annotations
 
 import asyncio
-import sys
 import weakref
 from asyncio import events
 from collections.abc import AsyncGenerator, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from contextvars import ContextVar
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextvars import Context, ContextVar
 from types import FrameType, TracebackType
 from typing import Any, Final, Generic, NamedTuple, Self, TypeAlias, TypeVar, cast
 
 from incumbent.errors import InvalidInput, Unsupported
-from incumbent.leadership.hosts.body import BodyDied
-from incumbent.leadership.hosts.dropped_generators import collecting, is_in_generator
-from incumbent.leadership.hosts.frames import (
-    Presence,
-    Tracked,
-    is_on_stack,
-    statement_frame,
-    tracked_exit,
-)
+from incumbent.leadership.core.workers import Workers
+from incumbent.leadership.hosts.block import Block, HoldingBlock, holding_blocks
+from incumbent.leadership.hosts.body import Body, BodyDied, body_in
+from incumbent.leadership.hosts.dropped_generators import collecting
+from incumbent.leadership.hosts.frames import Presence, block_site, running_calls
 from incumbent.leadership.support.environment import log
-from incumbent.leadership.term import Term
 from incumbent.system.tasks import start_task
 
 T = TypeVar("T")
@@ -44,6 +38,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 NESTED_WARNING_S: Final = 5.0
 """How long a block waits silently for a lock that the code which started it holds."""
 NESTING_FIX: Final = "don't nest these blocks, or create a lock with reentrant=True"
+DROPPED: Final = "%s: a block was dropped without being left, so it is released"
 DROPPED_LOOK_S: Final = 0.5
 """How often to check whether a block can still be left after its task has ended."""
 
@@ -63,21 +58,22 @@ class HoldRequest(NamedTuple):
     reentrant: bool = False
 
 
-class Hold(Tracked, Generic[T_co]):
+class Hold(Generic[T_co]):
     """The context manager of a lock or a semaphore. It can be entered once.
 
     It works with ``async with``. If its cluster is from `incumbent.blocking.connect`, it also works with
     ``with``.
     """
 
+    # Not the thread, because a pool's thread can enter a block in a generator and then serve somebody else.
+    _runner: tuple[asyncio.Task[Any] | None, FrameType | None] | None = None
+    _block: HoldingBlock  # set on entering
+    _value: Any = None
+    _is_call = False
+
     def __init__(self, request: HoldRequest) -> None:
-        super().__init__()
         self._request = request
         self._unused = [None]  # `pop` is atomic, so only one thread can enter
-        # Not the thread, because a pool's thread can enter a block in a generator and then serve somebody else.
-        self._runner: tuple[asyncio.Task[Any] | None, FrameType | None] | None = None
-        self._value: Any = None
-        self._is_call = False
         self._presence = Presence()
         self._token = self._presence.token
 
@@ -110,13 +106,17 @@ class Hold(Tracked, Generic[T_co]):
             ) from None
 
     def _runs(self) -> bool:
-        return self._runner is not None
+        return self._runner is not None and self._block.is_running()
 
     def _encloses_caller(self) -> bool:
         runner = self._runner
-        return runner is not None and runner[0] is current_task() and is_on_stack(runner[1])
+        return (
+            runner is not None
+            and runner[0] is current_task()
+            and any(call is runner[1] for call in running_calls())
+        )
 
-    def _outer(self, key: Key, *, may_wait: bool = False) -> tuple[Self | None, Self | None]:
+    def _outer(self, key: Key, *, may_wait: bool = False) -> tuple[Self | None, Block | None]:
         """Return the block whose lock this one shares, and a block for which it may wait forever.
 
         Raises InvalidInput if it certainly would. With `may_wait`, that is only logged, unless one `locked`
@@ -143,7 +143,7 @@ class Hold(Tracked, Generic[T_co]):
             raise InvalidInput(
                 "name", f"{request.name!r} is held by the caller, which would wait forever", NESTING_FIX
             )
-        return None, running[-1] if request.waits and len(running) >= request.slots else None
+        return None, running[-1]._block if request.waits and len(running) >= request.slots else None
 
     def _began(self, key: Key, value: Any, frame: FrameType | None) -> None:
         self._value, self._runner = value, (current_task(), frame)
@@ -158,29 +158,36 @@ class Hold(Tracked, Generic[T_co]):
         )
         _entered.set(entered)
 
-    def _check_shared_term(self) -> None:
-        cast(Term, self._value).check()
+    def _new_async_block(self, frame: FrameType | None, *, in_generator: bool) -> HoldingBlock:
+        self._block = block = HoldingBlock(self._presence)
+        block.is_async, block.task = True, asyncio.current_task()
+        if frame is not None and in_generator:
+            block.generator = id(frame)
+        return block
 
-    @asynccontextmanager
-    async def _warning_while_behind(self, manager: AbstractAsyncContextManager[T]) -> AsyncGenerator[T, None]:
-        """Enter `manager` on the cluster's event loop, and log a warning if this block keeps it waiting."""
 
-        def warn() -> None:
-            if self._runs():
-                log.warning(
-                    "%s: waiting for %g s, because the code that started this task or call holds it. If that code "
-                    "waits for the result, this is a deadlock: lock only once, in the outer function",
-                    self._request.name,
-                    NESTED_WARNING_S,
-                )
+@asynccontextmanager
+async def warning_while_behind(
+    ahead: Block, name: str, manager: AbstractAsyncContextManager[T]
+) -> AsyncGenerator[T, None]:
+    """Enter `manager` on the cluster's event loop, and log a warning if the block `ahead` keeps it waiting."""
 
-        async with AsyncExitStack() as stack:
-            timer = asyncio.get_running_loop().call_later(NESTED_WARNING_S, warn)
-            try:
-                value = await stack.enter_async_context(manager)
-            finally:
-                timer.cancel()
+    def warn() -> None:
+        if ahead.is_running():
+            log.warning(
+                "%s: waiting for %g s, because the code that started this task or call holds it. If that code "
+                "waits for the result, this is a deadlock: lock only once, in the outer function",
+                name,
+                NESTED_WARNING_S,
+            )
+
+    timer = asyncio.get_running_loop().call_later(NESTED_WARNING_S, warn, context=Context())
+    try:
+        async with manager as value:
+            timer.cancel()
             yield value
+    finally:
+        timer.cancel()
 
 
 def _running(references: References) -> References:
@@ -195,10 +202,7 @@ def as_call(hold: Hold[T]) -> Hold[T]:
 
 def extend_to_thread(hold: Hold[Any]) -> None:
     """Count all later code of this thread as nested in a block that outlives the call which entered it."""
-    frame = sys._getframe()
-    while frame.f_back is not None:
-        frame = frame.f_back
-    hold._runner = (current_task(), frame)
+    hold._runner = (current_task(), [*running_calls()][-1])
 
 
 def current_task() -> asyncio.Task[Any] | None:
@@ -215,7 +219,7 @@ class LoopHold(Hold[T_co]):
         super().__init__(request)
         self._key = (id(cluster), request.name)
         self._manager = manager
-        self._user: _LoopUser | None = None
+        self._held: _LoopAcquisition | None = None
 
     def __call__(self, function: F) -> F:
         """Decorate an async function, if the underlying context manager can."""
@@ -223,78 +227,73 @@ class LoopHold(Hold[T_co]):
 
     async def __aenter__(self) -> T_co:
         self._use()
-        caller = sys._getframe(1)
-        frame = statement_frame(caller, self._running_statement())
+        frame, in_generator = block_site()
         shared, ahead = self._outer(self._key, may_wait=True)  # the caller may have set a timeout
-        if shared is not None and shared._user is not None:
-            shared._check_shared_term()
-            value, manager, users = shared._value, shared._user.manager, shared._user.users
+        if shared is not None and shared._held is not None:
+            value, held = shared._value, shared._held
+            value.check()
         else:
-            manager = self._manager if ahead is None else ahead._warning_while_behind(self._manager)
-            if is_in_generator(caller):
-                manager = collecting(manager)
-            value, users = await manager.__aenter__(), set()
-        self._user = _LoopUser(self, self._request.name, manager, users)
+            name, manager = self._request.name, self._manager
+            manager = manager if ahead is None else warning_while_behind(ahead, name, manager)
+            manager = collecting(manager) if in_generator else manager
+            value = await manager.__aenter__()
+            held = _LoopAcquisition(name, manager, body_in(value))
+        self._held = held
+        held.workers.add(self._new_async_block(frame, in_generator=in_generator))
         if value is not None or self._request.waits:
             self._began(self._key, value, frame)
-        return cast(T_co, value)
+        return cast("T_co", value)
 
-    @tracked_exit
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        user, self._user, self._runner = self._user, None, None
-        if user is None:
+        held, self._held, self._runner = self._held, None, None
+        if held is None:
             return
-        if not user.leave():
+        self._block.has_left, self._block.task = True, None
+        held.workers.finish(self._block)
+        if holding_blocks(held.workers):
             if exc is None:
-                self._check_shared_term()
-            return
-        leaving = user.manager.__aexit__(exc_type, exc, traceback)
-        loop = user.task.get_loop()
-        if events._get_running_loop() in (loop, None):
-            await leaving
+                self._value.check()
+        elif events._get_running_loop() in (held.loop, None):
+            await held.exit(exc_type, exc, traceback)
         else:
-            await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(leaving, loop))
+            leaving = held.exit(exc_type, exc, traceback)
+            await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(leaving, held.loop))
 
 
 _abandoned: Final = set[asyncio.Task[None]]()
 
 
-class _LoopUser:
-    """One of the blocks that share an acquisition. It releases that if the application drops the block."""
+class _LoopAcquisition:
+    """The context manager that the blocks of one task share. It is also exited if the application drops them."""
 
-    __slots__ = ("_hold", "_name", "manager", "task", "users")
+    def __init__(self, name: str, manager: AbstractAsyncContextManager[Any], body: Body | None) -> None:
+        self._name, self._manager = name, manager
+        self.workers = Workers() if body is None else body.workers
+        if body is not None:
+            body.cancellation.workers = self.workers
+        self._has_exited, self._task = False, asyncio.current_task()
+        assert self._task is not None
+        self.loop = self._task.get_loop()
+        self._task.add_done_callback(self._on_task_done, context=Context())
 
-    def __init__(
-        self, hold: Hold[Any], name: str, manager: AbstractAsyncContextManager[Any], users: set[_LoopUser]
-    ) -> None:
-        self._hold, self._name = hold._presence, name
-        self.manager, self.users = manager, users
-        task = asyncio.current_task()
-        assert task is not None
-        self.task = task
-        users.add(self)
-        task.add_done_callback(self._on_task_done)
-
-    def leave(self) -> bool:
-        """Return whether this was the last block."""
-        self.task.remove_done_callback(self._on_task_done)
-        self.users.discard(self)
-        return not self.users
+    async def exit(self, *exception: Any) -> None:
+        if self._task is not None:
+            self._task.remove_done_callback(self._on_task_done)
+        if not self._has_exited:
+            self._has_exited = True
+            await self._manager.__aexit__(*exception)
 
     def _on_task_done(self, _: object = None) -> None:
-        if self not in self.users:
-            return
-        loop = self.task.get_loop()
+        self._task, blocks = None, self.workers.unfinished(HoldingBlock)
+        for block in blocks:
+            block.forget_ended_host()
         # Another task can still leave the block, as with an exit stack that is closed at shutdown.
-        if self._hold:
-            loop.call_later(DROPPED_LOOK_S, self._on_task_done)
-        elif self.leave():
-            log.error("%s: a block was dropped without being left, so it is released", self._name)
-            task = start_task(self._release())
+        if holding_blocks(self.workers):
+            self.loop.call_later(DROPPED_LOOK_S, self._on_task_done)
+        elif not all(block.has_left for block in blocks):
+            log.error(DROPPED, self._name)
+            task = start_task(self.exit(BodyDied, BodyDied(), None))
             _abandoned.add(task)
             task.add_done_callback(_abandoned.discard)
-
-    async def _release(self) -> None:
-        await self.manager.__aexit__(BodyDied, BodyDied(), None)

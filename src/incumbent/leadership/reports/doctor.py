@@ -21,6 +21,7 @@ from incumbent.engines.inputs import NeverUsed
 from incumbent.errors import IncumbentError, InvalidInput
 from incumbent.guardian import container
 from incumbent.leadership.core.lease import FRESH_PARTS, HURRY_PARTS, NS_PER_S, RELEASE_DELAY_S, hold_ns
+from incumbent.leadership.core.release import ReleaseReason, release
 from incumbent.system import capabilities
 from incumbent.system.clock import BoottimeClock
 
@@ -190,7 +191,7 @@ async def measure(engine: Engine) -> Measured:
         )
     finally:
         with suppress(IncumbentError):
-            await engine.end_session(session.ref)
+            await release(engine, session.ref, ReleaseReason.NEVER_LED)
 
 
 async def _some_ttl(engine: Engine) -> float:
@@ -208,7 +209,7 @@ async def _probe(engine: Engine, ttl: float) -> ProbedTtl:
         session = await engine.open_session(ttl, secrets.token_hex(16))
     except InvalidInput:
         return ProbedTtl(ttl, None)
-    await engine.end_session(session.ref)
+    await release(engine, session.ref, ReleaseReason.NEVER_LED)
     return ProbedTtl(ttl, session.ttl, session.lag)
 
 

@@ -78,6 +78,8 @@ class Control(msgspec.Struct, frozen=True, omit_defaults=True):
     successor: Successor | None = None
     ask: LeaderRequest | None = None
     answer: LeaderReply | None = None
+    evicted: tuple[tuple[str, int], ...] = ()
+    """The ID and order of each recently evicted member. It never begins a term, but its process can join again."""
 
 
 NOTHING_SAID: Final = Control()

@@ -166,8 +166,8 @@ def with_end(
 
     If the end is already there, only the work's error is added: work can fail long after its term.
 
-    While the work `is_running`, the record stays open. In a paused or drained election, `evict` would take a
-    member with a closed record for a waiting one, and remove it.
+    While the work `is_running`, the record stays open. In a paused or drained election, the `evict` of 0.4.0
+    would take a member with a closed record for a waiting one, and remove it.
     """
     index = _index_of(records, token)
     if index is None:

@@ -61,3 +61,8 @@ def named(queue: Sequence[QueueEntry], successor: Successor | None, control: Con
         return None
     found = next((q for q in queue if (q.id, q.order) == (successor.id, successor.order)), None)
     return None if found is None or obstacle(found, control) else found
+
+
+def possible_holder(queue: Sequence[QueueEntry]) -> QueueEntry | None:
+    """Return the member whose work may be running: the first, unless it reports that it doesn't lead."""
+    return next((q for q in queue[:1] if q.info is None or (q.info.eligible and not q.info.waits)), None)

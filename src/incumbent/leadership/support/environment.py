@@ -18,7 +18,7 @@ from incumbent.leadership.support.turns import LaneTurn
 from incumbent.ports import Clock
 from incumbent.system.background_thread import BackgroundThread
 from incumbent.system.backoff import Backoff
-from incumbent.system.tasks import start_task
+from incumbent.system.tasks import background_context, start_task
 from incumbent.system.timers import Timeout, Timers
 from incumbent.text import get_logger
 
@@ -144,11 +144,18 @@ class Tasks:
         self._tasks: dict[asyncio.Task[Any], Callable[[], None] | None] = {}
 
     def spawn(
-        self, work: Coroutine[Any, Any, T], name: str, *, on_done: Callable[[], None] | None = None
+        self,
+        work: Coroutine[Any, Any, T],
+        name: str,
+        *,
+        on_done: Callable[[], None] | None = None,
+        calls_back: bool = False,
     ) -> asyncio.Task[T]:
-        task = start_task(work, name=name)
+        """Only a task that `calls_back` into the application gets the caller's context variables."""
+        context = None if calls_back else background_context()
+        task = start_task(work, name=name, context=context)
         self._tasks[task] = on_done
-        task.add_done_callback(self._on_done)
+        task.add_done_callback(self._on_done, context=context)
         return task
 
     def _on_done(self, task: asyncio.Task[Any]) -> None:

@@ -16,14 +16,22 @@ class QueueLock:
         self.askers = 0  # the number of calls of `is_busy` so far
         self._turned_away = 0  # up to this number, they return True
         self._news: asyncio.Event | None = None
+        self.was_asked_for = False  # by somebody else, since the owner acquired it or called `is_wanted`
+        self.has_waiters = False  # in the engine's queue, behind the owner
 
     async def acquire(self) -> None:
         self._users += 1
+        self.was_asked_for = True
         try:
             await self._lock.acquire()
         except asyncio.CancelledError:
             self._leave()
             raise
+        self.was_asked_for = self.has_waiters = False
+
+    async def is_wanted(self) -> bool:
+        was_asked_for, self.was_asked_for = self.was_asked_for, False
+        return was_asked_for or self.has_waiters or self._users > 1
 
     def release(self) -> None:
         self.blocks_others = bool
@@ -37,6 +45,7 @@ class QueueLock:
         Waits while the owner is still joining or already leaving, because then only the engine can tell.
         """
         self.askers = number = self.askers + 1
+        self.was_asked_for = True
         while number > self._turned_away and not self.blocks_others():
             if not self._users:
                 return False

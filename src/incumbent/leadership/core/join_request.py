@@ -10,7 +10,7 @@ import asyncio
 from functools import partial
 
 from incumbent.engines.api import Claimed, Member, Session, Waiting
-from incumbent.leadership.context import ClientContext
+from incumbent.leadership.core.context import CoreContext
 from incumbent.leadership.state.control import CONTROL_CELL
 from incumbent.leadership.support.turns import LaneTurn
 
@@ -19,20 +19,11 @@ class JoinRequest:
     """Joins and claims. It is sent when it is created, and `turn` ends with it."""
 
     def __init__(
-        self,
-        context: ClientContext,
-        turn: LaneTurn,
-        *,
-        session: Session,
-        election: str,
-        request_id: str,
-        value: bytes,
+        self, context: CoreContext, turn: LaneTurn, session: Session, election: str, value: bytes
     ) -> None:
-        self._context = context
-        self._turn = turn
-        self._election = election
-        self._arguments = (session, election, request_id, value)
-        self._ended = asyncio.get_running_loop().create_future()
+        self._context, self._turn, self.election = context, turn, election
+        self._arguments = (session, election, context.environment.rng.randbytes(16).hex(), value)
+        self._ended = context.loop.create_future()
         self._task = self._send()
 
     async def first_response(self) -> tuple[Member, Claimed | Waiting]:
@@ -50,13 +41,12 @@ class JoinRequest:
         if self._task.exception() is not None:
             self._task = self._send()
 
-    async def undo(self) -> None:
-        """Remove the member that a rejected join may have created, without claiming."""
-        engine = self._context.engine
-        await engine.leave(await engine.join(*self._arguments))
+    async def find(self) -> Member:
+        """Return the member that a rejected join may have created, without claiming."""
+        return await self._context.engine.join(*self._arguments)
 
     def _send(self) -> asyncio.Task[tuple[Member, Claimed | Waiting]]:
-        name = f"incumbent-stand-{self._election}"
+        name = f"incumbent-stand-{self.election}"
         return self._context.tasks.spawn(self._stand(), name, on_done=self._wake)
 
     async def _stand(self) -> tuple[Member, Claimed | Waiting]:

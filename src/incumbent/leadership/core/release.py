@@ -1,0 +1,40 @@
+"""The only function that removes a member or ends a session, which lets the next holder begin."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Collection
+from enum import Enum, auto
+from typing import NamedTuple
+
+from incumbent.engines.api import Engine, Member, Ref
+from incumbent.errors import invariant
+from incumbent.leadership.core.workers import Workers
+
+
+class ReleaseReason(Enum):
+    NO_WORKERS = auto()  # its work has ended, and no more can start
+    NEVER_LED = auto()  # it has not begun a term, and never will
+    PROVEN_DEAD = auto()  # the kernel has confirmed that its process is dead
+    FORCED = auto()  # `evict --force` or `max_hold`: the user accepts two holders
+
+
+class OtherMember(NamedTuple):
+    """A member of another process."""
+
+    group: str
+    id: str
+    order: int
+
+
+def release(
+    engine: Engine,
+    target: Member | OtherMember | Ref,
+    reason: ReleaseReason,
+    workers: Collection[Workers] = (),
+) -> Awaitable[bool | None]:
+    """Send one request. `workers` are those of this process's terms on the target. The result is False if it was gone."""
+    for each in workers:
+        invariant(each.has_ended or reason is ReleaseReason.FORCED, "work stops before its release")
+    if isinstance(target, Member):
+        return engine.leave(target)
+    return engine.remove(*target) if isinstance(target, OtherMember) else engine.end_session(target)

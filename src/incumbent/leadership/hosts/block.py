@@ -1,0 +1,58 @@
+"""A ``with`` block of the application, as a worker of its term."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from incumbent.leadership.core.workers import Workers
+from incumbent.leadership.hosts.frames import Presence
+from incumbent.system.native import ThreadOrGreenlet
+
+
+class Block:
+    """It runs for as long as it can still be left, whichever thread or task does that.
+
+    It refers to nothing that could keep a dropped block alive: not to its context manager or frame, and to its task
+    or thread only until that has ended.
+    """
+
+    has_left = is_async = False
+    is_marked = False  # whether ``on_stuck="raise"`` applies to its thread
+    thread: ThreadOrGreenlet | None = None
+    task: asyncio.Task[Any] | None = None  # only of an async block
+    loop: asyncio.AbstractEventLoop | None = None
+    generator: int | None = None  # the `id` of its frame, if that is an async generator's
+
+    def __init__(self, manager: Presence | None, statement: Presence | None = None) -> None:
+        self._manager, self._statement = manager, statement
+
+    def is_running(self) -> bool:
+        if self.has_left:
+            return False
+        if self._statement is not None:
+            return bool(self._statement)
+        # Programs call `hold().__enter__()` to hold a lock for the rest of a thread or task, so that counts too.
+        task, thread = self.task, self.thread
+        if task is not None and not task.done():
+            return not task.get_loop().is_closed()
+        return bool(self._manager) or (not self.is_async and thread is not None and thread.is_alive)
+
+    @property
+    def is_in_this_thread(self) -> bool:
+        return (thread := self.thread) is not None and thread.is_current
+
+    def forget_ended_host(self) -> None:
+        """A task that has failed keeps its traceback, and with it any generator that it was iterating."""
+        if (task := self.task) is not None and task.done():
+            self.task = None
+        if (thread := self.thread) is not None and not thread.is_alive:
+            self.thread = None
+
+
+class HoldingBlock(Block):
+    """The block of a `Hold`. The term ends with the last of them, whereas other blocks only delay the release."""
+
+
+def holding_blocks(workers: Workers) -> list[HoldingBlock]:
+    return list(filter(Block.is_running, workers.unfinished(HoldingBlock)))
