@@ -162,3 +162,17 @@ def test_leader_whose_loop_ends_without_shutdown_resigns(new, monkeypatch, caplo
     leading(new())
     scheduler.state = 0  # ends its thread; `shutdown` needs the loop
     assert "resigning: the event loop is not running" in caplog.text
+
+
+@pytest.mark.parametrize("options", [{}, {"kind": AsyncIOScheduler}])
+@pytest.mark.parametrize("code", [EVENT_JOB_ERROR, EVENT_JOB_EXECUTED])
+async def test_job_fails_if_it_returns_a_coroutine_but_not_a_future(new, options, code, caplog):
+    scheduler, events = new(**options), []
+    result = note_on_loop() if code == EVENT_JOB_ERROR else asyncio.Future()
+    scheduler.add_listener(events.append, EVENT_JOB_ERROR | EVENT_JOB_EXECUTED)
+    scheduler.add_job(lambda: result, id="job")
+    scheduler.start()
+    await eventually(lambda: events)
+    scheduler.shutdown()
+    assert [event.code for event in events] == [code]
+    assert ("func: returned a coroutine" in caplog.text) == (code == EVENT_JOB_ERROR)

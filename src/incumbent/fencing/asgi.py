@@ -28,6 +28,7 @@ from incumbent.fencing.http import (
     not_allowed,
 )
 from incumbent.fencing.turn import WAIT_S, check_wait
+from incumbent.system import callbacks
 from incumbent.system.threads import DaemonExecutor
 
 Scope = MutableMapping[str, Any]
@@ -105,7 +106,9 @@ class Fenced:
             await _reply(found, scope, send)
         elif found is None:
             await self._app(scope, receive, send)
-        elif self._allows is not None and not await self._allows(scope):
+        elif self._allows is not None and not await callbacks.call_async(
+            "allows", self._allows, scope, is_check=True
+        ):
             await _reply(not_allowed(), scope, send)
         else:
             await self._admit(found, scope, receive, send)

@@ -10,6 +10,7 @@ from typing import Final
 
 from incumbent.errors import StaleToken
 from incumbent.fencing.rule import HighestToken
+from incumbent.system import callbacks
 from incumbent.system.clock import BoottimeClock
 from incumbent.text import get_logger
 
@@ -72,7 +73,7 @@ class Refusals:
             self._latest.append(refusal)
         if self._on_refused is not None:
             try:
-                self._on_refused(refusal)
+                callbacks.call("on_refused", self._on_refused, refusal)
             except Exception:  # an error in the callback does not change the refusal
                 logger.exception("on_refused of the fence %r failed", self._name)
         return StaleToken(self._name, token, seen.token, holder, seen.holder)

@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Final
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput
 from incumbent.fencing.sqlfence import SqlFence, TokenCheck
 from incumbent.fencing.turn import Turn, check_wait
+from incumbent.system import callbacks
 
 
 class ServerFence(SqlFence[Any]):
@@ -92,9 +93,10 @@ class ServerFence(SqlFence[Any]):
                 return self._begin_here()
         if self._connect is not None:
             try:
-                self._connection = self._connect()
+                connection = self._connect()
             except Exception as error:  # the driver's error class is known only from a connection
                 raise self._unavailable(error) from error
+            self._connection = callbacks.finished("connection", connection, fix="use a blocking driver")
             self._error = getattr(self._connection, "Error", Exception)
         return self._begin_here()
 

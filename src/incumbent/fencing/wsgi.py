@@ -12,6 +12,7 @@ from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 from incumbent.errors import EngineError, OutcomeUnknown, StaleToken
 from incumbent.fencing.api import Fence
 from incumbent.fencing.http import ADMITTED, Admitted, ErrorResponse, RequestCheck, Required, not_allowed
+from incumbent.system import callbacks
 
 _TOKEN: Final = "HTTP_FENCING_TOKEN"  # noqa: S105 - a header's name
 _HOLDER: Final = "HTTP_FENCING_HOLDER"
@@ -81,7 +82,7 @@ class Fenced:
             return _turn_away(found, environ, start_response)
         if found is None:
             return self._application(environ, start_response)
-        if self._allows is not None and not self._allows(environ):
+        if self._allows is not None and not callbacks.call("allows", self._allows, environ, is_check=True):
             return _turn_away(not_allowed(), environ, start_response)
         with ExitStack() as held:
             try:

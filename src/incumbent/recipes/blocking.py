@@ -35,6 +35,7 @@ from incumbent.recipes.membership import News, Peer
 from incumbent.recipes.semaphore import Slot
 from incumbent.recipes.ticks import Mark, Missed, Tick, Ticks
 from incumbent.recipes.view import View
+from incumbent.system import callbacks
 
 __all__ = ["Lock", "Membership", "Ring", "Schedule", "Semaphore"]
 
@@ -243,7 +244,7 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
 
         async def run(inner: schedule.Schedule, here: CallingThread) -> None:
             async def work_there(tick: Tick, term: Term) -> None:
-                await here.do(lambda: work(tick, term))
+                await here.do(lambda: callbacks.call("work", work, tick, term))
 
             await inner.run(work_there)
 

@@ -18,6 +18,7 @@ from incumbent.leadership.connect import Cluster
 from incumbent.leadership.hosts.hold import Hold, as_call
 from incumbent.leadership.term import Term
 from incumbent.recipes.lock import Lock, checked_max_hold
+from incumbent.system import callbacks
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -156,7 +157,7 @@ def locked(
                 if term is None:
                     return taken(lock)
                 with _running(term):
-                    return _not_lazy(await function(*args, **kwargs))
+                    return _not_lazy(await callbacks.awaited(await function(*args, **kwargs)))
 
         def call(*args: Any, **kwargs: Any) -> Any:
             lock = Lock(*target.find(args, kwargs), **options)
@@ -164,7 +165,8 @@ def locked(
                 if term is None:
                     return taken(lock)
                 with _running(term):
-                    return _finished(function(*args, **kwargs))
+                    fix = "put @locked directly on the async function, or it would run without the lock"
+                    return _not_lazy(callbacks.finished("function", function(*args, **kwargs), fix=fix))
 
         return wraps(function)(call_async if target.is_async else call)
 
@@ -222,8 +224,11 @@ class LockTarget:
         wanted = [each for each in parameters if each.name in known or each.default is each.empty]
         if any(each.kind not in (each.POSITIONAL_OR_KEYWORD, each.KEYWORD_ONLY) for each in wanted):
             raise InvalidInput(option, "receives its arguments by name", "remove *args, **kwargs and /")
-        self._check_known(option, [each.name for each in wanted])
-        return lambda arguments: function(**{each.name: arguments[each.name] for each in wanted})
+        names = [each.name for each in wanted]
+        self._check_known(option, names)
+        return lambda arguments: callbacks.finished(
+            option, function(**{name: arguments[name] for name in names})
+        )
 
     def _check_known(self, option: str, names: Sequence[str]) -> None:
         known = self._signature.parameters
@@ -284,17 +289,6 @@ def _checked_function(function: object) -> Callable[..., Any]:
                 "use Lock.hold() around the loop",
             )
     return function
-
-
-def _finished(result: object) -> object:
-    if inspect.iscoroutine(result):
-        result.close()
-        raise InvalidInput(
-            "function",
-            "returned a coroutine, which would run without the lock",
-            "put @locked directly on the async function",
-        )
-    return _not_lazy(result)
 
 
 def _not_lazy(result: object) -> object:

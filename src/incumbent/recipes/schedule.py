@@ -46,6 +46,7 @@ from incumbent.recipes.ticks import (
     every,
     next_after,
 )
+from incumbent.system import callbacks
 from incumbent.system.clock import wall_ms
 from incumbent.text import get_logger
 
@@ -129,7 +130,7 @@ class Schedule:
         self._policy = policy_of(missed, on_time, missed_within, missed_max)
         self._reported = -math.inf  # skipped ticks up to this time have been logged
         self._at_least_once = at_least_once
-        self._wall = wall
+        self._wall: Callable[[], float] = lambda: callbacks.call("wall", wall)
         self._context = context_of(cluster)
         self._election = cluster.election(f"schedule/{name}", candidate=candidate, fenced=fenced)
 
@@ -145,7 +146,7 @@ class Schedule:
 
         async def cancellable(tick: Tick, term: Term) -> None:
             cancellation = CancellationWatch()
-            await work(tick, term)
+            await callbacks.call_async("work", work, tick, term)
             if cancellation.is_requested:  # the work has caught it, but the schedule must stop too
                 raise asyncio.CancelledError
 
@@ -290,7 +291,7 @@ def ticks_of(
         return every(period)
     if not callable(at):
         raise InvalidInput("at", f"{at!r} is not a function", 'for a time of day use cron="0 3 * * *"')
-    return at
+    return lambda after: callbacks.call("at", at, after)
 
 
 def policy_of(missed: Missed | str, on_time: Duration, missed_within: Duration, missed_max: int) -> Policy:

@@ -19,6 +19,7 @@ from urllib.parse import unquote
 from incumbent.errors import InvalidInput
 from incumbent.net.address import is_loopback
 from incumbent.net.connection_slots import ConnectionSlots
+from incumbent.system import callbacks
 from incumbent.text import get_logger
 
 logger: Final = get_logger("incumbent")
@@ -127,9 +128,9 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         above, slash, rest = self.path.rpartition("/")
         if self.path in self.pages:
-            self._answer(*self.pages[self.path](""))
+            self._answer(*callbacks.call("pages", self.pages[self.path], ""))
         elif above + slash in self.pages:
-            self._answer(*self.pages[above + slash](unquote(rest)))
+            self._answer(*callbacks.call("pages", self.pages[above + slash], unquote(rest)))
         else:
             self._answer(HTTPStatus.NOT_FOUND, TEXT, f"no such page; there are {', '.join(self.pages)}\n")
 

@@ -292,9 +292,16 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
         promises=("P64",),
     ),
     Mutant(
+        "an async load() that never ran counts as done",
+        "system/callbacks.py",
+        "        return inspect.isawaitable(result)",
+        "        return False",
+        (suite("tests/system/test_callbacks.py::test_an_async_method_of_a_state_machine_is_rejected"),),
+    ),
+    Mutant(
         "a replica keeps the orders of another history in its state",
         "recipes/standby/standby.py",
-        "                self._machine.load(self._empty)",
+        '                callbacks.call("load", self._machine.load, self._empty)',
         "                pass",
         (
             suite(

@@ -22,6 +22,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from apscheduler.events import (
+    EVENT_JOB_ERROR,
     EVENT_JOB_MAX_INSTANCES,
     EVENT_JOB_MISSED,
     EVENT_JOB_SUBMITTED,
@@ -41,11 +42,11 @@ from incumbent.contrib.apscheduler.triggers import DateRanges, describe, is_one_
 from incumbent.contrib.job_leader import Deployed, JobLeader
 from incumbent.contrib.tick_record import digest
 from incumbent.durations import Duration, seconds
-from incumbent.errors import LeadershipLost
+from incumbent.errors import InvalidInput, LeadershipLost
 from incumbent.leadership.hosts.body import error_of
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.term import Term
-from incumbent.system import native
+from incumbent.system import callbacks, native
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -231,6 +232,12 @@ class DispatchingScheduler(BaseScheduler):
         added._run_job_error = partial(self._on_finished, added._run_job_error)
 
     def _on_finished(self, report: Callable[..., None], job_id: str, *args: Any, **kwargs: object) -> None:
+        for event in args[0] if args and isinstance(args[0], list) else ():
+            try:  # APScheduler goes by the function's type, and reports a coroutine that never ran as a success
+                callbacks.finished("func", event.retval, fix="await it in an async job of AsyncIOScheduler")
+            except InvalidInput as error:
+                logger.exception("the job %s failed", job_id)
+                event.code, event.exception, event.retval, event.traceback = EVENT_JOB_ERROR, error, None, ""
         self._leader.done(self._running_keys.pop(job_id, job_id), _error_in(args[0] if args else None))
         report(job_id, *args, **kwargs)
 

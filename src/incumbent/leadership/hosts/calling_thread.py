@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 from incumbent.leadership.hosts.body import BlockFailed, error_of
-from incumbent.system import native
+from incumbent.system import callbacks, native
 from incumbent.system.portal import Job, Outlasted, Portal, Work
 
 T = TypeVar("T")
@@ -80,7 +80,7 @@ async def run_until_cancelled(
     The thread is a daemon, so that a standby that hangs doesn't keep Python from exiting.
     """
     stop = threading.Event()
-    call = _ThreadCall(portal, lambda: standby(stop), bool)
+    call = _ThreadCall(portal, lambda: callbacks.call("standby", standby, stop), bool)
     call.outlasted.on_cancelled = lambda: here.thread.dispatch(stop.set)
     # Under gevent this is a greenlet, which must belong to the application's thread and not to ours.
     here.thread.dispatch(threading.Thread(target=call.run, name="incumbent-standby", daemon=True).start)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from typing import Any
+from functools import partial
 
 from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.support.environment import Tasks
+from incumbent.system import callbacks
 from incumbent.system.background_thread import BackgroundThread
 
 
@@ -18,58 +19,53 @@ class HealthProbe:
         self._healthy = healthy
         self._timeout_s = timeout_s
         self._tasks = tasks
-        self._hanging: asyncio.Future[Any] | None = None
+        self._hanging: asyncio.Task[object] | None = None
+        self._in_thread: asyncio.Future[tuple[object, Exception | None]] | None = None
 
     async def complaint(self) -> str | None:
         """Return what is wrong, or None if the program is healthy."""
         answer = self._hanging
         if answer is None or answer.done():
-            answer = self._hanging = self._ask()
+            answer = self._hanging = self._tasks.spawn(self._ask(), "incumbent-probe")
         await asyncio.wait({answer}, timeout=self._timeout_s)
         if not answer.done():
             # A call in a thread cannot be cancelled; the next check waits for its answer.
-            if isinstance(answer, asyncio.Task):
+            if self._in_thread is None or self._in_thread.done():
                 answer.cancel()
             return f"did not return within {self._timeout_s} s"
         if answer.cancelled():
             return "was cancelled"
-        error = answer.exception()
-        if error is not None:
+        if (error := answer.exception()) is not None:
             return f"failed with {error!r}"
         return None if answer.result() else f"returned {answer.result()!r}"
 
-    def _ask(self) -> asyncio.Future[Any]:
+    async def _ask(self) -> object:
+        # The type only decides where to call it: any other function may block.
         if inspect.iscoroutinefunction(self._healthy):
-            return self._tasks.spawn(self._healthy(), "incumbent-probe")
-        return _in_a_thread(self._healthy)
-
-
-def _in_a_thread(healthy: Healthy) -> asyncio.Future[Any]:
-    """Run on a daemon thread. Python waits for the threads of asyncio's own pool when it ends, and a check that hangs would keep
-    it from ending."""
-    loop = asyncio.get_running_loop()
-    answer: asyncio.Future[Any] = loop.create_future()
-
-    def settle(result: object, error: Exception | None) -> None:
-        if answer.done():
-            return
-        if error is None:
-            answer.set_result(result)
+            result: object = self._healthy()
         else:
-            answer.set_exception(error)
-            answer.exception()  # marks the error as retrieved, in case no caller waits
+            self._in_thread = asyncio.get_running_loop().create_future()
+            # Python waits for asyncio's own threads at exit, so a check that hangs needs a daemon.
+            BackgroundThread("incumbent-probe", partial(self._call, self._in_thread))
+            result, error = await self._in_thread
+            if error is not None:
+                raise error
+        return await callbacks.awaited(result, is_check=True, wait=_shielded)
 
-    def run() -> None:
-        result: object = None
-        error: Exception | None = None
+    def _call(self, answer: asyncio.Future[tuple[object, Exception | None]]) -> None:
+        result, error = None, None
         try:
-            result = healthy()
+            result = self._healthy()
         except Exception as raised:
             error = raised
         try:
-            loop.call_soon_threadsafe(settle, result, error)
-        except RuntimeError:
-            return  # the loop is closed, so no caller waits
+            answer.get_loop().call_soon_threadsafe(
+                lambda: callbacks.discard(result) if answer.done() else answer.set_result((result, error))
+            )
+        except RuntimeError:  # the loop is closed, so no caller waits
+            callbacks.discard(result)
 
-    BackgroundThread("incumbent-probe", run)
-    return answer
+
+def _shielded(result: object) -> object:
+    """The probe's timeout must not cancel a task or future of the application."""
+    return asyncio.shield(result) if asyncio.isfuture(result) else result

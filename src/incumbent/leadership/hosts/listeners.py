@@ -14,7 +14,7 @@ from typing import Final
 
 from incumbent.leadership.events import EventKind, Listener, TermEvent
 from incumbent.leadership.support.environment import log
-from incumbent.system import native
+from incumbent.system import callbacks, native
 from incumbent.system.background_thread import BackgroundThread
 
 EVENTS_MAX: Final = 1024
@@ -116,7 +116,7 @@ class ListenerQueue:
     def _tell(self) -> None:
         while (event := self._next()) is not None:
             try:
-                self._listener(event)
+                callbacks.call("listener", self._listener, event)
             except BaseException:  # SystemExit too: the remaining events are still delivered
                 log.exception("a listener raised an exception; the election continues")
 

@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 
 from incumbent.errors import InvalidInput, NotOwner
 from incumbent.recipes.cache_ring.slots import SlotView, decode_slots
+from incumbent.system import callbacks
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
@@ -64,7 +65,7 @@ class KeyRouter:
             owner = "" if node is None else node.address
             address = owner if owner and ask_owner else self._another(owner)
             try:
-                return await request(address, self.view.at(key).epoch)
+                return await callbacks.call_async("request", request, address, self.view.at(key).epoch)
             except NotOwner as refused:
                 if self.learn(refused.view):
                     ask_owner = True

@@ -23,6 +23,7 @@ from incumbent.recipes.partition_logs.leading import LedPartitions, NodeStream
 from incumbent.recipes.partition_logs.led import LedPartition, PartitionService
 from incumbent.recipes.partitions.node import Partitions
 from incumbent.recipes.partitions.table import encode_partitions
+from incumbent.system import callbacks
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
@@ -129,8 +130,9 @@ class PartitionRequests:
         answer: PartitionFrame
         try:
             if led.service is None:
-                led.service = self._begin(led)
-            body = await led.service.answer(request.body)
+                led.service = callbacks.call("begin", self._begin, led)
+            # The InvalidInput of `call_async` would report to the client that nothing was done.
+            body = await callbacks.awaited(await led.service.answer(request.body))
             self._partitions.check(led.number, led.epoch)  # the lease may have ended meanwhile
             answer = PartitionAnswer(request.id, _checked(body))
         except (NotOwner, OutcomeUnknown):

@@ -19,6 +19,7 @@ import msgspec
 
 from incumbent.errors import InvalidInput, StateDiverged
 from incumbent.recipes.standby.sequencer import StateMachine, outputs_of, rules_known_to, use_rules
+from incumbent.system import callbacks
 
 DUMPS: Final = 32
 """States that are compared in one run. Further runs look between the last two alike and the first two that differ."""
@@ -109,18 +110,18 @@ def _main() -> None:
     make = attrgetter(name)(import_module(module))
 
     def made() -> StateMachine:
-        machine: StateMachine = make()
+        machine: StateMachine = callbacks.call("make", make)
         use_rules(machine, rules_known_to(machine))
         return machine
 
     machine, ran = made(), _Ran([], [])
     for number, order in enumerate([*run.orders, None]):
         if number == run.reload:
-            saved = machine.dump()
+            saved = callbacks.call("dump", machine.dump)
             machine = made()
-            machine.load(saved)
+            callbacks.call("load", machine.load, saved)
         if number in run.dumps:
-            ran.dumps.append(machine.dump())
+            ran.dumps.append(callbacks.call("dump", machine.dump))
         if order is not None:
             ran.outputs.append(list(outputs_of(machine, order, number * ORDER_MS)))
     answer.write(msgspec.msgpack.encode(ran))

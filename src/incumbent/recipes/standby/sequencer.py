@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 
 from incumbent.errors import InvalidInput, StorageCorrupt, Unsupported
+from incumbent.system import callbacks
 
 SESSIONS_MAX: Final = 1024
 """Of clients. One more ends the session that was silent for longest."""
@@ -254,7 +255,8 @@ class Sequencer:
         self._outputs_bytes = size
 
     def dump(self) -> bytes:
-        saved = self.now_ms, self.outputs_end, list(self._sessions.items()), self._machine.dump()
+        machine = callbacks.call("dump", self._machine.dump)
+        saved = self.now_ms, self.outputs_end, list(self._sessions.items()), machine
         later = self.rules_version > 1
         return msgspec.msgpack.encode(_SavedByRules(*saved, self.rules_version) if later else _Saved(*saved))
 
@@ -281,7 +283,7 @@ class Sequencer:
             _answer_size(answer) for session in self._sessions.values() for answer in session.answers
         )
         self._publish(found.window)
-        self._machine.load(found.machine)
+        callbacks.call("load", self._machine.load, found.machine)
 
 
 def _answer_size(answer: OrderAnswer) -> int:
@@ -301,12 +303,13 @@ def rules_known_to(machine: StateMachine) -> int:
 
 def use_rules(machine: StateMachine, version: int) -> None:
     if rules_known_to(machine) > 1:
-        machine.use_rules(version)  # type: ignore[attr-defined]  # machines with one version have no such method
+        callbacks.call("use_rules", machine.use_rules, version)  # type: ignore[attr-defined]  # machines with one version have no such method
 
 
 def outputs_of(machine: StateMachine, order: bytes, at_ms: int) -> tuple[bytes, ...]:
     """Apply one order. Raises InvalidInput for outputs that cannot be sent: the state machine is to be corrected."""
-    outputs = tuple(machine.apply(order, at_ms))
+    result = machine.apply(order, at_ms)
+    outputs = tuple(result if type(result) is list else callbacks.finished("apply", result))  # a hot path
     size = 0
     for output in outputs:
         if not isinstance(output, _BYTES_LIKE):

@@ -55,6 +55,7 @@ from incumbent.recipes.standby.sequencer import StateMachine, use_rules
 from incumbent.recipes.standby.server import ReplicaServer
 from incumbent.recipes.standby.status import ReplicaStatus
 from incumbent.recipes.tasks import first_end
+from incumbent.system import callbacks
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
@@ -195,9 +196,9 @@ class Standby:
         while True:
             use_rules(self._machine, 1)
             if self._empty is None:
-                self._empty = self._machine.dump()
-            else:
-                self._machine.load(self._empty)  # it has the orders of another history, or of the last call
+                self._empty = callbacks.call("dump", self._machine.dump)
+            else:  # it has the orders of another history, or of the last call
+                callbacks.call("load", self._machine.load, self._empty)
             async with AsyncExitStack() as stack:
                 journal = await self._host.open_journal(self._directory, self.name, self.node)
                 self._state = await ReplicaState.open(journal, self._machine, self._snapshot_every)
