@@ -25,10 +25,10 @@ from bench.report import parser, show  # noqa: E402  - the path comes first
 from incumbent.engines.api import Claimed, Member  # noqa: E402
 from incumbent.leadership.core.lease import SessionLease, TermLease  # noqa: E402
 from incumbent.leadership.core.term_state import TermState  # noqa: E402
-from incumbent.leadership.core.workers import Workers
+from incumbent.leadership.core.workers import Workers  # noqa: E402
 from incumbent.leadership.hosts.body import Body  # noqa: E402
-from incumbent.leadership.hosts.cancellation import Cancellation
-from incumbent.leadership.support.queue_lock import QueueLock
+from incumbent.leadership.hosts.cancellation import Cancellation  # noqa: E402
+from incumbent.leadership.support.queue_lock import QueueLock  # noqa: E402
 from incumbent.leadership.term import Term  # noqa: E402
 from incumbent.system.clock import BoottimeClock  # noqa: E402
 

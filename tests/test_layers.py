@@ -321,3 +321,102 @@ def test_a_planted_circle_is_found(tmp_path: Path, back: str) -> None:
     }.items():
         (tmp_path / "kv" / f"{name}.py").write_text(source)
     assert circles(imports(tmp_path)) == [["kv/a.py", "kv/b.py", "kv/c.py"]]
+
+
+# --- the core of leadership -------------------------------------------------------------------------------------------
+
+CORE = "leadership/core/"
+BELOW_OR_BESIDE = (
+    "engines/",
+    "testing/",
+    "sim/",
+    "guardian/",
+    *(f"{name}/" for name in RANK if RANK[name] < RANK["engines"]),
+)
+"""These implement or test engines. The guardian is another process, and ends sessions after a proof of death."""
+BEGIN_OR_EXTEND = {
+    "SessionLease",
+    "TermLease",
+    "TermState",
+    "SessionKeepalive",
+    "elected",
+    "renewed",
+    "renewal_confirmed",
+}
+NEVER_LEAD = ("leadership/reports/doctor.py", "recipes/lasting_member.py")
+"""Their members and sessions have no terms."""
+FRAMES = {"_getframe", "getrefcount", "get_referents", "f_back", "f_locals", "f_globals", "f_code"}
+
+
+def core_violations(where: str, tree: ast.Module) -> list[str]:
+    """What a module does that only the core, `release` or `frames` may do."""
+    bad, is_outside = [], not where.startswith(CORE)
+    for node in ast.walk(tree):
+        match node:
+            case ast.Attribute(attr="end_session" | "leave" | "remove" as name, value=owner):
+                is_engine = name == "end_session" or ast.unparse(owner).endswith("engine")
+                if is_engine and where != f"{CORE}release.py":
+                    bad.append("removes")
+            case ast.Attribute(attr="renew") if is_outside and where not in NEVER_LEAD:
+                bad.append("begins or extends")
+            case ast.Call(func=ast.Name(id=name) | ast.Attribute(attr=name)) if (
+                is_outside and name in BEGIN_OR_EXTEND
+            ):
+                bad.append("begins or extends")
+            case ast.Attribute(attr="has_ended" | "until_ns" | "deadline_ns", value=owner, ctx=ast.Store()):
+                if is_outside and ast.unparse(owner) != "self":
+                    bad.append("changes the core's state")
+            case ast.ImportFrom(module=str(module), names=names) if module.startswith(
+                "incumbent.leadership.core"
+            ):
+                if is_outside and where not in NEVER_LEAD and any(each.name == "release" for each in names):
+                    bad.append("releases")
+            case ast.Attribute(value=ast.Name(id="ReleaseReason"), attr=name):
+                if where in NEVER_LEAD and name != "NEVER_LED":
+                    bad.append("releases")
+            case ast.Attribute(attr=name) if name in FRAMES and where.startswith(("leadership/", "recipes/")):
+                if where != "leadership/hosts/frames.py":
+                    bad.append("inspects frames")
+    return bad
+
+
+def test_only_the_core_begins_extends_or_releases_a_term() -> None:
+    paths = {path.relative_to(SRC).as_posix(): path for path in SRC.rglob("*.py")}
+    checked = (where for where in paths if not where.startswith(BELOW_OR_BESIDE))
+    assert {where: bad for where in checked if (bad := core_violations(where, parsed(paths[where])))} == {}
+
+
+@pytest.mark.parametrize(
+    ("where", "source", "says"),
+    [
+        ("leadership/operations.py", "self._context.engine.remove(*member)", "removes"),
+        ("leadership/core/pool.py", "partial(client.end_session, ref)", "removes"),
+        ("recipes/lock.py", "engine.leave(member)", "removes"),
+        ("recipes/lock.py", "from incumbent.leadership.core.release import release", "releases"),
+        ("recipes/lasting_member.py", "release(engine, member, ReleaseReason.FORCED)", "releases"),
+        ("leadership/campaign/campaign.py", "TermState(lease, clock, on_over)", "begins or extends"),
+        ("leadership/campaign/campaign.py", "self.state.renewed()", "begins or extends"),
+        ("run/supervisor.py", "engine.renew(session)", "begins or extends"),
+        ("leadership/hosts/hold.py", "workers.has_ended = True", "changes the core's state"),
+        ("leadership/hosts/hold.py", "sys._getframe(1)", "inspects frames"),
+    ],
+)
+def test_a_planted_violation_of_the_core_is_found(where: str, source: str, says: str) -> None:
+    assert core_violations(where, ast.parse(source)) == [says]
+
+
+def used_by_core(graph: dict[str, set[str]]) -> set[str]:
+    found, ahead = set(), [where for where in graph if where.startswith(CORE)]
+    while ahead:
+        if (where := ahead.pop()) not in found:
+            found.add(where)
+            ahead += graph[where]
+    return found
+
+
+def test_the_core_depends_on_neither_the_history_nor_the_folders_above_it() -> None:
+    graph = imports(SRC)
+    banned = tuple(f"leadership/{name}" for name in ("state/history.py", "reports/", "campaign/", "hosts/"))
+    assert [where for where in used_by_core(graph) if where.startswith(banned)] == []
+    graph[f"{CORE}eviction.py"].add("leadership/state/election_state.py")
+    assert "leadership/state/history.py" in used_by_core(graph)

@@ -37,8 +37,8 @@ ENGINES: Final[Mapping[str, tuple[str, ...]]] = {
 }
 """Where each engine runs the conformance checks."""
 PLACES: Final[tuple[tuple[str, str], ...]] = (
-    ("tests/engines/test_local_", "local"),
-    ("tests/engines/test_cluster_", "cluster"),
+    ("tests/engines/local/test_", "local"),
+    ("tests/engines/cluster/test_", "cluster"),
     ("tests/engines/etcd/test_", "etcd"),
     ("tests/engines/zookeeper/test_", "zookeeper"),
     ("tests/engines/postgres/test_", "postgresql"),

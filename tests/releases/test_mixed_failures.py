@@ -24,12 +24,12 @@ from tests.contrib import test_celery_redbeat as redbeat
 from tests.contrib.other_packages import REDBEAT
 from tests.contrib.server import Server
 from tests.examples import sections
+from tests.guardian.sidecar import pod as pods
 from tests.releases import failures, formats, systems
 from tests.releases.processes import WAIT_S, free_address, until, voter, worker
 from tests.releases.trees import ROOT, env_of, released_tree, releases
 from tests.servers import mysql, postgres, redis
 from tests.servers.etcd import etcd
-from tests.guardian.sidecar import pod as pods
 from tests.surroundings.programs import installed
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]

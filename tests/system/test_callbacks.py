@@ -143,6 +143,17 @@ def test_a_candidate_whose_check_returns_a_failing_awaitable_does_not_lead(optio
     assert logged in caplog.text
 
 
+def test_async_run_awaits_a_returned_coroutine_and_returns_a_future():
+    async def story(sim):
+        async with Lab(sim).connect() as cluster, asyncio.timeout(60):
+            future = asyncio.Future()
+            assert await cluster.election("e").run(lambda _: returns(returns(future))) is future
+            with pytest.raises(ConnectionError):
+                await cluster.election("e", healthy=fails).run(id, standby=omits_await)
+
+    simulate(story)
+
+
 def test_a_warm_up_that_returns_a_failing_coroutine_keeps_the_leader():
     async def story(sim):
         async with team(sim) as t:
@@ -189,6 +200,7 @@ def test_a_schedule_whose_function_does_not_finish_raises(work, options, message
     ("name", "use"),
     [
         ("work", lambda cluster: blocking.Schedule(cluster, "s", every=0.01, fenced=True).run(fails)),
+        ("work", lambda cluster: cluster.election("e", fenced=True).run(fails)),
         ("standby", lambda cluster: cluster.election("e", healthy=bool).run(id, standby=fails)),
         ("function", lambda cluster: locked(cluster, "x", fenced=True)(lambda: fails(1))()),
         ("name", lambda cluster: locked(cluster, lambda: returns("x"))(lambda: 1)()),

@@ -12,11 +12,14 @@ from incumbent.system.timers import Timeout, Timers
 WHO = ContextVar("who", default="")
 
 
-def test_each_callback_runs_after_its_own_delay_and_in_its_own_context():
+def test_each_callback_runs_after_its_own_delay_without_the_callers_context():
     async def story(_):
         loop, timers, fired = asyncio.get_running_loop(), Timers(10), []
         began = loop.time()
-        callbacks = {name: partial(lambda: fired.append((WHO.get(), loop.time() - began))) for name in "abcd"}
+        callbacks = {
+            name: partial(lambda name: fired.append((name + WHO.get(), loop.time() - began)), name)
+            for name in "abcd"
+        }
         for name in "abc":
             WHO.set(name)
             timers.set(callbacks[name])

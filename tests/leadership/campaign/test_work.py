@@ -332,7 +332,7 @@ with incumbent.blocking.connect(sys.argv[1], ttl=30) as cluster:
         *(pytest.param(version, "uvloop", marks=pytest.mark.long) for version in programs.OTHERS),
     ],
 )
-def test_warning_names_only_what_the_work_has_left(version, loop, tmp_path):
+def test_warning_names_the_tasks_of_the_work_and_all_new_threads(version, loop, tmp_path):
     python = sys.executable if version is None else programs.other_python(version)
     if version is None:
         path = [programs.installed(programs.PACKAGES)] if loop == "uvloop" else []
@@ -341,11 +341,11 @@ def test_warning_names_only_what_the_work_has_left(version, loop, tmp_path):
     ended = run_program(LEAVES_THINGS, tmp_path, loop, python=python, path=path)
     assert ended.returncode == 0, ended.stderr
     first, second = ended.stderr.splitlines()
-    left = "task 'direct' (sleep), task 'indirect' (sleep), thread 'direct', thread 'indirect'"
+    left = "task 'direct' (sleep), task 'indirect' (sleep), thread 'direct', thread 'indirect', thread 'of-request'"
     assert f"work has ended, but left {left} running" in first
     assert "context manager" in first
     assert "exit_with_term=True" in first
-    assert "blocking_work has ended, but left thread 'blocking' running" in second
+    assert "blocking_work has ended, but left thread 'blocking', thread 'of-request' running" in second
 
 
 EXITS = """

@@ -26,7 +26,7 @@ from tests.leadership.lab import TTL_S, Lab
 GROUP = "lock/e"
 NAMES = "abcc"  # two hosts share a name
 COMMANDS = {
-    "evict": 12, "pause": 2, "resume": 5, "drain": 3, "undrain": 8, "resign": 1, "anoint": 1, "handover": 1,
+    "evict": 12, "pause": 1, "resume": 6, "drain": 3, "undrain": 8, "resign": 1, "anoint": 1, "handover": 1,
 }  # fmt: skip
 """How often operators use each command."""
 MAX_HOLD_S = 0.5
@@ -150,7 +150,7 @@ class Run:
                 try:
                     async with lock.hold():
                         await asyncio.sleep(rng.uniform(0, 0.2))
-                    await asyncio.sleep(rng.expovariate(4))
+                    await asyncio.sleep(rng.expovariate(rng.choice([8, 8, 0.3])))
                 except asyncio.CancelledError:
                     await asyncio.sleep(rng.choice([0, 0.3, 0.3, 2]))  # cleans up
                     raise

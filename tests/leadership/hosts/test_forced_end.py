@@ -41,8 +41,8 @@ def forced(monkeypatch: pytest.MonkeyPatch) -> list[tuple[OnStuck, Reason]]:
     """Replaces the force: notes what would have been done to the body."""
     done: list[tuple[OnStuck, Reason]] = []
 
-    def force(self: Body, how: OnStuck, election: str, reason: Reason) -> None:
-        if self.running:
+    def force(self: Body, how: OnStuck, election: str, reason: Reason, _: object) -> None:
+        if not self.workers.is_idle():
             done.append((how, reason))
 
     monkeypatch.setattr(body_module.Body, "force", force)
@@ -363,7 +363,9 @@ async def test_an_exception_for_a_thread_that_is_leaving_is_dropped(monkeypatch:
 
 async def test_force_does_not_wait_for_the_log() -> None:
     """P27: the stuck body may hold the log's lock itself."""
+    task = asyncio.create_task(asyncio.Event().wait())
     body = new_body(in_task=True)
+    body.cancellation.task = lambda: task
     handler = logging.StreamHandler()
     log.addHandler(handler)
     handler.acquire()
@@ -373,7 +375,7 @@ async def test_force_does_not_wait_for_the_log() -> None:
         force.join(10)
         assert not force.is_alive()
         with pytest.raises(asyncio.CancelledError):
-            await asyncio.sleep(10)
+            await task
     finally:
         handler.release()
         log.removeHandler(handler)

@@ -14,6 +14,7 @@ from incumbent.leadership.context import ClientContext
 from incumbent.leadership.hosts.options import SupervisionOptions
 from incumbent.leadership.reasons import RELEASED, YIELDED, Reason
 from incumbent.leadership.support.environment import log
+from incumbent.system import callbacks
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import start_task
 
@@ -123,5 +124,5 @@ class WaitingWork:
         await self.stop()
 
 
-async def _as_coroutine(work: Awaitable[T]) -> T:
-    return await work
+async def _as_coroutine(work: Awaitable[object]) -> object:
+    return await callbacks.awaited(await work)

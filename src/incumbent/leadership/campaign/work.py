@@ -36,6 +36,7 @@ from incumbent.leadership.hosts.options import GRACE_PARTS, OnStuck, Supervision
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term, body_of, was_told
+from incumbent.system import callbacks
 
 T = TypeVar("T")
 Manager: TypeAlias = AbstractContextManager[object] | AbstractAsyncContextManager[object]
@@ -162,6 +163,8 @@ class LeaderWork:
 
         def begin() -> Any:
             made = self(term)
+            if self._in_thread is not None and not self._is_entered(made, term):
+                callbacks.finished("work", made)
             if (
                 self._in_thread is not None
                 and isinstance(made, MANAGERS)
@@ -185,7 +188,7 @@ class LeaderWork:
                     await _hold(result, call, cancellation, timer)
                     result = None
                 elif self._in_thread is None:
-                    result = await _awaitable(result)
+                    result = await callbacks.awaited(await _awaitable(result))
         finally:
             shuts_down = cancellation.is_requested and campaign.ended_for in (None, Reason.CLOSED)
             if leftovers is not None and not shuts_down:
@@ -198,7 +201,9 @@ class LeaderWork:
         if self._in_thread is not None:
             # A blocking function's ordinary result can be a context manager too, such as a file or a response.
             return isinstance(made, MANAGERS) and (is_manager(self._work) or _was_made_for(term, made))
-        return isinstance(made, MANAGERS) and (made is self._work or not inspect.isawaitable(made))
+        return isinstance(made, MANAGERS) and (
+            made is self._work or not callbacks.is_pending(made, is_check=True)
+        )
 
     def _warn_about(self, running: list[str], term: Term) -> None:
         if running:
@@ -229,8 +234,8 @@ def name_of(work: object) -> str:
     return str(getattr(function, "__qualname__", type(function).__qualname__))
 
 
-def _awaitable(made: object) -> Awaitable[object]:
-    if not inspect.isawaitable(made):
+def _awaitable(made: Any) -> Any:
+    if not callbacks.is_pending(made, is_check=True):
         raise InvalidInput(
             "work", "did not return an awaitable or a context manager", "call an `async def` function in it"
         )

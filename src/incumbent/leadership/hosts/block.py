@@ -25,13 +25,13 @@ class Block:
     generator: int | None = None  # the `id` of its frame, if that is an async generator's
 
     def __init__(self, manager: Presence | None, statement: Presence | None = None) -> None:
-        self._manager, self._statement = manager, statement
+        self._manager, self.statement = manager, statement
 
     def is_running(self) -> bool:
         if self.has_left:
             return False
-        if self._statement is not None:
-            return bool(self._statement)
+        if (statement := self.statement) is not None:
+            return bool(statement)
         # Programs call `hold().__enter__()` to hold a lock for the rest of a thread or task, so that counts too.
         task, thread = self.task, self.thread
         if task is not None and not task.done():

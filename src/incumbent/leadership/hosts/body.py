@@ -178,6 +178,9 @@ class ThreadMarker:
         blocks = self._body.workers.unfinished(MarkedBlock)
         own = [block for block in blocks if block.marker is self]
         here = [block for block in own or blocks if block.is_in_this_thread]
-        for block in (here or own)[-1:]:
+        if len(blocks := here or own) > 1:
+            for block in blocks:  # it is unknown which of them ends, so from now on they are only counted
+                block.statement = None
+        for block in blocks[-1:]:
             self._body.unmark(block)
             self._body.workers.finish(block)

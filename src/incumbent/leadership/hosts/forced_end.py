@@ -10,7 +10,7 @@ from incumbent.leadership.core.term_state import TermState
 from incumbent.leadership.hosts.body import Body
 from incumbent.leadership.hosts.options import OnStuck, WorkEnder
 from incumbent.leadership.support.environment import Alarm
-from incumbent.system import native
+from incumbent.system import callbacks, native
 
 
 class ForcedEnd:
@@ -46,7 +46,7 @@ class ForcedEnd:
                 return
             force_ns = self._term_state.force_ns()
             if self._watchdog is not None:
-                self._watchdog.hold(id(self), force_ns)
+                callbacks.call("on_stuck", self._watchdog.hold, id(self), force_ns)
             # While the term holds, the alarm is set to the term's deadline, which is a grace earlier than the force.
             at_ns = force_ns if self._term_state.over else self._term_state.deadline_ns
             self._deadlines.set(self, at_ns, self._on_deadline)

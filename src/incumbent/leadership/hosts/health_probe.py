@@ -26,7 +26,7 @@ class HealthProbe:
         """Return what is wrong, or None if the program is healthy."""
         answer = self._hanging
         if answer is None or answer.done():
-            answer = self._hanging = self._tasks.spawn(self._ask(), "incumbent-probe")
+            answer = self._hanging = self._tasks.spawn(self._ask(), "incumbent-probe", calls_back=True)
         await asyncio.wait({answer}, timeout=self._timeout_s)
         if not answer.done():
             # A call in a thread cannot be cancelled; the next check waits for its answer.

@@ -16,6 +16,7 @@ from incumbent.leadership.events import Listener, TermEvent
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
 from incumbent.leadership.support.turns import LaneTurn
 from incumbent.ports import Clock
+from incumbent.system import callbacks
 from incumbent.system.background_thread import BackgroundThread
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import background_context, start_task
@@ -60,7 +61,7 @@ def log_aside(level: int, text: str, *values: object) -> None:
 def tell_here(listener: Listener, event: TermEvent) -> None:
     """Call the listener directly, on the event loop: for simulations, which have no threads."""
     try:
-        listener(event)
+        callbacks.call("listener", listener, event)
     except Exception as error:
         # A listener's bug must not end a leadership. asyncio reports the error.
         asyncio.get_running_loop().call_exception_handler(

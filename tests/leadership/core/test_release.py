@@ -1,0 +1,226 @@
+"""A member is removed only after its work has stopped, in simulated time."""
+
+import asyncio
+import subprocess
+import sys
+from collections import Counter
+from contextlib import asynccontextmanager
+from unittest.mock import Mock
+
+import pytest
+
+from incumbent import Reason
+from incumbent.engines.api import Member
+from incumbent.errors import IncarnationChanged, InvariantViolated, LeadershipLost, OutcomeUnknown
+from incumbent.leadership.core.member import OwnMember
+from incumbent.leadership.core.release import ReleaseReason, release
+from incumbent.leadership.core.workers import Workers
+from incumbent.recipes import Lock
+from incumbent.sim.loop import simulate
+from tests.leadership.core import simulation
+from tests.leadership.lab import TTL_S, Lab, cut, mend, until
+from tests.releases.trees import released_env
+
+SAMPLE = range(10)
+
+
+def play(scenario):
+    async def main(sim):
+        lab = Lab(sim)
+        async with lab.connect() as cluster, lab.connect() as other:
+            await scenario(lab, cluster, other)
+
+    simulate(main)
+
+
+async def thread(term, seconds, marker=None):
+    """Stands for a thread, because nothing cancels it."""
+    with marker or term.in_this_thread():
+        await asyncio.sleep(seconds)
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        SAMPLE,
+        *(
+            pytest.param(range(n, n + 50), marks=(pytest.mark.slow, pytest.mark.long))
+            for n in range(0, 1000, 50)
+        ),
+    ],
+    ids=lambda seeds: f"{seeds.start}-{seeds.stop}",
+)
+def test_holders_never_work_at_once_under_operators_threads_and_busy_loops(seeds):
+    """P39."""
+    seen = Counter()
+    for seed in seeds:
+        run = simulation.run_seed(seed)
+        assert run.violations == [], f"seed {seed}"
+        seen += run.seen
+    assert {"term", "evicted", "drained"} <= set(seen)
+
+
+@pytest.mark.slow
+def test_the_simulation_finds_overlaps_in_an_earlier_release():
+    command = [sys.executable, "-m", simulation.__name__, "--seeds", str(len(SAMPLE))]
+    ended = subprocess.run(command, env=released_env("0.4.0"), capture_output=True, text=True, check=False)
+    assert "work at once" in ended.stdout, ended.stderr
+
+
+@pytest.mark.parametrize("shares_marker", [False, True])
+@pytest.mark.parametrize("times", [(5, 20), (20, 5)])
+def test_a_lock_with_two_marked_threads_is_held_until_both_have_ended(times, shares_marker):
+    async def scenario(lab, cluster, other):
+        began_s = lab.now_s
+        async with Lock(cluster, "x").hold() as term:
+            marker = term.in_this_thread() if shares_marker else None
+            threads = asyncio.gather(*(thread(term, seconds, marker) for seconds in times))
+            await asyncio.sleep(0.5)
+        async with Lock(other, "x").hold():
+            assert lab.now_s - began_s == pytest.approx(20, abs=0.1)
+        await threads
+
+    play(scenario)
+
+
+def test_a_thread_that_starts_after_the_release_is_rejected():
+    async def scenario(lab, cluster, other):
+        async with Lock(cluster, "x").hold() as term:
+            pass
+        with pytest.raises(LeadershipLost, match="started after the release"):
+            await thread(term, 0)
+
+    play(scenario)
+
+
+def test_a_worker_that_is_added_while_the_record_closes_is_waited_for():
+    workers, late = Workers(), Mock(is_running=lambda: True)
+
+    def end_and_add_another():
+        workers.finish(first)
+        assert workers.add(late)
+        return False
+
+    workers.add(first := Mock(is_running=end_and_add_another))
+    assert not workers.close_if_idle()
+    workers.finish(late)
+    assert workers.close_if_idle()
+
+
+def test_max_hold_releases_the_lock_of_a_hung_marked_thread():
+    async def scenario(lab, cluster, other):
+        began_s = lab.now_s
+        async with Lock(cluster, "x", max_hold=10).hold() as term:
+            hung = asyncio.create_task(thread(term, 100))
+            await asyncio.sleep(1)
+        async with Lock(other, "x").hold():
+            assert lab.now_s - began_s == pytest.approx(11, abs=0.1)
+        await hung
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("reason", [each for each in ReleaseReason if each is not ReleaseReason.FORCED])
+def test_release_without_force_sends_nothing_while_work_may_run(reason):
+    engine = Mock()
+    with pytest.raises(InvariantViolated):
+        release(engine, Member("e", "a", 1), reason, [Workers()])
+    assert engine.mock_calls == []
+
+
+def test_a_member_begins_no_term_unless_it_is_first_and_stays():
+    async def scenario(lab, cluster, other):
+        context = cluster._context
+        own = OwnMember(context, await context.sessions.live(0), Mock(), context.lock_turns, None)
+        async with Lock(other, "x").hold():
+            await own.join("lock/x", b"a", await context.lock_turns.joins.turn())
+            await own.claim(changed=True)
+            assert own.begin(None) is None
+        assert (await own.claim(changed=True)).token
+        assert await own.wait_for_work() is ReleaseReason.NEVER_LED
+        assert own.begin(None) is None
+
+    play(scenario)
+
+
+def test_a_distrusted_session_is_ended_only_after_its_work_has_stopped():
+    async def scenario(lab, cluster, other):
+        async with Lock(cluster, "x").hold() as term:
+            working = asyncio.create_task(thread(term, 4))
+            await asyncio.sleep(0)
+        cluster.engine.fail_next("stand", IncarnationChanged("restored"))
+        async with Lock(cluster, "y").hold(), Lock(other, "x").hold():
+            assert working.done()
+
+    play(scenario)
+
+
+def remove_unnoticed(lab, term):
+    member = term.claimed.member
+    assert lab.store.remove(member.group, member.id, member.revision)
+
+
+def test_a_block_that_was_removed_unnoticed_raises_at_its_end():
+    async def scenario(lab, cluster, other):
+        with pytest.raises(LeadershipLost, match="noticed at the release") as raised:
+            async with Lock(cluster, "x").hold() as term:
+                remove_unnoticed(lab, term)
+        assert raised.value.reason is Reason.EVICTED
+
+    play(scenario)
+
+
+def test_work_of_run_that_was_removed_unnoticed_returns_with_a_warning(caplog):
+    async def scenario(lab, cluster, other):
+        async def work(term):
+            remove_unnoticed(lab, term)
+            return "done"
+
+        assert await cluster.election("e").run(work) == "done"
+
+    play(scenario)
+    assert "another leader may have worked" in caplog.text
+
+
+def test_a_release_whose_response_is_lost_is_not_reported_as_a_loss():
+    async def scenario(lab, cluster, other):
+        async with Lock(cluster, "x").hold():
+            cluster.engine.fail_next("leave", OutcomeUnknown("lost"), after_effect=True)
+        assert cluster.engine.calls.count("leave") == 2
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("loss", ["outage", "force", "force after a resignation"])
+def test_a_stop_that_waits_for_tasks_is_cancelled_once_the_lease_is_gone(loss):
+    async def scenario(lab, cluster, other):
+        tasks, operations = [], other.election("e").operations
+
+        @asynccontextmanager
+        async def pollers():
+            async with asyncio.TaskGroup() as group:
+                tasks.append(group.create_task(asyncio.sleep(1000)))
+                yield
+
+        @asynccontextmanager
+        async def work(term):
+            async with pollers():
+                yield
+
+        running = asyncio.create_task(cluster.election("e", candidate="a", fenced=True).run(work))
+        await until(lambda: tasks)
+        if loss == "force after a resignation":
+            await operations.resign()
+            assert not tasks[0].done()
+        if loss == "outage":
+            cut(cluster.engine)
+        else:
+            await operations.evict("a", force=True)
+        async with other.election("e").campaign():
+            await asyncio.sleep(0 if loss == "outage" else TTL_S / 5)
+            assert tasks[0].cancelled()
+            running.cancel()
+        mend(cluster.engine)
+        await asyncio.wait([running])
+
+    play(scenario)
