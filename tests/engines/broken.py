@@ -307,6 +307,13 @@ class LeavesBySession(StrangerEngine):
         group.members = [m for m in group.members if m.session != self.ref]
 
 
+@breaks("check_leave_reports_a_missing_member")
+class LeaveAlwaysReturnsFalse(StrangerEngine):
+    async def leave(self, member: Member) -> bool:
+        await super().leave(member)
+        return False
+
+
 @breaks("check_remove")
 class RemovesEverybody(StrangerStore):
     def remove(self, name: str, member_id: str, revision: int) -> bool:

@@ -377,8 +377,8 @@ class StrangerEngine:
     async def update(self, member: Member, value: bytes) -> None:
         await self._call("update", lambda: self.store.update(member, value))
 
-    async def leave(self, member: Member) -> None:
-        await self._call("leave", lambda: self.store.remove(member.group, member.id, member.revision))
+    async def leave(self, member: Member) -> bool | None:
+        return await self._call("leave", lambda: self.store.remove(member.group, member.id, member.revision))
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002
         return await self._call("remove", lambda: self.store.remove(group, id, revision))

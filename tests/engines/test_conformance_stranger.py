@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from incumbent.engines.api import Engine
-from incumbent.engines.conformance import listing
+from incumbent.engines.api import Engine, Member
+from incumbent.engines.conformance import listing, members
 from incumbent.testing import CHECKS, Check, check_engine, run_check
 from tests.engines.listing_stranger import ListingStranger
 from tests.engines.stranger import StrangerEngine, StrangerStore
@@ -93,3 +93,12 @@ async def test_all_checks_run_without_a_test_runner() -> None:
     results = await check_engine(StrangerHarness())
     assert len(results) == len(CHECKS) == len({check.__name__ for check in CHECKS})
     assert set(results.values()) == {None}
+
+
+async def test_an_engine_whose_leave_returns_none_conforms() -> None:
+    class EarlierEngine(StrangerEngine):
+        async def leave(self, member: Member) -> None:
+            await super().leave(member)
+
+    harness = StrangerHarness(engine_type=EarlierEngine)
+    assert await run_check(members.check_leave_reports_a_missing_member, harness) is None

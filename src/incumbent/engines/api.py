@@ -275,10 +275,14 @@ class Engine(Protocol):
         """
         ...
 
-    async def leave(self, member: Member) -> None:
+    async def leave(self, member: Member) -> bool | None:
         """Leave the group. It is not an error if the member is already gone.
 
         This compares the revision, so that a late retry never removes a member that has rejoined.
+
+        Returns:
+            True if this call removed the member, and None if that is unknown. False only if the member was
+            already gone and no attempt of this call can have removed it: its holder then reports a lost term.
         """
         ...
 

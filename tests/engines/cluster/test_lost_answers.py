@@ -342,3 +342,23 @@ async def test_a_member_of_another_engine_is_none_of_ours(bench: Bench) -> None:
     stranger = Claimed(Member("g", "17", 17), 17)
     with pytest.raises(NotFirst):
         await bench.engine.write_cells("g", [CellWrite("c", b"v", 0)], stranger)
+
+
+@pytest.mark.parametrize(("fault", "result"), [(Fault.LOST, True), (Fault.ANSWER_LOST, None)])
+async def test_a_retried_leave_never_returns_false(bench: Bench, fault: Fault, result: object) -> None:
+    lead = await bench.lead()
+    bench.link.faults.append(fault)
+    assert await bench.engine.leave(lead.member) is result
+    assert await bench.engine.leave(lead.member) is False
+
+
+async def test_a_leave_that_a_join_resends_and_overtakes_returns_none(bench: Bench, monkeypatch) -> None:
+    session, lead = await bench.session(), await bench.lead()
+
+    async def join_first(command: Command, *, timeout: float) -> Result:
+        monkeypatch.undo()
+        await bench.engine.join(session, "g", "r", b"")
+        return await bench.link.submit(command, timeout=timeout)
+
+    monkeypatch.setattr(bench.link, "submit", join_first)
+    assert await bench.engine.leave(lead.member) is None

@@ -364,3 +364,11 @@ async def test_what_a_proxy_says_while_no_etcd_is_behind_it_passes() -> None:
     async with answering(reply("404 Not Found", b"404 page not found\n")) as port:
         with pytest.raises(Unsupported, match="--enable-grpc-gateway"):
             await registry.connect(f"etcd://127.0.0.1:{port}")
+
+
+@pytest.mark.parametrize("faults", FAULTS, ids=lambda faults: "-".join(fault.name for fault in faults))
+async def test_a_retried_leave_never_returns_false(bench: Bench, faults: tuple[Fault, ...]) -> None:
+    member = await bench.engine.join(await bench.session(), name(), "r", b"")
+    bench.faults.extend(faults)
+    assert await bench.engine.leave(member) is not False
+    assert await bench.other.leave(member) is False

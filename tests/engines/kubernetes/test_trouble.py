@@ -69,6 +69,21 @@ async def test_a_life_survives_one_lost_answer_anywhere(lab: KubernetesLab, harm
     assert again.token > lead.token
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("verb", ["update", "delete"])
+async def test_a_leave_whose_response_is_lost_returns_none(lab: KubernetesLab, verb: str) -> None:
+    """Another client's roster completes the removal before the retry."""
+    engine, other = await lab.engine(), await lab.engine()
+    _, lead = await leading(engine)
+    fault = Fault(Harm.DROP_REPLY, verb, seconds=1.0)
+    lab.api.faults.append(fault)
+    leaving = asyncio.create_task(engine.leave(lead.member))
+    async with asyncio.timeout(5):
+        while fault.times or (await other.roster("e")).members:
+            await asyncio.sleep(0.01)
+    assert await leaving is None
+
+
 @pytest.mark.parametrize("size", [3, 300_000])
 async def test_a_cell_whose_answer_is_lost_is_written_once(lab: KubernetesLab, size: int) -> None:
     """P3: found by its tag; a second write would conflict with the first."""

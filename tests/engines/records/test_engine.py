@@ -385,3 +385,20 @@ async def test_an_unknown_format_is_rejected(world, content):
     with pytest.raises(Unsupported, match="upgrade"):
         await lead(world.engine())
     assert len(world.server.records) == 1
+
+
+@pytest.mark.parametrize(("later_writes", "result"), [(1, True), (model.ANCESTORS_MAX + 1, None)])
+@simulated
+async def test_a_leave_whose_write_is_repeated_never_returns_false(world, later_writes, result):
+    engine, other = world.engine(), world.engine()
+    _, claimed = await lead(engine)
+
+    async def repeat(write):
+        assert write()
+        for _ in range(later_writes):
+            await other.write_cells("g", WRITE, None)
+        return write()
+
+    engine.store.raw.instead_of_write = repeat
+    assert await engine.leave(claimed.member) is result
+    assert await engine.leave(claimed.member) is False

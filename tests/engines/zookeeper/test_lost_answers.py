@@ -222,3 +222,11 @@ async def test_a_write_that_was_pruned_before_it_was_confirmed_is_unknown(
         proxy.lose.append(wire.MULTI)
         with pytest.raises(OutcomeUnknown):
             await engine.write_cells("g", [CellWrite("c", b"2", one.version)], None)
+
+
+async def test_a_leave_whose_response_is_lost_returns_none(zookeeper: ZooKeeperService) -> None:
+    async with bench(zookeeper) as (proxy, engine, _):
+        member = await engine.join(await engine.open_session(TTL_S, "request"), "g", "r", b"")
+        proxy.lose.append(wire.DELETE)
+        assert await engine.leave(member) is None
+        assert await engine.leave(member) is False

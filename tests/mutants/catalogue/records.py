@@ -22,6 +22,13 @@ def of_fence(test):
 
 RECORDS = (
     Mutant(
+        "a leave whose write may have succeeded reports that the member was gone",
+        GROUPS,
+        "changed = None",
+        "changed = False",
+        RARE_ORDERS,
+    ),
+    Mutant(
         "an observer of records ends a session after half its TTL",
         SESSIONS,
         "            ends_ns = self._now_ns() + record.lasts_ns\n            seen",
@@ -117,7 +124,7 @@ RECORDS = (
     Mutant(
         "a write is repeated although the record has changed too much to tell its outcome",
         GROUPS,
-        "if not is_idempotent and not (is_same_place and stored.includes(expected)):",
+        "if not is_idempotent:",
         "if False:",
         (*RARE_ORDERS, *SIMULATION),
     ),

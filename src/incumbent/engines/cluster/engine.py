@@ -107,6 +107,7 @@ class ClusterEngine:
         self._owner = OwningProcess()
         self._closed = False
         self._unanswered = UnansweredRequests()
+        self._resent_leaves = 0
         self._revision = (
             0  # the newest revision in an answer; every leave that this engine knows of is not newer
         )
@@ -187,6 +188,7 @@ class ClusterEngine:
         """Call `command` with a revision. A join has no effect if the session left the group after that revision."""
         while revisions := [sent.leaves for sent in self._unanswered.of(lease, group) if sent.leaves]:
             # Otherwise this join could return the old member, and that leave could then remove it without a mark.
+            self._resent_leaves += 1  # this copy may overtake the original
             await self._leave(lease, group, revisions[0])
         for _ in range(JOINS_MAX):
             sending = partial(self._unanswered.sending, lease, group)
@@ -201,17 +203,18 @@ class ClusterEngine:
         result, _ = await self._apply(members.update(lease, member, value))
         updated(member, result)
 
-    async def leave(self, member: Member) -> None:
-        await self.remove(member.group, member.id, member.revision)
+    async def leave(self, member: Member) -> bool | None:
+        lease = lease_of(member.id)
+        if lease is None or member.revision <= 0:
+            return False
+        return await self._leave(lease, member.group, member.revision)
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         """As in `end_session`: if an answer was lost and the member is gone, this call counts as the one that removed it."""
-        lease = lease_of(id)
-        if lease is None or revision <= 0:
-            return False
-        return await self._leave(lease, group, revision)
+        return await self.leave(Member(group, id, revision)) is not False
 
-    async def _leave(self, lease: LeaseId, group: str, revision: int) -> bool:
+    async def _leave(self, lease: LeaseId, group: str, revision: int) -> bool | None:
+        resent = self._resent_leaves
         earlier, mark = self._unanswered.of(lease, group), self._unanswered.needs_mark(lease, group)
         sending = nullcontext if mark else partial(self._unanswered.sending, lease, group, leaves=revision)
         result, asked_before = await self._apply(members.remove(lease, group, revision, mark=mark), sending)
@@ -219,7 +222,7 @@ class ClusterEngine:
             self._unanswered.forget(lease, group, earlier)
         repeats = [sent for sent in self._unanswered.of(lease, group) if sent.leaves == revision]
         self._unanswered.forget(lease, group, repeats)
-        return result.succeeded or asked_before
+        return result.succeeded or (None if asked_before or resent != self._resent_leaves else False)
 
     async def roster(self, group: str) -> Roster:
         return members.as_roster(group, await self._read(members.roster(group)))

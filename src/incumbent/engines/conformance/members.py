@@ -114,6 +114,15 @@ async def check_leave_compares_the_revision(lab: Lab) -> None:
     await alice.renew(session)
 
 
+async def check_leave_reports_a_missing_member(lab: Lab) -> None:
+    """None, for an unknown result, is always allowed."""
+    alice, operator = await lab.client(), await lab.client()
+    mine, evicted = await lab.join(alice, lab.name("left")), await lab.join(alice, lab.name("evicted"))
+    expect(await alice.leave(mine) in (True, None), "leave() returns True or None for a live member")
+    await operator.remove(evicted.group, evicted.id, evicted.revision)
+    expect(await alice.leave(evicted) in (False, None), "leave() returns False or None for a removed member")
+
+
 async def check_remove(lab: Lab) -> None:
     alice, operator = await lab.client(), await lab.client()
     session, group = await lab.session(alice), lab.name("remove")
@@ -231,6 +240,7 @@ CHECKS = (
     check_update_keeps_the_place,
     check_an_updated_member_leaves_with_its_session,
     check_leave_compares_the_revision,
+    check_leave_reports_a_missing_member,
     check_remove,
     check_a_rejoin_goes_behind,
     check_member_values,

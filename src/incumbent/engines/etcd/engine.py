@@ -301,14 +301,17 @@ class EtcdEngine:
             result, _ = await self._submit(self._groups.update(member, value))
         updated(member, result)
 
-    async def leave(self, member: Member) -> None:
-        await self.remove(member.group, member.id, member.revision)
+    async def leave(self, member: Member) -> bool | None:
+        return await self._remove(member.group, member.id, member.revision)
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         """Returns True also when an answer was lost and the next attempt found the member gone.
 
         Removes candidates of other libraries too. Their programs go on until they look at their key.
         """
+        return await self._remove(group, id, revision) is not False
+
+    async def _remove(self, group: str, id: str, revision: int) -> bool | None:  # noqa: A002
         if not id or "/" in id or revision <= 0:
             return False
         lease = lease_of(id) or NO_LEASE
@@ -324,11 +327,12 @@ class EtcdEngine:
                 if marks and result.succeeded:
                     marks = 0
                 if result.code is KvResultCode.LEASE_NOT_FOUND:  # the member has moved to another lease
-                    result, asked_before = await self._submit(unmarked)
+                    result, asked_again = await self._submit(unmarked)
+                    asked_before |= asked_again
             finally:
                 self._marks.add(lease, marks + 1)
         self._budgets.release(lease, group)
-        return result.succeeded or asked_before
+        return result.succeeded or (None if asked_before else False)
 
     async def roster(self, group: str) -> Roster:
         return self._groups.as_roster(group, await self._read(self._groups.roster(group)))

@@ -238,6 +238,7 @@ class Leases:
     def __init__(self, server: ApiServer, deadline_s: float) -> None:
         self._server = server
         self._deadline_s = deadline_s
+        self.may_have_updated = False
         self.wrote = False
         """Whether any change was acknowledged. After that, a failure no longer means that nothing was done."""
 
@@ -295,7 +296,11 @@ class Leases:
 
     async def update(self, lease: Lease) -> Lease:
         """Replace the Lease, if it still has the version in `lease`."""
-        return await self._call("update", "PUT", self._server.path(name_of(lease)), lease)
+        try:
+            return await self._call("update", "PUT", self._server.path(name_of(lease)), lease)
+        except (OutcomeUnknown, StoreFull):  # etcd applies the write that fills it, and reports an error
+            self.may_have_updated = True
+            raise
 
     async def delete(self, lease: Lease) -> None:
         """Delete this Lease, whatever its version. It may be gone already."""

@@ -365,20 +365,20 @@ class KubernetesEngine:
 
         await self._calls.finish(act, one_at_a_time=member.id)
 
-    async def leave(self, member: Member) -> None:
+    async def leave(self, member: Member) -> bool | None:
         """Two writes when this engine created the member and it holds the election: the election's Lease is released and names the
         member that has left, and then the member's Lease is deleted."""
         session = session_of_member(member.group, member.id)
         if session is None:
-            return
+            return False
 
-        async def act(leases: Leases) -> None:
-            if not await self._leave_at_once(leases, member, session):
-                await leaving.act(leases)
+        async def act(leases: Leases) -> bool | None:
+            removed = await self._leave_at_once(leases, member, session) or await leaving.act(leases)
             self._has_left(member, session)
+            return removed or (None if leases.wrote or leases.may_have_updated else False)
 
         leaving = Leaving(member.id, member.revision)
-        await self._calls.finish(act, one_at_a_time=member.id)
+        return await self._calls.finish(act, one_at_a_time=member.id)
 
     async def _leave_at_once(self, leases: Leases, member: Member, session: str) -> bool:
         made, name = self._members.get(member.id), election_name(member.group)

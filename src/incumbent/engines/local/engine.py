@@ -143,8 +143,14 @@ class LocalEngine:
     async def update(self, member: Member, value: bytes) -> None:
         await self._call(lambda store: store.update(member, value))
 
-    async def leave(self, member: Member) -> None:
-        await self._call(lambda store: store.remove(member))
+    async def leave(self, member: Member) -> bool | None:
+        attempts: list[LocalStore] = []  # a call is repeated if the directory is deleted during it
+
+        def act(store: LocalStore) -> bool | None:
+            attempts.append(store)
+            return store.remove(member) or (None if len(attempts) > 1 else False)
+
+        return await self._call(act)
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         member = Member(group, id, revision)

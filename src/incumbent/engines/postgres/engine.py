@@ -207,8 +207,8 @@ class PostgresEngine:
             raise queries.member_gone(member)
         await self._call(queries.update(member, value))
 
-    async def leave(self, member: Member) -> None:
-        await self._remove(member)
+    async def leave(self, member: Member) -> bool:
+        return await self._remove(member)
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         return await self._remove(Member(group, id, revision))

@@ -145,11 +145,12 @@ class RecordEngine:
         await self.claim(member)
         await self._groups.change(member.group, lambda before: before.updated(member, value))
 
-    async def leave(self, member: Member) -> None:
+    async def leave(self, member: Member) -> bool | None:
         stored = await self._groups.change(
             member.group, lambda before: before.left(member), is_idempotent=True
         )
         await self._cleanup.note(stored)
+        return stored.changed
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         member = Member(group, id, revision)

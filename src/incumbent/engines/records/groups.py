@@ -31,6 +31,7 @@ class GroupVersion(NamedTuple):
     group: GroupRecord
     version: bytes | None  # None: there is no record
     view: StoreView
+    changed: bool | None = False  # whether the `change` that returned this applied its step; None: unknown
 
     def includes(self, version: bytes) -> bool:
         return version == self.version or self.group.descends_from(version)
@@ -80,16 +81,19 @@ class RecordGroups:
     ) -> GroupVersion:
         """Adds to `sent` the writes that reported a conflict. Each may have been repeated, and succeeded the first time."""
         name, backoff = stored.group.name, self._store.backoff()
+        changed: bool | None = False
         for attempt in range(ATTEMPTS_MAX):
             # The floor was read after the record, so it covers every earlier deletion of this group.
             before = stored.group.above(stored.view.meta.floor)
             if (after := step(before)) is before:
-                return stored
+                return stored._replace(changed=changed)
             if stored.version is None:  # created empty, so that a late copy of this write revives no member
                 await self._store.write(stored.view, group_key(name), GroupRecord(name), None)
                 stored, _ = await self.read(name, to_write=True)
                 continue
-            written = GroupVersion(after.replacing(stored.version), self._store.new_version(), stored.view)
+            written = GroupVersion(
+                after.replacing(stored.version), self._store.new_version(), stored.view, changed=True
+            )
             if await self._write(written, stored):
                 return written
             sent.append(written)
@@ -100,8 +104,10 @@ class RecordGroups:
             own = next((each for each in sent if each.version and stored.includes(each.version)), None)
             if own is not None and is_same_place:
                 return own
-            if not is_idempotent and not (is_same_place and stored.includes(expected)):
-                raise OutcomeUnknown(f"{name!r} changed too much to tell whether the write succeeded")
+            if not (is_same_place and stored.includes(expected)):
+                if not is_idempotent:
+                    raise OutcomeUnknown(f"{name!r} changed too much to tell whether the write succeeded")
+                changed = None
         raise contended()
 
     async def _write(self, written: GroupVersion, before: GroupVersion) -> bool:

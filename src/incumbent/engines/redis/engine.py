@@ -205,15 +205,14 @@ class RedisEngine:
         if said != b"ok":
             _refuse(said, member)
 
-    async def leave(self, member: Member) -> None:
-        if _is_named(member):
-            await self._run(scripts.REMOVE, member.group, member.revision)
+    async def leave(self, member: Member) -> bool:
+        if not _is_named(member):
+            return False
+        _, (removed, *_) = await self._run(scripts.REMOVE, member.group, member.revision)
+        return bool(removed)
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
-        if not _is_named(Member(group, id, revision)):
-            return False
-        _, (removed, *_) = await self._run(scripts.REMOVE, group, revision)
-        return bool(removed)
+        return await self.leave(Member(group, id, revision))
 
     async def roster(self, group: str) -> Roster:
         head, (changes, may_claim, found) = await self._run(scripts.ROSTER, group, reads=True)

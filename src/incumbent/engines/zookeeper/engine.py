@@ -122,20 +122,21 @@ class ZooKeeperEngine:
         async with self.store.turn():
             await members.update(self.store, member, value)
 
-    async def leave(self, member: Member) -> None:
+    async def leave(self, member: Member) -> bool | None:
         unknown: OutcomeUnknown | None = None
         async with self.store.turn():
             try:
-                if await self._members.leave(member):
-                    return
+                if (removed := await self._members.leave(member)) is not None:
+                    return removed
             except OutcomeUnknown as error:
                 unknown = error
         try:
-            await self.remove(member.group, member.id, member.revision)
+            removed = await self.remove(member.group, member.id, member.revision)
         except (EngineUnavailable, Overloaded) as error:
             if unknown is None:
                 raise
             raise unknown from error
+        return removed or (None if unknown else False)
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         """Returns True also when an answer was lost and the next attempt found the member gone. Removes candidates of other libraries too."""

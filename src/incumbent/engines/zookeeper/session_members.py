@@ -125,25 +125,25 @@ class SessionMembers:
                         f"the connection to ZooKeeper was lost before it responded: {error}"
                     ) from error
 
-    async def leave(self, member: Member) -> bool:
-        """Returns True when the member is gone, False when the caller has to look. Raises as `SessionRequests.do`.
+    async def leave(self, member: Member) -> bool | None:
+        """Returns whether this removed the member, or None if the caller has to check. Raises as `SessionRequests.do`.
 
         Deletes the node without reading it first, so only for a member that this process created: only its own session could have
         created another node of that name, and this process would know.
         """
         requests = self._requests_of(member)
         if requests is None or requests.members.get(member.group) != member:
-            return False
+            return None
         store, asked_after = self._store, self._store.history.newest
         if (unused := requests.idle_groups.leaving(member.group)) is not None:
             requests.post(wire.delete(store.paths.group(unused)))  # fails if somebody has joined since
         try:
             (deleted,) = await requests.do(wire.delete(store.paths.member(member.group, member.id)))
         except SessionGone:
-            return False
+            return None
         store.history.committed(asked_after, deleted.zxid)
         self.forget(member)
-        return True
+        return deleted.error != wire.NO_NODE
 
     def forget(self, member: Member) -> None:
         """To be called once the member is known to be gone."""
