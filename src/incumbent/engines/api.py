@@ -295,7 +295,10 @@ class Engine(Protocol):
         ...
 
     async def roster(self, group: str) -> Roster:
-        """Return the live members at one revision, including every change acknowledged before the call."""
+        """Return the live members at one revision, including every change acknowledged before the call.
+
+        No member may appear in front of one whose claim has succeeded. Eviction relies on this.
+        """
         ...
 
     def watch(self, group: str, after: object) -> AsyncIterator[None]:

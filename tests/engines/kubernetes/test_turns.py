@@ -281,6 +281,15 @@ async def test_a_label_on_who_leads_lets_nobody_take_over(lab: KubernetesLab) ->
     await claimed(other, heir)
 
 
+async def test_a_holder_whose_lease_gets_a_label_stays_first_in_the_roster(lab: KubernetesLab) -> None:
+    """An eviction without force removes members that are not first."""
+    engine, other = await lab.engine(), await lab.engine()
+    member, _ = await stood(engine, await opened(engine))
+    _, heir = await joined(other)
+    await lab.leases.update(names.changed(await lab.leases.get(member.id), labels={"team": "a"}))
+    assert [entry.id for entry in (await other.roster("e")).members] == [member.id, heir.id]
+
+
 async def test_the_next_claim_writes_the_revision_down(lab: KubernetesLab) -> None:
     engine = await lab.engine()
     member, lead = await stood(engine, await opened(engine))

@@ -19,6 +19,13 @@ REFUSALS: Final = suite("tests/engines/kubernetes/test_refusals.py")
 
 KUBERNETES: Final[tuple[Mutant, ...]] = (
     Mutant(
+        "a roster shows a labelled holder behind the waiting members",
+        PLACE + "engine.py",
+        "not member.may_be(held_by)",
+        "member.revision",
+        (TURNS,),
+    ),
+    Mutant(
         "a session's end releases only the first page of its Leases",
         PLACE + "ending.py",
         "        if not cursor:\n            return\n",

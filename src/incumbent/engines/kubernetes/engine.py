@@ -433,9 +433,11 @@ class KubernetesEngine:
 
     def _as_roster(self, snapshot: GroupSnapshot, election: Lease | None) -> Roster:
         expires_in = self._observed.expires_in
+        # A label from another program can raise the holder's revision. It must not look like a waiter.
+        held_by = "" if election is None else holder_of(election)
         entries = [
             Entry(m.name, m.revision, value_of(m.lease), ours=True, expires_in=expires_in(m.session))
-            for m in snapshot.members
+            for m in sorted(snapshot.members, key=lambda member: not member.may_be(held_by))
         ]
         token = None
         if election is not None:
