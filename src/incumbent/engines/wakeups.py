@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextvars import Context
 from typing import Final, TypeAlias
 from weakref import WeakValueDictionary
 
@@ -52,7 +53,7 @@ class Wakeups:
             return
         if self._listener is None or self._listener.done():
             self._ready = asyncio.get_running_loop().create_future()
-            self._listener = start_task(self._hear(self._listen, self._ready))
+            self._listener = start_task(self._hear(self._listen, self._ready), context=Context())
         assert self._ready is not None
         await asyncio.shield(self._ready)
 

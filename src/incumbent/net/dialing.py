@@ -9,16 +9,30 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Callable, Coroutine
+from contextvars import Context
 from ipaddress import ip_address
 from typing import Any, Final, TypeVar
 
 from incumbent.system.tasks import start_task
-from incumbent.system.threads import resolve
+from incumbent.system.threads import connect_by_name, resolve
 
 P = TypeVar("P")
 
 NEXT_ADDRESS_S: Final = 0.25
 """After this time without a connection, the next address is tried too (RFC 8305)."""
+
+
+async def open_streams(
+    connect: Callable[[str], Coroutine[Any, Any, tuple[P, asyncio.StreamWriter]]], host: str
+) -> tuple[P, asyncio.StreamWriter]:
+    """`connect_by_name` in an empty context, because a connection keeps its context's variables alive."""
+    opening = start_task(connect_by_name(connect, host), context=Context())
+    try:
+        return await opening
+    except asyncio.CancelledError:
+        if not opening.cancelled() and opening.exception() is None:
+            opening.result()[1].transport.abort()
+        raise
 
 
 async def connect_to_any(
@@ -33,7 +47,7 @@ async def connect_to_any(
     try:
         while untried or attempts:
             if untried:
-                attempts.add(start_task(connect(untried.pop(0))))
+                attempts.add(start_task(connect(untried.pop(0)), context=Context()))
             timeout_s = NEXT_ADDRESS_S if untried else None
             done, _ = await asyncio.wait(attempts, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
             for attempt in done:

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from incumbent.errors import EngineUnavailable, OutcomeUnknown
+from incumbent.net.dialing import open_streams
 from incumbent.net.pool import IDLE_S_MAX, ConnectionPool
 from incumbent.net.sockets import configure_socket
-from incumbent.system.threads import connect_by_name
 
 LINE_BYTES_MAX: Final = 4 * 1024 * 1024
 """For a header, and for one event of a watch: a Lease has up to 256 KiB of annotations, and JSON makes them longer."""
@@ -235,7 +235,7 @@ class HttpClient:
             raise EngineUnavailable("this client is closed")
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                reader, writer = await connect_by_name(
+                reader, writer = await open_streams(
                     lambda at: asyncio.open_connection(
                         at,
                         self._port,

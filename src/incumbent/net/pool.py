@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterator
+from contextvars import Context
 from typing import Final, Generic, TypeVar
 
 from incumbent.system.clock import BoottimeClock
@@ -69,7 +70,8 @@ class ConnectionPool(Generic[C]):
             return
         self._idle.append((self._now_ns() / 1e9 + self._idle_s, connection))
         if self._timer is None and self._idle_s < math.inf:
-            self._timer = asyncio.get_running_loop().call_later(self._idle_s, self._on_timer)
+            loop = asyncio.get_running_loop()
+            self._timer = loop.call_later(self._idle_s, self._on_timer, context=Context())
 
     def discard(self, connection: C) -> None:
         """Close a connection whose request failed, timed out or was cancelled, and the idle ones with it.

@@ -9,6 +9,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
+from contextvars import Context
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -34,7 +35,7 @@ class SharedWatch:
         self._complete_after = after
         self._recent = OrderedDict[bytes, int]()
         self._subscribers: dict[bytes, set[_Subscriber]] = {}
-        self.task = start_task(self._read(events), name="incumbent-etcd-shared-watch")
+        self.task = start_task(self._read(events), name="incumbent-etcd-shared-watch", context=Context())
 
     async def watch(self, topics: Sequence[bytes], after: int) -> AsyncGenerator[None, None]:
         """A topic is a key, to wake for its deletion, or a prefix with a final slash, to wake for changes one level below."""

@@ -13,6 +13,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
+from contextvars import Context
 from typing import Final
 
 import msgspec
@@ -188,7 +189,9 @@ class EtcdWatches:
     def _keep_pulse(self, endpoint: Address) -> None:
         pulse = self._pulses.get(endpoint)
         if pulse is None or pulse.done():
-            self._pulses[endpoint] = start_task(self._pulse(endpoint), name="incumbent-etcd-pulse")
+            self._pulses[endpoint] = start_task(
+                self._pulse(endpoint), name="incumbent-etcd-pulse", context=Context()
+            )
 
     async def _pulse(self, endpoint: Address) -> None:
         while self._streams[endpoint] and not self._gateway.closed:

@@ -9,6 +9,7 @@ import asyncio
 import logging
 from collections.abc import Mapping
 from contextlib import suppress
+from contextvars import Context
 from typing import Final
 
 from incumbent.engines.records.groups import GroupVersion
@@ -51,8 +52,8 @@ class RecordCleanup:
         """Only clients with a session clean up in the background."""
         self._opened.set()
         self._tasks = self._tasks or [
-            start_task(self._patrol_forever(), name="incumbent-patrol"),
-            start_task(self._expire_forever(), name="incumbent-expiry"),
+            start_task(self._patrol_forever(), name="incumbent-patrol", context=Context()),
+            start_task(self._expire_forever(), name="incumbent-expiry", context=Context()),
         ]
 
     async def note(self, stored: GroupVersion) -> None:

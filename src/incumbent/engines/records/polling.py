@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextvars import Context
 from typing import Final, NamedTuple
 
 from incumbent.engines.records.groups import GroupVersion, RecordGroups
@@ -59,7 +60,7 @@ class GroupPoller:
         if self._closed:
             raise WatchLost("this engine is closed")
         loop = asyncio.get_running_loop()
-        self._task = self._task or start_task(self._run(), name="incumbent-poll")
+        self._task = self._task or start_task(self._run(), name="incumbent-poll", context=Context())
         watch: asyncio.Future[PollCursor] = loop.create_future()
         if cursor.in_front:
             self._quick[watch] = loop.time()

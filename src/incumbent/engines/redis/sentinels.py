@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from contextvars import Context
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -67,7 +68,7 @@ class Sentinels:
             raise
         self._links.add(link)
         if self._follower is None or self._follower.done():
-            self._follower = start_task(self._follow(), name="incumbent-sentinels")
+            self._follower = start_task(self._follow(), name="incumbent-sentinels", context=Context())
         return link
 
     async def close(self) -> None:

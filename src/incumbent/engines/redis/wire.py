@@ -11,6 +11,7 @@ import ssl
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
+from contextvars import Context
 from functools import lru_cache
 from typing import Any, Final
 
@@ -76,7 +77,9 @@ class Wire(asyncio.Protocol):
         if not self._asked:
             self._progress_s = loop.time()
         if self._timer is None:
-            self._timer = loop.call_at(self._progress_s + self._timeout_s, self._check_progress)
+            self._timer = loop.call_at(
+                self._progress_s + self._timeout_s, self._check_progress, context=Context()
+            )
         asked = loop.create_future()
         self._asked.append(asked)
         if not self._transport.is_closing():  # asyncio would log each write until it calls `connection_lost`

@@ -20,8 +20,8 @@ from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.settings import Address, ZooKeeperSettings
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, ProtocolViolation, SessionGone
+from incumbent.net.dialing import open_streams
 from incumbent.net.sockets import configure_socket
-from incumbent.system.threads import connect_by_name
 
 STREAM_BYTES_MAX: Final = 1 << 20
 
@@ -160,7 +160,7 @@ async def dial(
     host, port = address
     context = None if settings.tls is None else settings.tls.context()
     try:
-        reader, writer = await connect_by_name(
+        reader, writer = await open_streams(
             lambda to: asyncio.open_connection(
                 to,
                 port,

@@ -10,6 +10,7 @@ import asyncio
 import os
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
+from contextvars import Context
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Final, assert_never
@@ -336,7 +337,8 @@ class ClusterClient:
         """Give up this request when `leader` is replaced. It may have been sent before that voter was known to lead."""
         self._asked[future] = leader
         if self._prober is None:
-            self._prober = asyncio.get_running_loop().call_later(SILENCE_GRACE_S, self._probe)
+            loop = asyncio.get_running_loop()
+            self._prober = loop.call_later(SILENCE_GRACE_S, self._probe, context=Context())
 
     def _retire(self, silent: str) -> None:
         """After a timeout, use new connections. A balancer that forgot this one may have forgotten the others, and each would
@@ -372,7 +374,7 @@ class ClusterClient:
             dial = VoterConnection.dial(
                 self._cluster, address, self._limits, self._on_hello, on_led, self._tls, self._secrets
             )
-            task = self._callers[name] = start_task(dial, name=f"incumbent calls {name}")
+            task = self._callers[name] = start_task(dial, name=f"incumbent calls {name}", context=Context())
             task.add_done_callback(_dialled)
         return task
 
@@ -451,7 +453,9 @@ class ClusterClient:
     def _follow_local(self) -> None:
         local = self._running_local()
         if local is not None and self._follower is None:
-            self._follower = start_task(self._follow(local), name="incumbent follows the leader")
+            self._follower = start_task(
+                self._follow(local), name="incumbent follows the leader", context=Context()
+            )
 
     async def _follow(self, local: Driver) -> None:
         """When the local voter learns of another leader, requests to the former one stop waiting."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
+from contextvars import Context
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -160,7 +161,8 @@ class VoterConnection:
     def _keep_asking(self) -> None:
         if self._pinger is None:
             self._asked = False
-            self._pinger = asyncio.get_running_loop().call_later(PING_INTERVAL_S, self._ask_for_life)
+            loop = asyncio.get_running_loop()
+            self._pinger = loop.call_later(PING_INTERVAL_S, self._ask_for_life, context=Context())
 
     def _ask_for_life(self) -> None:
         self._pinger = None
