@@ -34,13 +34,13 @@ class Portal:
     """The event loop and its thread. Call `close` at the end."""
 
     def __init__(self) -> None:
-        self.loop = BackgroundLoop()
+        self.loop = Context().run(BackgroundLoop)  # or it would keep its first caller's context variables
         self.jobs = set[Job[Any]]()
         self.looks = Timers(LOOK_S)
         self.closed = False
         self._pid = os.getpid()
         try:
-            self.thread = BackgroundThread("incumbent-loop", self._run)
+            self.thread = Context().run(BackgroundThread, "incumbent-loop", self._run)
         except RuntimeError as error:
             self.loop.close()
             raise Unsupported(

@@ -18,6 +18,7 @@ from incumbent.errors import LeadershipLost
 from incumbent.leadership.campaign import leader_policy
 from incumbent.leadership.hosts import dropped_generators
 from incumbent.recipes import Lock, Semaphore, semaphore
+from tests.engines.test_contended_locks import url
 from tests.leadership.blocking.test_blocking import until
 from tests.leadership.hosts.test_application_cluster import (
     PATIENCE_S,
@@ -28,9 +29,8 @@ from tests.leadership.hosts.test_application_cluster import (
     quick,
     run,
 )
-from tests.servers.every import EVERY
 
-__all__ = ["cluster", "other", "quick", "run"]
+__all__ = ["cluster", "other", "quick", "run", "url"]
 
 REQUEST = ContextVar("request")
 FORMS = {
@@ -94,12 +94,9 @@ def test_a_dropped_generator_is_collected_only_after_somebody_has_asked(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("engine", EVERY)
-def test_try_hold_frees_the_lock_of_a_dropped_generator_on_every_engine(engine, tmp_path, collections):
-    with EVERY[engine](tmp_path) as url, ExitStack() as stack:
-        one, two = (
-            stack.enter_context(incumbent.blocking.connect(url, ttl=30, guardian=False)) for _ in "ab"
-        )
+def test_try_hold_frees_the_lock_of_a_dropped_generator_on_every_engine(url, collections):
+    with ExitStack() as stack:
+        one, two = (stack.enter_context(incumbent.blocking.connect(url, ttl=9, guardian=False)) for _ in "ab")
         assert is_free(two, 60)
         quiet_s = leader_policy.PUBLISH_START_S + 1.5
         assert is_freed_only_on_demand(Lock(one, "x"), Lock(two, "x"), collections, 0, quiet_s)

@@ -32,6 +32,8 @@ ROOM_S: Final = 1.0
 """A leader that makes room for a named successor waits this long for the candidates between them to step back. A candidate that
 has not stepped back by then does so when it becomes first."""
 
+OWN_WAKEUPS_S: Final = 0.3
+"""How long after a term's start, or a change of its member, wake-ups are attributed to its own writes."""
 PUBLISH_START_S: Final = 1.0
 """A lock without a history shows its start once it has been held this long, so that short holds need no write."""
 
@@ -57,6 +59,7 @@ class LeaderPolicy:
         self._lane = lane
         self._elected_ns = context.environment.clock.now_ns()
         self._me: QueueEntry | None = None  # as of the last look
+        self._own_until_s = 0.0
         self._room_since_ns: int | None = None
         self._obeyed = ""  # the last hand-over request that this leader accepted
         self._handing: asyncio.Task[Handover] | None = None
@@ -70,12 +73,7 @@ class LeaderPolicy:
         me = state.find(self._claimed.member)
         if me is None:
             return None  # the next claim's answer says why
-        # A caller of `try_hold(0)` has usually left again, so any change that isn't this member's own counts.
-        # The first moments are left out, because the history is written then.
-        queue_lock, before, self._me = self._context.queue_lock(self._election), self._me, me
-        is_settled = environment.clock.now_ns() - self._elected_ns > PUBLISH_START_S / 2 * NS_PER_S
-        queue_lock.has_waiters = len(state.queue) > 1
-        queue_lock.was_asked_for |= queue_lock.has_waiters or (woken and is_settled and me == before)
+        self._note_demand(state, me, woken=woken)
         control = state.control
         if control != NOTHING_SAID:
             self._campaign.record()
@@ -98,6 +96,14 @@ class LeaderPolicy:
             self._room_since_ns = None
             return None
         return self._make_room(state, step, now_ns)
+
+    def _note_demand(self, state: ElectionState, me: QueueEntry, *, woken: bool) -> None:
+        """A caller of `try_hold(0)` has usually left again, so any wake-up counts that this member hasn't caused."""
+        queue_lock, now_s = self._context.queue_lock(self._election), self._context.engine_status.now_s()
+        if me != self._me:
+            self._me, self._own_until_s = me, now_s + OWN_WAKEUPS_S
+        queue_lock.has_waiters = len(state.queue) > 1
+        queue_lock.was_asked_for |= queue_lock.has_waiters or (woken and now_s > self._own_until_s)
 
     def _make_room(self, state: ElectionState, step: Yield, now_ns: int) -> Reason | float:
         """Make room at once, or when the candidates in front of the named successor have stepped back."""
