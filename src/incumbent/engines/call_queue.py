@@ -1,11 +1,11 @@
 """Limit the calls that an engine has in flight, without counting the wait into their timeouts."""
 
+# ruff: noqa: SLF001  - a turn is part of its queue
+
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from typing import Final
 
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
@@ -25,27 +25,9 @@ class CallQueue:
         self._answers = 0
         self._waiting: deque[asyncio.Future[str | None]] = deque()  # None grants a turn; text is a failure
 
-    @asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
-        """Raises EngineUnavailable or Overloaded before the block runs. Must not be nested."""
-        if self.in_flight < self._size:
-            self.in_flight += 1
-        else:
-            await self._wait()
-        answers = self._answers
-        try:
-            yield
-        except (EngineUnavailable, OutcomeUnknown, TimeoutError) as error:
-            while answers == self._answers and self._wake(str(error)):
-                pass
-            raise
-        except Exception:
-            self._answers += 1  # a refusal also shows that the server responds
-            raise
-        else:
-            self._answers += 1
-        finally:
-            self._pass_on()
+    def turn(self) -> CallTurn:
+        """Entering it raises EngineUnavailable or Overloaded. Must not be nested."""
+        return CallTurn(self)
 
     async def _wait(self) -> None:
         if len(self._waiting) >= WAITING_MAX:
@@ -72,3 +54,27 @@ class CallQueue:
                 waiter.set_result(failure)
                 return True
         return False
+
+
+class CallTurn:
+    """A class, because every call enters one, and `asynccontextmanager` costs several times as much."""
+
+    def __init__(self, queue: CallQueue) -> None:
+        self._queue = queue
+
+    async def __aenter__(self) -> None:
+        queue = self._queue
+        if queue.in_flight < queue._size:
+            queue.in_flight += 1
+        else:
+            await queue._wait()
+        self._answers = queue._answers
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        queue = self._queue
+        if isinstance(error, (EngineUnavailable, OutcomeUnknown, TimeoutError)):
+            while self._answers == queue._answers and queue._wake(str(error)):
+                pass
+        elif error is None or isinstance(error, Exception):
+            queue._answers += 1  # a rejection also shows that the server responds
+        queue._pass_on()

@@ -10,7 +10,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
 from contextvars import Context
-from typing import Any
+from typing import Any, Self
 
 
 class Timers:
@@ -60,8 +60,14 @@ class Timeout:
         self._cancelling = task.cancelling()
         self._expired = False
 
-    def __enter__(self) -> None:
+    def __enter__(self) -> Self:
         self._timers.set(self._expire)
+        return self
+
+    def restart(self) -> None:
+        if not self._expired:
+            self._timers.cancel(self._expire)
+            self._timers.set(self._expire)
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if not self._expired:

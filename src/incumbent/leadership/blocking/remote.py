@@ -135,14 +135,14 @@ class Remote(Generic[R]):
     ) -> SharedHold[T]:
         """Return the context manager for a block that waits during an outage."""
 
-        @asynccontextmanager
         async def after_connecting(connection: Connection) -> AsyncGenerator[T, None]:
             async with block(self.on(await connection.wait())) as value:
                 yield value
 
         def make(connection: Connection) -> AbstractAsyncContextManager[T]:
-            cluster = connection.cluster
-            return after_connecting(connection) if cluster is None else block(self.on(cluster))
+            if connection.cluster is None:
+                return asynccontextmanager(after_connecting)(connection)  # too slow for every block
+            return block(self.on(connection.cluster))
 
         return self._shared(request, make)
 
@@ -151,7 +151,6 @@ class Remote(Generic[R]):
     ) -> SharedHold[T | None]:
         """Return the context manager for a block with the rules of `Election.try_campaign`."""
 
-        @asynccontextmanager
         async def after_connecting(connection: Connection) -> AsyncGenerator[T | None, None]:
             timeout_s = seconds("timeout", timeout, least=0)
             raises = raise_on_outage or not timeout_s
@@ -167,7 +166,7 @@ class Remote(Generic[R]):
 
         def make(connection: Connection) -> AbstractAsyncContextManager[T | None]:
             if connection.cluster is None:
-                return after_connecting(connection)
+                return asynccontextmanager(after_connecting)(connection)
             return block(self.on(connection.cluster), timeout, raise_on_outage=raise_on_outage)
 
         return self._shared(request, make)

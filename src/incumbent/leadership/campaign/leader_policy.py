@@ -47,17 +47,12 @@ class LeaderPolicy:
         candidacy: Candidacy,
         claimed: Claimed,
         campaign: LeadingCampaign,
-        *,
         lane: Lane,
+        elected_ns: int,
     ) -> None:
-        self._context = context
-        self._candidacy = candidacy
-        self._election = candidacy.election
-        self._claimed = claimed
-        self._preference = candidacy.preference
-        self._campaign = campaign
-        self._lane = lane
-        self._elected_ns = context.environment.clock.now_ns()
+        self._context, self._candidacy, self._claimed, self._campaign = context, candidacy, claimed, campaign
+        self._election, self._preference = candidacy.election, candidacy.preference
+        self._lane, self._elected_ns = lane, elected_ns
         self._me: QueueEntry | None = None  # as of the last look
         self._own_until_s = 0.0
         self._room_since_ns: int | None = None

@@ -14,13 +14,13 @@ from typing import Final
 
 from incumbent.engines.api import Claimed
 from incumbent.errors import IncarnationChanged, IncumbentError, MemberGone, SessionGone, Unsupported
+from incumbent.leadership.campaign.candidacy import Candidacy
 from incumbent.leadership.campaign.candidate import claim_again_s
 from incumbent.leadership.campaign.leader_policy import LeaderPolicy
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.core.term_state import TermState
 from incumbent.leadership.hosts.health_probe import HealthProbe
-from incumbent.leadership.hosts.options import SupervisionOptions
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import log, log_aside
@@ -37,51 +37,36 @@ LOOK_AGAIN_S_MIN: Final = 0.05
 
 
 class TermMonitor:
-    """The monitor of one term. `end` ends the term, from any thread. Call `stop` afterwards."""
+    """The monitor of one term. Call `stop` afterwards."""
 
     def __init__(
         self,
         context: ClientContext,
-        election: str,
+        candidacy: Candidacy,
         claimed: Claimed,
-        leader_policy: LeaderPolicy,
-        *,
         term_state: TermState,
-        supervision: SupervisionOptions,
-        probe: HealthProbe | None,
-        end: Callable[[Reason], object],
         lane: Lane,
+        policy: Callable[[], LeaderPolicy],
     ) -> None:
-        self.cause = ""  # what the engine said when it ended the term, for people
-        self._context = context
-        self._election = election
-        self._claimed = claimed
-        self._leader_policy = leader_policy
-        self._deadlines = context.environment.deadlines
-        self._term_state = term_state
-        self._supervision = supervision
-        self._end = end
-        self._lane = lane
+        self.cause = ""  # the engine's message, if it has ended the term
+        self._context, self._claimed, self._term_state = context, claimed, term_state
+        self._election, self._supervision = candidacy.election, candidacy.supervision
+        self._lane, self._policy, self._deadlines = lane, policy, context.environment.deadlines
         self._tasks: list[asyncio.Task[None]] = []
         # Many terms are over by then, and never need the task.
         self._starts = context.timers(LOOK_AGAIN_S_MIN)
         self._starts.set(self._begin)
-        if probe is not None:
-            self._tasks.append(
-                context.tasks.spawn(
-                    self._ask_program(probe), f"incumbent-monitor-{election}-health", calls_back=True
-                )
-            )
-        if supervision.progress_timeout is not None:
+        if candidacy.probe is not None:
+            name = f"incumbent-monitor-{self._election}-health"
+            self._tasks.append(context.tasks.spawn(self._ask_program(candidacy.probe), name, calls_back=True))
+        if self._supervision.progress_timeout is not None:
             self._expect_progress()
 
     def _begin(self) -> None:
         if not self._term_state.over:
             name = f"incumbent-monitor-{self._election}"
             self._tasks.append(self._context.tasks.spawn(self._ask_engine(), name))
-            self._tasks.append(
-                self._context.tasks.spawn(self._leader_policy.publish_start(), f"{name}-start")
-            )
+            self._tasks.append(self._context.tasks.spawn(self._policy().publish_start(), f"{name}-start"))
 
     def stop(self) -> None:
         self._starts.cancel(self._begin)
@@ -91,9 +76,9 @@ class TermMonitor:
             self._deadlines.clear(self)
 
     async def _ask_engine(self) -> None:
-        reason = await self._until_ousted(self._claimed, self._leader_policy)
+        reason = await self._until_ousted(self._claimed, self._policy())
         if reason is not None:
-            self._end(reason)
+            self._term_state.end(reason)
 
     async def _until_ousted(self, claimed: Claimed, leader_policy: LeaderPolicy) -> Reason | None:
         """Check at each change of the queue that our member is still first. Returns why the term must end, or None if it ended
@@ -165,7 +150,7 @@ class TermMonitor:
             complaint = await probe.complaint()
             if complaint is not None:
                 log.error("%s: stepping down, because the `healthy` check %s", self._election, complaint)
-                self._end(Reason.UNHEALTHY)
+                self._term_state.end(Reason.UNHEALTHY)
                 return
             await asyncio.sleep(self._supervision.probe_interval)
 
@@ -185,7 +170,7 @@ class TermMonitor:
         if self._term_state.now_ns() < self._progress_due_ns:
             self._expect_progress()
             return
-        self._end(Reason.STUCK)
+        self._term_state.end(Reason.STUCK)
         timeout = self._supervision.progress_timeout
         log_aside(
             logging.ERROR,

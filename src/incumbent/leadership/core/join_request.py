@@ -54,6 +54,7 @@ class JoinRequest:
             stand = partial(self._context.engine.stand, *self._arguments, CONTROL_CELL)
             response = await self._context.ask(stand, self._turn)
         self._wake()  # one pass of the event loop sooner than the done callback
+        self._context.tasks.forget(self._task)
         return response
 
     def _wake(self) -> None:

@@ -14,7 +14,7 @@ from enum import StrEnum
 from random import Random
 from typing import Final
 
-from incumbent.errors import invariant
+from incumbent.errors import InvariantViolated, invariant
 from incumbent.leadership.reasons import RELEASED, Reason, State
 
 NS_PER_S: Final = 1_000_000_000
@@ -66,6 +66,7 @@ TRANSITIONS: Final[dict[tuple[State, StateChange], State]] = {
     (State.LOST, StateChange.LEFT): State.OUT,
 }
 """Any other change is a bug."""
+LEADING: Final = (State.HELD, State.JEOPARDY)
 
 
 def hold_ns(ttl_ns: int, lag_ns: int) -> int:
@@ -222,7 +223,7 @@ class TermLease:
         self._lease = lease
         self._grace_ns = grace_ns
         self._limit_ns: int | None = None
-        self.state = State.OUT
+        self.state, self.leads = State.OUT, False
         self.deadline_ns = 0  # in HELD and JEOPARDY: only rises, and only by a confirmed renewal (P13)
         self.began_ns = self.overdue_ns = 0
         self.reason: Reason | None = None  # set once, when the leadership ends
@@ -237,10 +238,6 @@ class TermLease:
     def act_ns(self) -> int:
         """The time that ending a body by force may take."""
         return self._lease.ttl_ns // ACT_PARTS
-
-    @property
-    def leads(self) -> bool:
-        return self.state in (State.HELD, State.JEOPARDY)
 
     def joined(self) -> None:
         """The engine has put this candidate into the queue."""
@@ -336,6 +333,6 @@ class TermLease:
 
     def _take(self, step: StateChange) -> None:
         after = TRANSITIONS.get((self.state, step))
-        invariant(after is not None, "no such transition", state=self.state, step=step)
-        assert after is not None
-        self.state = after
+        if after is None:
+            raise InvariantViolated(f"no such transition: {step} in the state {self.state}")
+        self.state, self.leads = after, after in LEADING

@@ -175,7 +175,7 @@ class OwnMember:
 
         Returns True if somebody else had removed it although its lease was valid.
         """
-        reason, keepalive = await self.wait_for_work(), self.keepalive
+        reason, keepalive = self._reason or await self.wait_for_work(), self.keepalive
         if self._lease.state is State.WAITING:
             self._lease.withdrew()
         was_there = None if self._request is None else await self._remove(self._request, reason)

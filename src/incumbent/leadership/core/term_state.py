@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from incumbent.errors import invariant
 from incumbent.leadership.core.lease import TermLease
 from incumbent.leadership.reasons import Reason, State
 from incumbent.ports import Clock
@@ -84,7 +83,6 @@ class TermState:
         """Why the term is over. Only for a term that is."""
         if self.forked:
             return Reason.FORKED
-        invariant(self._term_lease.reason is not None, "a term that is over has a reason")
         assert self._term_lease.reason is not None
         return self._term_lease.reason
 

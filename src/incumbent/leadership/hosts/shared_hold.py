@@ -86,11 +86,11 @@ class SharedAcquisition(Job[None]):
 
 
 def _is_held(workers: Workers) -> bool:
-    # Twice, because an inner block can take over from the outer one while the first list is being filtered.
-    blocks = holding_blocks(workers) or holding_blocks(workers)
+    blocks = holding_blocks(workers)
     for block in blocks:
         block.forget_ended_host()
-    return bool(blocks)
+    # An inner block can take over from the outer one while the first list is being filtered.
+    return bool(blocks or holding_blocks(workers))
 
 
 def acquisitions_of(portal: Portal) -> list[SharedAcquisition]:

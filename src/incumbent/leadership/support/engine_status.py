@@ -9,9 +9,11 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import Token
 from dataclasses import dataclass
-from typing import Final, Self
+from typing import Any, Final, Self
 
 from incumbent.engines.known_wait import is_known_wait
 from incumbent.errors import EngineUnavailable, IncumbentError, NotAllowed
@@ -113,9 +115,14 @@ class EngineStatus:
             self._doubted_s = self.now_s()
             log.warning("%s: a member may still be in the queue: %s", election, error)
 
-    def waiting(self, about: str) -> AbstractContextManager[None]:
+    @contextmanager
+    def waiting(self, about: str) -> Iterator[None]:
         """Call `gave_up` if the block is cancelled, which is how a caller's timeout arrives."""
-        return _ReportedWait(self, about)
+        try:
+            yield
+        except asyncio.CancelledError:
+            self.gave_up(about)
+            raise
 
     def began(self, report: RetryReport) -> None:
         self._retrying[report] = None
@@ -179,30 +186,39 @@ class RetryReport:
     Inside ``with``, its latest error also counts for `EngineStatus.last_error`.
     """
 
+    error: BaseException | None = None  # the latest one since the last success
+    sent_s: float | None = None  # when the request in progress began
+    _met: tuple[str, ...] = ()  # the errors since the last success
+    _entered = _is_listed = False
+    _listening: Token[Any] | None = None
+
     def __init__(self, engine_status: EngineStatus | None) -> None:
         self._engine_status = engine_status
-        self._met: dict[str, None] = {}  # the errors since the last success
-        self.error: BaseException | None = None  # the latest of them
-        self.sent_s: float | None = None  # when the request in progress began
-        self._entered = False
 
     def __enter__(self) -> Self:
         self._entered = True
-        # Listed only once it has something to report: thousands of campaigns may be waiting for a turn.
-        if self._engine_status is not None and (self.sent_s is not None or self.error is not None):
-            self._engine_status.began(self)
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         self._entered = False
-        if self._engine_status is not None:
+        if (listening := self._listening) is not None:
+            self._listening = None
+            if isinstance(error, Exception):
+                self.error = self.sent_s = None  # the caller gets this error directly
+            try:  # noqa: SIM105  - `suppress` is slow
+                retry_listener.reset(listening)
+            except ValueError:
+                pass  # an abandoned coroutine is closed in another context
+        if self._is_listed and self._engine_status is not None:
             self._engine_status.ended(self)
 
-    def request(self) -> AbstractContextManager[None]:
-        """Like ``with self``, for one request: also notices silence, and the engine's internal retries."""
+    def request(self) -> Self:
+        """Use ``with report.request():`` to also notice silence, and the engine's internal retries."""
+        self._listening = retry_listener.set(self.note)
         if self._engine_status is not None:
-            self.sent_s = self._engine_status.now_s()
-        return _ReportedRequest(self)
+            self.sent_s, self._is_listed = self._engine_status.now_s(), True
+            self._engine_status.began(self)
+        return self
 
     def note(self, error: BaseException) -> None:
         """Remember the error without logging it. A bare timeout does not replace a more specific error."""
@@ -210,7 +226,9 @@ class RetryReport:
             self.error = error
         if self._engine_status is not None and is_known_wait(error):
             self._engine_status.saw_known_wait()
+        # Listed only once it has something to report: thousands of campaigns may be waiting for a turn.
         if self._entered and self._engine_status is not None:
+            self._is_listed = True
             self._engine_status.began(self)
 
     def failed(
@@ -221,8 +239,8 @@ class RetryReport:
             return
         self.note(error)
         words = in_words(error) + fix
-        if len(self._met) < ERRORS_MAX:
-            self._met[words] = None
+        if len(self._met) < ERRORS_MAX and words not in self._met:
+            self._met += (words,)
         known = isinstance(error, (IncumbentError, TimeoutError))
         self._engine_status.failed(words, lasting_s, about, None if known else error)
 
@@ -230,42 +248,9 @@ class RetryReport:
         self.error = self.sent_s = None
         if self._engine_status is not None:
             self._engine_status.answered()
-        for words in self._met:
-            if self._engine_status is not None:
+            for words in self._met:
                 self._engine_status.passed(words)
-        self._met.clear()
-
-
-# Classes instead of `contextmanager`, which costs several times as much, because every engine call enters one.
-@dataclass(slots=True)
-class _ReportedWait:
-    engine_status: EngineStatus
-    about: str
-
-    def __enter__(self) -> None:
-        pass
-
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        if isinstance(error, asyncio.CancelledError):
-            self.engine_status.gave_up(self.about)
-
-
-class _ReportedRequest:
-    __slots__ = ("_report", "_token")
-
-    def __init__(self, report: RetryReport) -> None:
-        self._report = report
-
-    def __enter__(self) -> None:
-        self._token = retry_listener.set(self._report.note)
-        self._report.__enter__()
-
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        if isinstance(error, Exception):
-            self._report.error = self._report.sent_s = None  # the caller gets this error directly
-        with suppress(ValueError):  # an abandoned coroutine is closed in another context
-            retry_listener.reset(self._token)
-        self._report.__exit__()
+        self._met = ()
 
 
 def _kind(words: str) -> str:

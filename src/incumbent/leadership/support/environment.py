@@ -159,6 +159,11 @@ class Tasks:
         task.add_done_callback(self._on_done, context=context)
         return task
 
+    def forget(self, task: asyncio.Task[Any]) -> None:
+        """A frequent task calls this as its last step, which is cheaper than its done callback."""
+        task.remove_done_callback(self._on_done)
+        del self._tasks[task]
+
     def _on_done(self, task: asyncio.Task[Any]) -> None:
         if (on_done := self._tasks.pop(task)) is not None:
             on_done()
