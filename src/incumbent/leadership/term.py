@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AbstractContextManager
-from functools import cached_property
 from types import TracebackType
 
 from incumbent.durations import Duration, seconds
@@ -19,16 +18,9 @@ from incumbent.leadership.reasons import Reason, State
 class Notice:
     """Notifies the work that leadership is about to be handed over."""
 
-    is_given = False
-    heard = False  # the work has checked at least once, so the handover waits for it
-
-    @cached_property
-    def event(self) -> asyncio.Event:
-        return asyncio.Event()
-
-    def set(self, *, given: bool) -> None:
-        self.is_given = given
-        (self.event.set if given else self.event.clear)()
+    def __init__(self) -> None:
+        self.heard = False  # the work has checked at least once, so the handover waits for it
+        self.given = asyncio.Event()
 
 
 class Term:
@@ -141,12 +133,12 @@ class Term:
         `wait_handover` is cancelled with no drain period.
         """
         self._notice.heard = True
-        return self._notice.is_given
+        return self._notice.given.is_set()
 
     async def wait_handover(self) -> None:
         """Wait until `handover_requested` is True. Call this on the cluster object's event loop."""
         self._notice.heard = True
-        await self._notice.event.wait()
+        await self._notice.given.wait()
 
     @property
     def state(self) -> State:

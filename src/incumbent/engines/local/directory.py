@@ -257,7 +257,7 @@ def identity_of(directory: Path) -> Identity | None:
     """Identifies the three files of the database; None if one is missing. They belong together: without its -wal file the database is
     an older one, and a process that has the deleted file open would go on alone."""
     try:
-        return tuple(inode_of(directory / (DATABASE + suffix)) for suffix in ("", "-wal", "-shm"))
+        return tuple(inode_of(f"{directory}{os.sep}{DATABASE}{suffix}") for suffix in ("", "-wal", "-shm"))
     except OSError:
         return None
 
@@ -267,8 +267,8 @@ def _is_ours(directory: Path) -> bool:
     return all(path.name.startswith((DATABASE, WAKE, "new-")) for path in directory.iterdir())
 
 
-def inode_of(path: Path) -> tuple[int, int]:
-    status = path.stat()
+def inode_of(path: Path | str) -> tuple[int, int]:
+    status = os.stat(path)  # noqa: PTH116  - every call needs several, and building a Path is slow
     return status.st_dev, status.st_ino
 
 

@@ -42,7 +42,8 @@ class PostgresHistory:
     @property
     def epoch(self) -> tuple[int, int]:
         """The highest incarnation and timeline seen. One of them rises when another server takes over."""
-        return self.position.incarnation, (self.position.rest or (0,))[0]
+        incarnation, rest = self._history.position
+        return incarnation, rest[0] if rest else 0
 
     @property
     def need(self) -> HistoryNeed:
@@ -66,8 +67,8 @@ class PostgresHistory:
         self._history.look(floor, head.uuid, position_of(head))
 
     def learn(self, head: PostgresHeader) -> None:
-        self._history.learn(head.uuid, position_of(head))
-        if not self._history.refused and position_of(head) == self.position:
+        self._history.learn(head.uuid, position := position_of(head))
+        if not self._history.refused and position == self._history.position:
             self._current_run = head.started
 
     def changes(self, group: str) -> int:
