@@ -48,6 +48,13 @@ def test_every_hop_exists() -> None:
     assert len(re.findall(r"`[\w/]+\.py: [\w.]+`", PAGE)) > 30
 
 
+def test_the_argument_for_one_holder_names_existing_code_and_a_short_reading_list() -> None:
+    page = (ROOT / "docs" / "internals" / "one-holder.md").read_text()
+    assert missing(page) == []
+    files = re.findall(r"^\| `([\w/]+\.py)` \|", page, re.MULTILINE)
+    assert 1000 < sum(len((SRC / file).read_text().splitlines()) for file in files) <= 2000
+
+
 def test_a_planted_hop_that_does_not_exist_is_found() -> None:
     page = "`ids.py: make_token` `ids.py: no` `no.py: make_token` `no.py` `kv/machine.py: Machine.no`"
     assert missing(page) == ["ids.py: no", "no.py: make_token", "no.py: ", "kv/machine.py: Machine.no"]

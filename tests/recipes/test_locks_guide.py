@@ -4,6 +4,7 @@ import asyncio
 import json
 import subprocess
 import sys
+from contextlib import nullcontext
 
 import psycopg
 import pytest
@@ -46,6 +47,37 @@ async def test_the_example_of_max_hold(tmp_path):
     with incumbent.blocking.connect(tmp_path) as cluster:
         await run(block, Lock=Lock, cluster=cluster, export=lambda **given: calls.append(given))
     assert len(calls) == 1
+
+
+@pytest.mark.parametrize("end", ["disconnect", "loss"])
+async def test_the_locked_stream_is_closed_before_its_lock_is_released(tmp_path, end):
+    (block,) = sections(LOCKS)["Streams"]
+    response, sent, holders = (await run(block))["LockedStream"], asyncio.Event(), []
+
+    async def rows():
+        try:
+            yield "row"
+        finally:
+            holders.extend(each.candidate for each in election.candidates())
+
+    async def send(message):
+        if message.get("body"):
+            sent.set()
+            await asyncio.Event().wait()  # a slow client, so the generator is suspended
+
+    async def receive():
+        await sent.wait()
+        if end == "loss":
+            await asyncio.to_thread(election.operations.evict, "a")
+        return {"type": "http.disconnect"}
+
+    with incumbent.blocking.connect(tmp_path, ttl=30) as cluster:
+        election = cluster.election("lock/export")
+        with pytest.raises(incumbent.LeadershipLost) if end == "loss" else nullcontext():
+            await response(Lock(cluster, "export", holder="a"), rows())({"type": "http"}, receive, send)
+        assert holders == ["a"]
+        async with Lock(cluster, "export").try_hold(10) as term:
+            assert term is not None
 
 
 async def deposit(app):
