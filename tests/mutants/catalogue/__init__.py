@@ -27,6 +27,7 @@ from tests.mutants.catalogue.reads import READS
 from tests.mutants.catalogue.recipes import RECIPES
 from tests.mutants.catalogue.records import RECORDS
 from tests.mutants.catalogue.redis import REDIS
+from tests.mutants.catalogue.releases import RELEASES
 from tests.mutants.catalogue.replication import REPLICATION
 from tests.mutants.catalogue.requests import REQUESTS
 from tests.mutants.catalogue.resumes import RESUMES
@@ -49,6 +50,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *REQUESTS,
     *LEADERS,
     *BLOCKS,
+    *RELEASES,
     *DJANGO,
     *PROGRAMS,
     *PROGRESS,

@@ -24,23 +24,23 @@ BLOCKS = (
     ),
     Mutant(
         "block: a lock ends with the thread that entered it",
-        SHARED,
-        "            return bool(self._statement)\n",
-        "            return bool(self._statement) and self.thread.is_alive\n",
+        "leadership/hosts/block.py",
+        "return bool(statement)",
+        "return bool(statement and self.thread and self.thread.is_alive)",
         application("test_a_lock_outlasts_the_thread_that_entered_it"),
     ),
     Mutant(
         "block: a lock ends with the task that entered it",
-        HOLD,
-        "        if self._hold:\n",
-        "        if False:\n",
+        "leadership/hosts/block.py",
+        "return bool(self._manager) or",
+        "return",
         application("test_a_lock_outlasts_the_task_that_entered_it"),
     ),
     Mutant(
         "block: an interrupted with statement keeps its lock",
         SHARED,
-        "User(self, statement)",
-        "User(self, None)",
+        "running_statement(self)",
+        "None",
         (
             suite(
                 "tests/leadership/hosts/test_interrupted.py::test_an_exception_at_any_line_leaves_nothing_held[hold]"
@@ -57,15 +57,15 @@ BLOCKS = (
     Mutant(
         "block: the first block to end releases a reentered lock",
         HOLD,
-        "        return not self.users\n",
-        "        return True\n",
+        "if holding_blocks(held.workers):",
+        "if False:",
         application("test_a_reentrant_lock_belongs_to_one_task"),
     ),
     Mutant(
         "block: a task on another loop is not cancelled",
         SHARED,
-        "            cancellation.send()\n",
-        "            pass\n",
+        "cancellation.loop.call_soon_threadsafe(cancellation.send)",
+        "pass",
         application("test_an_async_block_is_cancelled_when_its_term_ends"),
     ),
     Mutant(

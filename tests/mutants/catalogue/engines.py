@@ -74,9 +74,9 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a member that an unknown error hides is not looked for",
-        "leadership/campaign/candidate.py",
-        "                request.repeat_if_failed()\n",
-        "                self._join_request = None if request._task.exception() else request\n",
+        "leadership/core/member.py",
+        "request.repeat_if_failed()",
+        "if request._task.exception(): break",
         (suite("tests/leadership/campaign/test_campaign.py"),),
         promises=("P2",),
     ),

@@ -171,9 +171,9 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "the member leaves while the body still runs",
-        CAMPAIGN,
-        "        self._active.tell_end()\n        self._cancel()",
-        "        self._active.tell_end()\n        self._start_leaving()\n        self._cancel()",
+        "leadership/campaign/campaign.py",
+        "            self._cancellation.send()\n\n    # --- leaving",
+        "            self._cancellation.send()\n            self._active.body.workers.has_ended = True\n            self._start_leaving()\n\n    # --- leaving",
         (suite(LOSING, OF_CAMPAIGN),),
         promises=("P25", "P39"),
     ),
@@ -188,8 +188,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the body is not cancelled",
         CAMPAIGN,
-        "        self._active.tell_end()\n        self._cancel()",
-        "        self._active.tell_end()",
+        "tell_end()\n            self._cancellation.send()",
+        "tell_end()",
         (suite(LOSING),),
         promises=("P27",),
     ),
@@ -212,8 +212,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a candidate that was cancelled leaves its member behind",
         CAMPAIGN,
-        "            if self._queued_candidate is not None:\n                await self._queued_candidate.leave()\n",
-        "            if self._term_state is not None:\n                await self._queued_candidate.leave()\n",
+        "if self._queued_candidate is not None:\n                self.was_removed",
+        "if self._active is not None:\n                self.was_removed",
         (suite(OF_CAMPAIGN),),
         promises=("P2", "P4"),
     ),
@@ -228,8 +228,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "who is first and cannot begin stays first",
         CANDIDACY,
-        "until_ns=first_ns + ttl_ns)",
-        "until_ns=first_ns + 1000 * ttl_ns)",
+        "own.queued_ns + keepalive",
+        "own.queued_ns + 1000 * keepalive",
         (suite(f"{OF_CAMPAIGN}::test_a_candidate_that_is_too_slow_to_begin_stands_back"),),
     ),
     Mutant(
@@ -266,9 +266,9 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "the member leaves while a thread of the leader works on",
-        ACTIVE_TERM,
-        "        if self.body.works_in_thread:\n",
-        "        if False:\n",
+        "leadership/hosts/body.py",
+        "if not self._body.workers.add(block):",
+        "if False:",
         (suite(f"{OF_REAL_TIME}::test_nobody_follows_a_leader_whose_thread_works_on"),),
         promises=("P39",),
     ),
@@ -289,16 +289,16 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a member that a refused stand made stays",
-        CANDIDACY,
-        "            except (SessionGone, MemberGone, *NOT_DONE):",
-        "            except (SessionGone, MemberGone, NotAllowed, *NOT_DONE):",
+        "leadership/core/member.py",
+        "except NO_MEMBER:",
+        "except (NotAllowed, *NO_MEMBER):",
         (suite(f"{REFUSALS}::test_a_member_that_a_refused_stand_made_is_in_nobodys_way"),),
         promises=("P2",),
     ),
     Mutant(
         "a probe's complaint ends nothing",
         OVERSEER,
-        "                self._end(Reason.UNHEALTHY)\n",
+        "                self._term_state.end(Reason.UNHEALTHY)\n",
         "",
         (suite(OVERSEEING),),
         promises=("P21",),
@@ -314,7 +314,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a body whose task is gone is waited for",
         "leadership/hosts/hold.py",
-        "        task.add_done_callback(self._on_task_done)\n",
+        "        self._task.add_done_callback(self._on_task_done, context=Context())\n",
         "",
         (suite(OVERSEEING),),
         promises=("P21",),
@@ -338,8 +338,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a body that runs on after its grace is left alone",
         "leadership/hosts/forced_end.py",
-        "        self._body.force(self._how, self._election, self._term_state.ended_for)\n",
-        "",
+        "self._body.force(self._how,",
+        "(self._how,",
         (suite(ESCALATION),),
         promises=("P27",),
     ),
@@ -354,8 +354,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the watchdog is not told while the body drains",
         ACTIVE_TERM,
-        "        moved = self.state.renewed()\n        if self.forced_end is not None:",
-        "        moved = self.state.renewed()\n        if moved and self.forced_end is not None:",
+        "extended: bool) -> None:\n        if self.forced_end",
+        "extended: bool) -> None:\n        if extended and self.forced_end",
         (suite(ESCALATION),),
         promises=("P39",),
     ),
@@ -436,9 +436,9 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a block whose thread is gone is waited for",
-        "leadership/hosts/shared_hold.py",
-        "        return bool(self._hold) or self.thread.is_alive",
-        "        return True",
+        "leadership/hosts/block.py",
+        "return bool(self._manager) or",
+        "return True or",
         (
             suite(
                 "tests/leadership/blocking/test_blocking.py::test_a_thread_that_ends_without_leaving_its_block_is_released"
@@ -464,8 +464,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "work: a context manager is not exited",
         "leadership/campaign/work.py",
-        "await stack.aclose()",
-        "pass",
+        "stack.aclose()",
+        "asyncio.sleep(0)",
         (suite("tests/leadership/campaign/test_work.py::test_context_manager_is_entered_for_each_term"),),
     ),
     Mutant(
@@ -516,7 +516,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a forked child believes that it leads",
-        TERM,
+        "leadership/core/term_state.py",
         "        self.forked = True\n        self.until_ns = 0\n",
         "",
         (suite("tests/leadership/hosts/test_real_time.py"),),

@@ -145,8 +145,8 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a member that is to leave stays",
         STAY,
-        "            await self._context.ask(lambda: engine.leave(member))\n",
-        "            pass\n",
+        "await self._context.ask(lambda: release(engine, member, ReleaseReason.NEVER_LED))",
+        "pass",
         (suite(OF_MEMBERSHIP),),
         promises=("P2",),
     ),

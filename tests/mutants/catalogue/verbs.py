@@ -19,9 +19,9 @@ OF_REPORTING: Final = "tests/leadership/reports/test_reporting.py"
 VERBS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "evict removes a member whose work outlasts its term",
-        OPERATE,
-        "state.queue[0] if state.queue and state.queue[0].ended else _leader(state)",
-        "_leader(state)",
+        "leadership/core/eviction.py",
+        "if one is (possible",
+        "if not one.ended and one is (possible",
         (suite(f"{OF_REPORTING}::test_work_that_outlasts_its_term_is_not_the_leader"),),
     ),
     Mutant(
@@ -34,8 +34,8 @@ VERBS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "of an evicted name only the first leaves, and the next leads",
         OPERATE,
-        "        for one in found:\n            if one != leader or force:",
-        "        for one in found[:1]:\n            if one != leader or force:",
+        "election, found))",
+        "election, found[:1]))",
         (suite(f"{OF_OPERATIONS}::test_everybody_of_an_evicted_name_leaves"),),
     ),
     Mutant(
