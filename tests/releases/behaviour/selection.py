@@ -29,7 +29,14 @@ FOLDERS = (
 """The tests of the API, the command line and the integrations."""
 TOOLS = {"main", "simulate", "Simulation", "MemoryEngine", "children", "descendants"}
 """Internal names with which tests run the command, simulate time or an engine, and find processes."""
-MOVED = {"incumbent.leadership.blocking:portal": "incumbent.system:portal"}
+MOVED = {
+    "incumbent.leadership.blocking:portal": "incumbent.system:portal",
+    "incumbent.leadership.campaign:active_term": "incumbent.leadership.core:member",
+    "incumbent.leadership.rules.member_value:member_value": "incumbent.leadership.state.member_value:member_value",
+    "incumbent.leadership:doctor": "incumbent.leadership.reports:doctor",
+    "incumbent.leadership:dropped_generators": "incumbent.leadership.hosts:dropped_generators",
+    "incumbent.leadership:hold": "incumbent.leadership.hosts:hold",
+}
 """Internal names that support modules need and that have moved since, from `module:name` to `module:name`."""
 DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 MAY_BE_GONE = "try: pass\nexcept (ImportError, NameError, AttributeError, TypeError): pass"

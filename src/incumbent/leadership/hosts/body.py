@@ -115,7 +115,7 @@ class Body:
         self, how: OnStuck, election: str, reason: Reason, loop_thread: native.ThreadOrGreenlet
     ) -> None:
         """On the alarm's thread, when the grace is over."""
-        if self.workers.is_idle():
+        if self.workers.has_ended or self.workers.is_idle():
             return
         text = "%s: the work is still running after its grace period (%s); applying on_stuck=%s"
         log_aside(logging.CRITICAL, text, election, reason, how)
