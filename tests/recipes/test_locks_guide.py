@@ -78,6 +78,12 @@ async def test_the_locked_stream_is_closed_before_its_lock_is_released(tmp_path,
         assert holders == ["a"]
         async with Lock(cluster, "export").try_hold(10) as term:
             assert term is not None
+            impatient, messages = (
+                (await run(block, ("try_hold(5)", "try_hold(0)")))["LockedStream"],
+                asyncio.Queue(),
+            )
+            await impatient(Lock(cluster, "export"), rows())({"type": "http"}, receive, messages.put)
+            assert messages.get_nowait()["status"] == 503
 
 
 async def deposit(app):

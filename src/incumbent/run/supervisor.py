@@ -311,6 +311,10 @@ class Supervisor:
             async with campaign as term:
                 following.cancel()
                 yield term
+        except LeadershipLost as lost:
+            if not campaign.was_removed or campaign.ended_for is not Reason.BODY_ENDED:
+                raise
+            logger.warning("%s", lost)  # COMMAND has already ended, and its exit code stands
         finally:
             following.cancel()
 

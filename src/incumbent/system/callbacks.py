@@ -24,6 +24,8 @@ def is_pending(result: object, *, is_check: bool = False) -> bool:
         return False
     if isinstance(result, (CoroutineType, GeneratorType)):
         return inspect.isawaitable(result)
+    if is_check and hasattr(type(result), "add_done_callback"):  # also a thread pool's future
+        return True
     return issubclass(type(result), Awaitable if is_check else Coroutine)  # a mock's `spec` fools isinstance
 
 

@@ -16,6 +16,7 @@ from incumbent.leadership.core.member import OwnMember
 from incumbent.leadership.core.release import ReleaseReason, release
 from incumbent.leadership.core.workers import Workers
 from incumbent.recipes import Lock
+from incumbent.run.supervisor import Supervisor
 from incumbent.sim.loop import simulate
 from tests.leadership.core import simulation
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
@@ -224,3 +225,38 @@ def test_a_stop_that_waits_for_tasks_is_cancelled_once_the_lease_is_gone(loss):
         await asyncio.wait([running])
 
     play(scenario)
+
+
+def test_a_task_group_that_only_served_the_start_does_not_cut_the_stop_short():
+    async def scenario(lab, cluster, other):
+        log, election = [], cluster.election("e")
+
+        @asynccontextmanager
+        async def work(term):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(asyncio.sleep(1))
+            log.append("started")
+            yield
+            await asyncio.sleep(2 * TTL_S)
+            log.append("flushed")
+
+        running = asyncio.create_task(election.run(work))
+        await until(lambda: log)
+        await election.resign()
+        assert log == ["started", "flushed"]
+        running.cancel()
+
+    play(scenario)
+
+
+def test_the_run_command_keeps_the_exit_code_of_a_command_that_was_removed_unnoticed(caplog):
+    async def scenario(lab, cluster, other):
+        async def one_term():
+            async with Supervisor._elected(Mock(_cluster=cluster), cluster.election("e").campaign()) as term:
+                remove_unnoticed(lab, term)
+                return 3
+
+        assert await one_term() == 3
+
+    play(scenario)
+    assert "another holder may have run" in caplog.text

@@ -7,7 +7,7 @@ import operator
 import threading
 import time
 import weakref
-from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
 
@@ -247,5 +247,63 @@ def test_a_health_check_sees_the_context_variables_of_its_campaign(run):
         REQUEST.set("app")
         async with cluster.election("e", healthy=healthy).campaign():
             assert [await seen.get(), await seen.get()] == ["app", "app"]
+
+    run(main)
+
+
+@pytest.mark.usefixtures("collections")
+def test_a_dropped_stream_that_locks_through_a_helper_keeps_the_lock_during_its_clean_up(run, other):
+    async def main(cluster):
+        log = []
+        asyncio.get_running_loop().set_exception_handler(lambda *_: None)  # asyncio closes the helper twice
+
+        @asynccontextmanager
+        async def helper():
+            async with Lock(cluster, "x").hold():
+                yield
+
+        async def stream():
+            async with helper():
+                try:
+                    yield
+                finally:
+                    await asyncio.sleep(0.3)
+                    log.append("cleaned up")
+
+        response = [stream()]
+        response.append(response)
+        await anext(response[0])
+        del response
+        assert await asyncio.to_thread(is_free, other, PATIENCE_S)
+        assert log == ["cleaned up"]
+
+    run(main)
+
+
+@pytest.mark.usefixtures("collections")
+def test_a_dropped_generator_that_has_marked_its_thread_releases_the_lock(cluster, other):
+    with Lock(cluster, "x").hold() as term:
+        response = [in_generator(term.in_this_thread())]
+        response.append(response)
+        next(response[0])
+        del response
+    assert is_free(other, PATIENCE_S)
+
+
+@pytest.mark.parametrize("result", ["coroutine", "future of another thread"])
+def test_the_result_of_a_health_check_is_awaited_on_the_applications_loop(run, result):
+    async def main(cluster):
+        loop, loops = asyncio.get_running_loop(), []
+
+        async def ping():
+            loops.append(asyncio.get_running_loop())
+            return len(loops) > 1
+
+        def healthy():
+            return ping() if result == "coroutine" else asyncio.run_coroutine_threadsafe(ping(), loop)
+
+        async with cluster.election("e", healthy=healthy).campaign():
+            assert loops[:2] == [loop, loop]
+            await asyncio.to_thread(until, lambda: len(loops) == 3)
 
     run(main)

@@ -74,6 +74,7 @@ class StopTimer:
         except TimeoutError:
             if not limit.expired():
                 raise
+            log.info("%s: the stop of %s was cancelled", self._term.election, self._name)
         finally:
             watcher.cancel()
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from types import FrameType
 from typing import Any
 
 from incumbent.leadership.core.workers import Workers
-from incumbent.leadership.hosts.frames import Presence
+from incumbent.leadership.hosts.frames import Presence, has_returned
 from incumbent.system.native import ThreadOrGreenlet
 
 
@@ -17,7 +18,7 @@ class Block:
     or thread only until that has ended.
     """
 
-    has_left = is_async = False
+    has_left = is_async = in_generator = False
     is_marked = False  # whether ``on_stuck="raise"`` applies to its thread
     thread: ThreadOrGreenlet | None = None
     task: asyncio.Task[Any] | None = None  # only of an async block
@@ -52,6 +53,19 @@ class Block:
 
 class HoldingBlock(Block):
     """The block of a `Hold`. The term ends with the last of them, whereas other blocks only delay the release."""
+
+
+class ClosingGenerator:
+    """A dropped stream that holds its lock through an `asynccontextmanager` function.
+
+    asyncio closes the two generators in separate tasks, so the lock's block ends before the stream has cleaned up.
+    """
+
+    def __init__(self, frame: FrameType, loop: asyncio.AbstractEventLoop) -> None:
+        self._frame, self._loop = frame, loop
+
+    def is_running(self) -> bool:
+        return not (has_returned(self._frame) or self._loop.is_closed())
 
 
 def holding_blocks(workers: Workers) -> list[HoldingBlock]:

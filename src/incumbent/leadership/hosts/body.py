@@ -14,7 +14,7 @@ from incumbent.errors import LeadershipLost
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.hosts.block import Block
 from incumbent.leadership.hosts.cancellation import Cancellation
-from incumbent.leadership.hosts.frames import running_statement, tracked_exit
+from incumbent.leadership.hosts.frames import block_site, running_statement, tracked_exit
 from incumbent.leadership.hosts.options import OnStuck
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import log_aside
@@ -169,6 +169,7 @@ class ThreadMarker:
     def __enter__(self) -> None:
         block = MarkedBlock(None, running_statement(self))
         block.marker, block.thread, block.is_marked = self, native.ThreadOrGreenlet(), True
+        block.in_generator = block_site()[1]
         if not self._body.workers.add(block):
             raise LeadershipLost(self._reason() or Reason.BODY_ENDED, "this thread started after the release")
 

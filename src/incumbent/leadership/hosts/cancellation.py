@@ -41,12 +41,16 @@ class Cancellation:
         for generator in (
             {None} if blocks is None else {block.generator for block in blocks if block.is_async}
         ):
-            if not ((generator and self._cancel_runner(generator)) or self._cancel(self.entering_task())):
+            if generator and self._cancel_runner(generator):
+                continue
+            if not (is_sent := self._cancel(self.entering_task())) or generator:
                 log.warning(
-                    "%s: the term has ended, but its block can't be cancelled, because the task that entered it has "
-                    "finished. Use `async with` in the task that does the work or consumes the stream, or call "
-                    "term.check() before each step",
+                    "%s: the term has ended, but its block can't be cancelled, because %s. Use `async with` in the "
+                    "task that does the work or consumes the stream, or call term.check() before each step",
                     self._name,
+                    "its generator is suspended; the task that entered it is cancelled instead"
+                    if is_sent
+                    else "the task that entered it has finished",
                 )
 
     def withdraw(self, error: BaseException | None) -> bool:

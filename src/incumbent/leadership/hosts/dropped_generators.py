@@ -35,7 +35,7 @@ _next_ns = -math.inf
 async def collecting(manager: AbstractAsyncContextManager[T]) -> AsyncGenerator[T, None]:
     """Enter `manager` for a generator's block."""
     async with manager as value:
-        task = start_task(_collect_on_demand(body_in(value)), name="incumbent-collector", context=Context())
+        task = start_task(collect_on_demand(body_in(value)), name="incumbent-collector", context=Context())
         try:
             yield value
         finally:
@@ -43,11 +43,12 @@ async def collecting(manager: AbstractAsyncContextManager[T]) -> AsyncGenerator[
                 task.cancel()
 
 
-async def _collect_on_demand(body: Body | None) -> None:
+async def collect_on_demand(body: Body | None) -> None:
     while body is not None:
         await asyncio.sleep(INTERVAL_S)
+        has_ended = body.cancellation.sent or body.cancellation.is_withdrawn
         # Once the term has ended, the queue is no longer watched, and only the block delays the next holder.
-        if BoottimeClock().now_ns() >= _next_ns and (body.cancellation.sent or await body.is_wanted()):
+        if BoottimeClock().now_ns() >= _next_ns and (has_ended or await body.is_wanted()):
             _collect_if_due()
 
 

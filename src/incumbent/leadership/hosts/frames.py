@@ -148,6 +148,11 @@ def running_calls() -> Iterator[FrameType]:
         frame = frame.f_back
 
 
+def has_returned(frame: FrameType) -> bool:
+    """The garbage collector only tracks a frame once its call or generator has ended."""
+    return gc.is_tracked(frame)
+
+
 def awaited_generators(task: asyncio.Task[Any]) -> Iterator[int]:
     """Yield the `id` of the frame of each async generator whose next item the task is waiting for."""
     awaited: Any = task.get_coro()
@@ -162,10 +167,11 @@ def awaited_generators(task: asyncio.Task[Any]) -> Iterator[int]:
 
 
 def yields_in_task_group(manager: object) -> bool:
-    """Whether this is a suspended `asynccontextmanager` function that has a task group of asyncio or anyio."""
+    """Whether this is a suspended `asynccontextmanager` function with tasks in a group of asyncio or anyio."""
     frame = getattr(getattr(manager, "gen", None), "ag_frame", None)
     groups = (asyncio.TaskGroup, getattr(sys.modules.get("anyio.abc"), "TaskGroup", asyncio.TaskGroup))
-    return frame is not None and any(issubclass(type(each), groups) for each in frame.f_locals.values())
+    values = () if frame is None else frame.f_locals.values()
+    return any(issubclass(type(each), groups) and getattr(each, "_tasks", True) for each in values)
 
 
 def context_of_task(task: asyncio.Task[Any]) -> Context:

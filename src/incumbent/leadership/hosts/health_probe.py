@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from concurrent.futures import Future
+from contextvars import ContextVar
 from functools import partial
 
 from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.support.environment import Tasks
 from incumbent.system import callbacks
 from incumbent.system.background_thread import BackgroundThread
+
+application_loop = ContextVar[asyncio.AbstractEventLoop | None]("incumbent_application_loop", default=None)
+"""On a blocking cluster, the event loop of the ``async with``. The application's clients only work there."""
 
 
 class HealthProbe:
@@ -50,6 +55,9 @@ class HealthProbe:
             result, error = await self._in_thread
             if error is not None:
                 raise error
+            if (loop := application_loop.get()) is not None and callbacks.is_pending(result, is_check=True):
+                there = callbacks.awaited(result, is_check=True, wait=_shielded)
+                return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(there, loop))
         return await callbacks.awaited(result, is_check=True, wait=_shielded)
 
     def _call(self, answer: asyncio.Future[tuple[object, Exception | None]]) -> None:
@@ -68,4 +76,8 @@ class HealthProbe:
 
 def _shielded(result: object) -> object:
     """The probe's timeout must not cancel a task or future of the application."""
-    return asyncio.shield(result) if asyncio.isfuture(result) else result
+    return (
+        asyncio.shield(asyncio.wrap_future(result))
+        if isinstance(result, (asyncio.Future, Future))
+        else result
+    )

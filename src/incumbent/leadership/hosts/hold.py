@@ -24,7 +24,7 @@ from typing import Any, Final, Generic, NamedTuple, Self, TypeAlias, TypeVar, ca
 
 from incumbent.errors import InvalidInput, Unsupported
 from incumbent.leadership.core.workers import Workers
-from incumbent.leadership.hosts.block import Block, HoldingBlock, holding_blocks
+from incumbent.leadership.hosts.block import Block, ClosingGenerator, HoldingBlock, holding_blocks
 from incumbent.leadership.hosts.body import Body, BodyDied, body_in
 from incumbent.leadership.hosts.dropped_generators import collecting
 from incumbent.leadership.hosts.frames import Presence, block_site, running_calls
@@ -165,6 +165,12 @@ class Hold(Generic[T_co]):
             block.generator = id(frame)
         return block
 
+    def _outlast_generator(self, workers: Workers) -> None:
+        """Call this when a GeneratorExit ends an async block."""
+        frame, loop = self._runner[1] if self._runner else None, events._get_running_loop()
+        if self._block.generator and frame is not None and loop is not None and frame not in running_calls():
+            workers.add(ClosingGenerator(frame, loop))
+
 
 @asynccontextmanager
 async def warning_while_behind(
@@ -247,9 +253,11 @@ class LoopHold(Hold[T_co]):
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        held, self._held, self._runner = self._held, None, None
-        if held is None:
+        if (held := self._held) is None:
             return
+        if exc_type is GeneratorExit:
+            self._outlast_generator(held.workers)
+        self._held = self._runner = None
         self._block.has_left, self._block.task = True, None
         held.workers.finish(self._block)
         if holding_blocks(held.workers):

@@ -12,6 +12,7 @@ import asyncio
 from asyncio import events
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
+from contextvars import copy_context
 from functools import partial
 from types import TracebackType
 from typing import Any, Final, Protocol, TypeVar, cast
@@ -23,6 +24,7 @@ from incumbent.leadership.hosts.body import BlockFailed, BodyDied, body_in, erro
 from incumbent.leadership.hosts.cancellation import Cancellation
 from incumbent.leadership.hosts.dropped_generators import collecting
 from incumbent.leadership.hosts.frames import block_site, running_statement, tracked_exit
+from incumbent.leadership.hosts.health_probe import application_loop
 from incumbent.leadership.hosts.hold import DROPPED, Hold, HoldRequest, Key, warning_while_behind
 from incumbent.leadership.support.environment import log
 from incumbent.system import native
@@ -184,6 +186,8 @@ class SharedHold(Hold[T_co]):
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
         held = self._held
+        if held is not None and exc_type is GeneratorExit:
+            self._outlast_generator(held.workers)
         if held is not None and not any(each.is_async and each is not self._block for each in held.blocks()):
             cancellation, held.cancellation = held.cancellation, None
             if cancellation is not None and cancellation.withdraw(exc):
@@ -216,7 +220,10 @@ class SharedHold(Hold[T_co]):
         if block.loop is not None and not block.is_async and self._request.waits:
             self._check_not_blocking_holder(portal, block.loop)
         self._held = held = SharedAcquisition(portal, name, make, block)
-        held.start(None if self._has_callbacks else background_context())
+        context = copy_context() if self._has_callbacks else background_context()
+        if self._has_callbacks and block.is_async:
+            context.run(application_loop.set, block.loop)
+        held.start(context)
         return key, held
 
     def _check_not_blocking_holder(self, portal: Portal, loop: asyncio.AbstractEventLoop) -> None:
