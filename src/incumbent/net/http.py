@@ -16,7 +16,7 @@ from typing import Final
 from incumbent.errors import EngineUnavailable, OutcomeUnknown
 from incumbent.net.dialing import open_streams
 from incumbent.net.pool import IDLE_S_MAX, ConnectionPool
-from incumbent.net.sockets import configure_socket
+from incumbent.net.sockets import configure_socket, limit_reads
 
 LINE_BYTES_MAX: Final = 4 * 1024 * 1024
 """For a header, and for one event of a watch: a Lease has up to 256 KiB of annotations, and JSON makes them longer."""
@@ -51,6 +51,7 @@ class HttpConnection:
         self._reader = reader
         self._writer = writer
         self.reusable = True
+        limit_reads(writer.transport)
 
     @property
     def is_stale(self) -> bool:
@@ -117,9 +118,12 @@ class HttpConnection:
                 yield part
 
     async def _line(self) -> str:
-        line = await self._reader.readline()
-        if not line.endswith(b"\n"):
-            raise BadResponse("the connection was closed")
+        try:
+            line = await self._reader.readuntil()  # `readline` would add a coroutine to every line
+        except asyncio.IncompleteReadError:
+            raise BadResponse("the connection was closed") from None
+        except asyncio.LimitOverrunError as error:
+            raise ValueError(error.args[0]) from error
         return line.rstrip(b"\r\n").decode("latin-1")
 
     def close(self) -> None:

@@ -12,6 +12,13 @@ KEEPALIVE_IDLE_S: Final = 10
 """Between keep-alive probes. They also keep balancers from forgetting the connection."""
 UNACKNOWLEDGED_TIMEOUT_S: Final = 5.0
 """The other host's kernel acknowledges data even if its process is slow or paused."""
+READ_BYTES_MAX: Final = 64 * 1024
+"""asyncio allocates 256 KiB for each read. glibc can serve that with mmap, which adds three system calls to every response."""
+
+
+def limit_reads(transport: asyncio.BaseTransport) -> None:
+    if hasattr(transport, "max_size"):  # only in asyncio's own transports
+        transport.max_size = READ_BYTES_MAX
 
 
 def configure_socket(

@@ -16,7 +16,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from incumbent.net.dialing import connect_to_any
-from incumbent.net.sockets import configure_socket
+from incumbent.net.sockets import configure_socket, limit_reads
 
 ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024
 """A cell has up to 1 MiB, and one answer holds all members of a group."""
@@ -114,6 +114,7 @@ class Wire(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport
         configure_socket(transport)
+        limit_reads(transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
