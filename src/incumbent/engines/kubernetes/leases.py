@@ -18,6 +18,7 @@ import json
 import re
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Any, Final
 
 from incumbent.errors import Unsupported
@@ -57,8 +58,11 @@ _SUBDOMAIN_CHARS_MAX: Final = 253
 _MEMBER_NAME: Final = re.compile(r"incumbent-m-([a-z2-7]{52})-([a-z2-7]{26})")
 
 EVERYTHING_BUT_BLOBS: Final = f"{KIND} notin (blob)"
+HASHES_CACHED_MAX: Final = 1024
+"""One lock cycle needs its group's hash about a dozen times, and base32 is slow."""
 
 
+@lru_cache(HASHES_CACHED_MAX)
 def hashed(text: str) -> str:
     """A hash of 52 characters, valid in names and in labels."""
     return _base32(hashlib.sha256(text.encode()).digest())
