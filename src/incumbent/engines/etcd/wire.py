@@ -5,9 +5,9 @@ Bytes are base64, 64-bit numbers are text, and zeros are left out (Protocol Buff
 
 from __future__ import annotations
 
-from base64 import b64decode, b64encode
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from base64 import b64decode
+from binascii import b2a_base64
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import msgspec
@@ -54,12 +54,12 @@ class KeyEvent(NamedTuple):
 
 
 def text(data: bytes) -> str:
-    return b64encode(data).decode()
+    return b2a_base64(data, newline=False).decode()
 
 
 def header_of(told: Json) -> AnswerHeader:
     """Raises ProtocolViolation."""
-    with _as_etcd_says_it():
+    with _ResponseDecoding():
         header = told["header"]
         return AnswerHeader(
             int(header["cluster_id"]),
@@ -71,13 +71,13 @@ def header_of(told: Json) -> AnswerHeader:
 
 def seconds_of(told: Json) -> int:
     """The TTL of a lease in seconds; 0 when there is no lease. Raises ProtocolViolation."""
-    with _as_etcd_says_it():
+    with _ResponseDecoding():
         return int(told.get("TTL", 0))
 
 
 def granted_of(told: Json) -> int:
     """The TTL that a lease was granted, whatever is left of it. As `seconds_of`."""
-    with _as_etcd_says_it():
+    with _ResponseDecoding():
         return int(told.get("grantedTTL", 0))
 
 
@@ -103,13 +103,13 @@ def move_request(keys: Sequence[bytes], source: LeaseId, target: LeaseId) -> Jso
 
 def attached_of(told: Json) -> list[bytes] | None:
     """The keys of a lease; None when there is no lease. Raises ProtocolViolation."""
-    with _as_etcd_says_it():
+    with _ResponseDecoding():
         return [b64decode(key) for key in told.get("keys", ())] if granted_of(told) else None
 
 
 def result_of(told: Json) -> Result:
     """The answer to a transaction. Raises ProtocolViolation."""
-    with _as_etcd_says_it():
+    with _ResponseDecoding():
         return Result(
             KvResultCode.OK,
             Revision(header_of(told).revision),
@@ -124,14 +124,14 @@ def keys_request(wanted: KeyRange, limit: int) -> Json:
 
 def keys_of(told: Json) -> tuple[list[bytes], bool]:
     """The keys of a range, and whether it has more. Raises ProtocolViolation."""
-    with _as_etcd_says_it():
+    with _ResponseDecoding():
         return [b64decode(kv["key"]) for kv in told.get("kvs", ())], bool(told.get("more"))
 
 
 def readable_of(role: Json) -> list[KeyRange]:
     """The ranges that a role may read. Raises ProtocolViolation."""
     ranges = list[KeyRange]()
-    with _as_etcd_says_it():
+    with _ResponseDecoding():
         for grant in role.get("perm", ()):
             if grant.get("permType") != "WRITE":
                 key, end = b64decode(grant.get("key", "")), b64decode(grant.get("range_end", ""))
@@ -158,7 +158,7 @@ def watch(ranges: list[Range], after: Revision, *, only_deletions: bool) -> byte
 
 def events_of(result: Json) -> list[KeyEvent]:
     """The changes in one message of a watch. Raises ProtocolViolation."""
-    with _as_etcd_says_it():
+    with _ResponseDecoding():
         return [
             KeyEvent(
                 b64decode(each["kv"]["key"]), int(each["kv"]["mod_revision"]), each.get("type") == "DELETE"
@@ -167,12 +167,14 @@ def events_of(result: Json) -> list[KeyEvent]:
         ]
 
 
-@contextmanager
-def _as_etcd_says_it() -> Iterator[None]:
-    try:
-        yield
-    except (KeyError, ValueError, TypeError, AttributeError) as error:
-        raise ProtocolViolation(f"not a valid etcd response: {error!r}") from error
+class _ResponseDecoding:
+    """A class, because every response enters several, and `contextmanager` is slower."""
+
+    def __enter__(self) -> None: ...
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        if isinstance(error, (KeyError, ValueError, TypeError, AttributeError)):
+            raise ProtocolViolation(f"not a valid etcd response: {error!r}") from error
 
 
 def _condition(condition: Condition) -> Json:
@@ -190,12 +192,12 @@ def _condition(condition: Condition) -> Json:
 
 def _operation(operation: Operation) -> Json:
     match operation:
+        case Range():
+            return {"request_range": _range(operation)}
         case PutKey(key, value, lease) if lease == SAME_LEASE:
             return {"request_put": {"key": text(key), "value": text(value), "ignore_lease": True}}
         case PutKey(key, value, lease):
             return {"request_put": {"key": text(key), "value": text(value), "lease": str(lease)}}
-        case Range():
-            return {"request_range": _range(operation)}
         case DeleteRange(key, end):
             return {"request_delete_range": _range(Range(key, end))}
 
