@@ -203,17 +203,13 @@ class PostgresConnection:
 
     def literal(self, value: Value) -> bytes:
         """The value as an SQL literal, for a place where the server knows its type."""
-        match value:
-            case None:
-                return b"NULL"
-            case int():
-                return b"%d" % value
-            case bytes():
-                return b"E'\\\\x%s'" % hexlify(value)
-            case str():
-                text = value.encode()
-            case _:
-                text = b"{%s}" % b",".join(map(_element, value))
+        if value is None:
+            return b"NULL"
+        if isinstance(value, int):
+            return b"%d" % value
+        if isinstance(value, bytes):
+            return b"E'\\\\x%s'" % hexlify(value)
+        text = value.encode() if isinstance(value, str) else b"{%s}" % b",".join(map(_element, value))
         return bytes(self._escaping.escape_literal(text))
 
     async def _ready(self, *, sending: bool = False) -> None:

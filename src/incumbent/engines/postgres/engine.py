@@ -180,8 +180,7 @@ class PostgresEngine:
     async def _joined(self, session: bytes, group: str, ask: Callable[[int], Awaitable[T | None]]) -> T:
         """`ask` gets the number of changes in the group that this client knows: a later leave makes the join void."""
         for _ in range(JOINS_MAX):
-            with self._sweeper.joining(session, group):
-                joined = await ask(self._history.changes(group))
+            joined = await self._sweeper.join(session, group, ask(self._history.changes(group)))
             if joined is not None:
                 return joined
         raise EngineUnavailable("the session left the group during each attempt to join")
@@ -208,18 +207,15 @@ class PostgresEngine:
         await self._call(queries.update(member, value))
 
     async def leave(self, member: Member) -> bool:
-        return await self._remove(member)
-
-    async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
-        return await self._remove(Member(group, id, revision))
-
-    async def _remove(self, member: Member) -> bool:
         mark = await self._call(queries.remove(member)) if queries.is_named(member) else None
         if mark is None:
             return False
         self._sweeper.left(member.group, mark)
         await self._sweeper.sweep_if_due()
         return True
+
+    async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        return await self.leave(Member(group, id, revision))
 
     async def roster(self, group: str) -> Roster:
         asked_ns = self._clock.now_ns()
@@ -373,10 +369,10 @@ class PostgresEngine:
             await prepare(self._hosts)
             reply = await pool.ask(query)
         self._unused = False
-        epoch = (reply.head.incarnation, reply.head.timeline)
-        if floor.rest and epoch > self._history.epoch:
+        epoch, known = (reply.head.incarnation, reply.head.timeline), self._history.epoch
+        if floor.rest and epoch > known:
             self._hosts.forget()
-        elif epoch < self._history.epoch:
+        elif epoch < known:
             self._hosts.suspect(reply.place)
             pool.forget()
         for head in filter(None, (reply.before_adopted, reply.head)):

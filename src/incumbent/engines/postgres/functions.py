@@ -435,6 +435,8 @@ def function(operation: str) -> str:
 
 def statement(operation: str, values: Sequence[bytes]) -> bytes:
     """The statement that runs the operation. `values` are SQL literals."""
+    if "+" not in operation and operation not in _READS:  # every suffix begins with "+"
+        return b"SELECT * FROM %s(%s)" % (function(operation).encode(), b", ".join(values))
     if operation.endswith(WITH_TIMESTAMP):
         call = statement(operation.removesuffix(WITH_TIMESTAMP), values)
         return _STAMPED % {b"call": call, b"session": values[0]}
@@ -444,8 +446,6 @@ def statement(operation: str, values: Sequence[bytes]) -> bytes:
         return _CHECK_WRITABLE + statement(operation.removesuffix(WITH_WRITE_CHECK), values)
     if operation.endswith(WITH_PROMOTION):
         return _RECORD_PROMOTION + statement(operation.removesuffix(WITH_PROMOTION), values)
-    if operation not in _READS:
-        return b"SELECT * FROM %s(%s)" % (function(operation).encode(), b", ".join(values))
     names, columns, source = _READS[operation]
     literals = {name.encode(): value for name, value in zip(names, values, strict=True)}
     return select_with_header(columns, source).encode() % literals

@@ -54,7 +54,7 @@ class PostgresHistory:
 
     def check(self, floor: Position, head: PostgresHeader) -> None:
         """Raises IncarnationChanged from a loss of data until the incarnation is raised."""
-        self._history.check(floor, head.uuid, position_of(head))
+        self._history.check(floor, head.uuid, head.position)
 
     def look(self, floor: Position, head: PostgresHeader) -> None:
         # A former primary that still responds looks like a restored copy, until another server turns out to be current.
@@ -64,11 +64,11 @@ class PostgresHistory:
         elif not is_former and self._former_run not in ("", head.started):
             self._former_run = ""
             self._history.forgive()
-        self._history.look(floor, head.uuid, position_of(head))
+        self._history.look(floor, head.uuid, head.position)
 
     def learn(self, head: PostgresHeader) -> None:
-        self._history.learn(head.uuid, position := position_of(head))
-        if not self._history.refused and position == self._history.position:
+        self._history.learn(head.uuid, head.position)
+        if not self._history.refused and head.position == self._history.position:
             self._current_run = head.started
 
     def changes(self, group: str) -> int:
@@ -83,7 +83,3 @@ class PostgresHistory:
 
     def learn_group(self, group: str, changes: int) -> None:
         self._changes[group] = max(changes, self._changes.get(group, 0))
-
-
-def position_of(head: PostgresHeader) -> Position:
-    return Position(head.incarnation, (head.timeline, head.flushed))

@@ -197,11 +197,11 @@ def claim(member: Member, cell: str | None) -> PostgresQuery[Claimed | QueuedBeh
 def _claimed(reply: PostgresReply, member: Member, cell: str | None) -> Claimed | QueuedBehind:
     changes, _, incarnation, ahead, value, version = reply.found[:6]
     _check_incarnation(reply, _number(incarnation))
-    beats = tuple(_beat(words) for words in _words(ahead))
-    reply.seen.extend(beat for _, beat in beats)
+    beats = tuple(map(_beat, _words(ahead)))
     if not beats:
         beside = None if cell is None else _cell(value, version)
         return Claimed(member, _token(reply.head, member.revision), beside)
+    reply.seen.extend(beat for _, beat in beats)
     behind, _ = beats[-1]
     return QueuedBehind(_member(member.group, behind).id, tuple(beat for _, beat in beats), _number(changes))
 

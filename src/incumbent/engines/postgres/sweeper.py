@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from incumbent.engines.postgres import queries
 from incumbent.engines.postgres.connection import CLOSE_TIMEOUT_S
@@ -22,6 +22,7 @@ from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
+T = TypeVar("T")
 SWEEP_EVERY: Final = 256
 """Leaves and ended sessions between two sweeps."""
 REMEMBERED_MAX: Final = 4096
@@ -43,13 +44,12 @@ class PostgresSweeper:
         self._events = 0
         self._running = False
 
-    @contextmanager
-    def joining(self, session: bytes, group: str) -> Iterator[None]:
-        """Surrounds every join."""
+    async def join(self, session: bytes, group: str, request: Awaitable[T]) -> T:
+        """Every join must be awaited through this method."""
         self._sessions[session] = None
         self._joining[group] = self._joining.get(group, 0) + 1
         try:
-            yield
+            return await request
         except (OutcomeUnknown, asyncio.CancelledError):
             self._keep_mark(group, 0)
             raise
