@@ -44,7 +44,7 @@ class CallQueue:
             raise EngineUnavailable(f"not sent, because an earlier request failed: {failure}")
 
     def _pass_on(self) -> None:
-        if not self._wake(None):
+        if not self._waiting or not self._wake(None):
             self.in_flight -= 1
 
     def _wake(self, failure: str | None) -> bool:

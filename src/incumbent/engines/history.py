@@ -23,13 +23,9 @@ class History:
 
     def __init__(self) -> None:
         self._identity = ""
-        self._position = Position(0, ())
+        # Read it before a request: concurrent requests may be answered in any order.
+        self.position = Position(0, ())
         self._refused = ""  # the reason; empty = not refused
-
-    @property
-    def position(self) -> Position:
-        """Read it before a request: concurrent requests may be answered in any order."""
-        return self._position
 
     @property
     def identity(self) -> str:
@@ -53,7 +49,7 @@ class History:
 
     def check_refusal(self, incarnation: int) -> None:
         """Raises IncarnationChanged if the server was rejected, unless this incarnation is higher."""
-        if self._refused and incarnation <= self._position.incarnation:
+        if self._refused and incarnation <= self.position.incarnation:
             raise IncarnationChanged(f"{self._refused}; to lead again, raise the incarnation")
 
     def look(self, floor: Position, identity: str, here: Position) -> None:
@@ -87,8 +83,8 @@ class History:
         """
         if not used:
             return
-        if here.incarnation > self._position.incarnation:
+        if here.incarnation > self.position.incarnation:
             self._identity, self._refused = identity, ""
         if self._identity in ("", identity):
             self._identity = identity
-            self._position = max(self._position, here)
+            self.position = max(self.position, here)

@@ -6,8 +6,10 @@ import asyncio
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, TypeAlias
 from weakref import WeakSet
+
+import msgspec
 
 from incumbent.engines.call_queue import CallQueue
 from incumbent.engines.redis.connection import RedisConnection, translated
@@ -30,7 +32,7 @@ Argument: TypeAlias = Word | Callable[[], Word]
 """A function is called at the moment when the script is sent."""
 
 
-class RedisHeader(NamedTuple):
+class RedisHeader(msgspec.Struct, frozen=True):
     """Identifies the data, and how far it has come. Part of every answer."""
 
     uuid: str
