@@ -32,7 +32,7 @@ import asyncio, sys, time, incumbent
 from incumbent.recipes import Lock
 
 async def main(url, cycles):
-    async with incumbent.connect(url, ttl=30) as cluster:
+    async with incumbent.connect(url, ttl=9) as cluster:
         while await asyncio.to_thread(sys.stdin.readline):
             began = time.perf_counter()
             for _ in range(cycles):
@@ -47,7 +47,7 @@ import sys, time, incumbent.blocking
 from incumbent.recipes.blocking import Lock
 
 cycles = int(sys.argv[2])
-with incumbent.blocking.connect(sys.argv[1], ttl=30) as cluster:
+with incumbent.blocking.connect(sys.argv[1], ttl=9) as cluster:
     while sys.stdin.readline():
         began = time.perf_counter()
         for _ in range(cycles):
@@ -104,7 +104,9 @@ def main() -> None:
     )
     arguments.add_argument("--trials", type=int, default=10, help="pairs of processes (default 10)")
     options = arguments.parse_args()
-    rows = on_each(options.engine, partial(measure, release=options.release, trials=options.trials))
+    has_mysql = options.release in releases(since="0.4.0")
+    engines = options.engine or [name for name in EVERY if has_mysql or name != "mysql"]
+    rows = on_each(engines, partial(measure, release=options.release, trials=options.trials))
     show("lock_cycle", rows, as_json=options.json)
 
 

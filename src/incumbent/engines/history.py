@@ -23,9 +23,13 @@ class History:
 
     def __init__(self) -> None:
         self._identity = ""
-        # Read it before a request: concurrent requests may be answered in any order.
-        self.position = Position(0, ())
+        self._position = Position(0, ())
         self._refused = ""  # the reason; empty = not refused
+
+    @property
+    def position(self) -> Position:
+        """Read it before a request: concurrent requests may be answered in any order."""
+        return self._position
 
     @property
     def identity(self) -> str:
@@ -49,7 +53,7 @@ class History:
 
     def check_refusal(self, incarnation: int) -> None:
         """Raises IncarnationChanged if the server was rejected, unless this incarnation is higher."""
-        if self._refused and incarnation <= self.position.incarnation:
+        if self._refused and incarnation <= self._position.incarnation:
             raise IncarnationChanged(f"{self._refused}; to lead again, raise the incarnation")
 
     def look(self, floor: Position, identity: str, here: Position) -> None:
@@ -83,8 +87,8 @@ class History:
         """
         if not used:
             return
-        if here.incarnation > self.position.incarnation:
+        if here.incarnation > self._position.incarnation:
             self._identity, self._refused = identity, ""
         if self._identity in ("", identity):
             self._identity = identity
-            self.position = max(self.position, here)
+            self._position = max(self._position, here)
