@@ -18,6 +18,8 @@ from incumbent.leadership.state.history import (
     Watched,
     as_told,
     encode,
+    is_open,
+    read,
     with_end,
     with_start,
 )
@@ -191,6 +193,8 @@ def test_evict_spares_hung_work_whose_end_could_not_be_published():
                 await asyncio.sleep(2)
                 assert (await operations.evict("a")).code is ResultCode.NOT_YET
                 assert them.leaders == ["a"]
+                # The `evict` of 0.4.0 would remove a member whose record is closed.
+                assert is_open(read(them.lab.store.read_cell("e", HISTORY_CELL)), them.terms[0].token)
             finally:
                 released.set()
 

@@ -137,6 +137,9 @@ CORRECTED = {
             "leadership/test_reporting.py::test_how_blocking_work_ended[block-None-",
             "leadership/test_reporting.py::test_how_blocking_work_ended[run-None-",
         ),
+        "run patched threading.Thread.start for the whole process, to leave other threads out of a warning": (
+            "leadership/test_work.py::test_warning_names_only_what_the_work_has_left",
+        ),
         "drain failed although the drain was stored": (
             "cli/test_elections.py::test_a_leader_of_another_library_is_named",
         ),

@@ -24,6 +24,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import lru_cache
 from typing import Final
 from urllib.parse import unquote
 
@@ -38,6 +39,8 @@ class QueueLayout(StrEnum):
     CURATOR = "curator"
 
 
+NAMES_CACHED_MAX: Final = 64
+"""One lock cycle parses its member's name five times."""
 OURS: Final = ".incumbent"
 SEQUENCE_MAX: Final = (1 << 31) - (1 << 20)
 """Sequences above this are refused. ZooKeeper's counter has 31 bits and then becomes negative, and other libraries sort the names as text."""
@@ -125,6 +128,7 @@ def member_prefix(layout: QueueLayout, session: int, request_id: str) -> str:
     return f"_c_{who[:8]}-{who[8:12]}-{who[12:16]}-{who[16:20]}-{who[20:]}-lock-"
 
 
+@lru_cache(NAMES_CACHED_MAX)
 def read_member(layout: QueueLayout, name: str) -> QueuedNode | None:
     """Read the name of a member's node; None when it does not have this layout."""
     found = _MEMBER[layout].match(name)

@@ -21,7 +21,7 @@ from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.settings import Address, ZooKeeperSettings
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, ProtocolViolation, SessionGone
 from incumbent.net.dialing import open_streams
-from incumbent.net.sockets import configure_socket
+from incumbent.net.sockets import configure_socket, limit_reads
 
 STREAM_BYTES_MAX: Final = 1 << 20
 
@@ -171,6 +171,7 @@ async def dial(
             at or host,
         )
         configure_socket(writer.transport)
+        limit_reads(writer.transport)
     except OSError as error:  # ssl.SSLError is one
         raise EngineUnavailable(f"{host}:{port} cannot be reached: {error}") from error
     return reader, writer

@@ -14,7 +14,7 @@ from typing import Final, cast
 
 from incumbent.errors import ProtocolViolation
 from incumbent.net.framing import FrameReader
-from incumbent.net.sockets import KEEPALIVE_IDLE_S, UNACKNOWLEDGED_TIMEOUT_S, configure_socket
+from incumbent.net.sockets import KEEPALIVE_IDLE_S, UNACKNOWLEDGED_TIMEOUT_S, configure_socket, limit_reads
 from incumbent.net.tls import explain, names_of
 from incumbent.voter.transport.access import ClientIdentity
 from incumbent.voter.transport.frames import (
@@ -59,9 +59,6 @@ class NetworkLimits:
 
 
 LIMITS: Final = NetworkLimits()
-READ_BYTES_MAX: Final = 64 * 1024
-"""asyncio allocates a buffer of this size for each read. glibc can serve its default of 256 KiB with mmap, which adds three system calls
-and a page fault to every message."""
 
 
 class ConnectionState(Enum):
@@ -197,8 +194,7 @@ class FrameConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        if hasattr(transport, "max_size"):  # only in asyncio's own transports
-            transport.max_size = READ_BYTES_MAX
+        limit_reads(transport)
         self.names = names_of(transport)
         configure_socket(transport, self._limits.keepalive_idle_s, self._limits.unacknowledged_timeout_s)
         self._timer = asyncio.get_running_loop().call_later(
