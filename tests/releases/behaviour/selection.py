@@ -33,6 +33,7 @@ MOVED = {
     "incumbent.leadership.blocking:portal": "incumbent.system:portal",
     "incumbent.leadership.campaign:active_term": "incumbent.leadership.core:member",
     "incumbent.leadership.rules.member_value:member_value": "incumbent.leadership.state.member_value:member_value",
+    "incumbent.leadership.support.instruments:INSTRUMENTS": "incumbent.leadership.reports.instruments:INSTRUMENTS",
     "incumbent.leadership:doctor": "incumbent.leadership.reports:doctor",
     "incumbent.leadership:dropped_generators": "incumbent.leadership.hosts:dropped_generators",
     "incumbent.leadership:hold": "incumbent.leadership.hosts:hold",
