@@ -22,7 +22,7 @@ def start_task(
     if loop.get_task_factory() is None:
         return loop.create_task(work, name=name, context=context)
     task = loop.create_task(_after_yielding(work), name=name, context=context)
-    task.add_done_callback(lambda _: work.close())  # it may be cancelled before it begins
+    task.add_done_callback(lambda _: work.close(), context=context)  # it may be cancelled before it begins
     return task
 
 
