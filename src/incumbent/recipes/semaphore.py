@@ -16,7 +16,6 @@ from contextlib import (
     AbstractContextManager,
     AsyncExitStack,
     asynccontextmanager,
-    suppress,
 )
 from dataclasses import dataclass
 from functools import partial
@@ -237,12 +236,14 @@ class SlotElections:
             """Whether somebody waits or was turned away. This is only called for a generator's block."""
             nonlocal version
             before, engine, queue = version, self._context.engine, self._queue.name
-            with suppress(IncumbentError):
+            try:
                 version = (await self._ask(lambda: engine.read_cell(queue, CELL))).version
                 return before not in (None, version) or bool(
                     (await self._ask(lambda: engine.roster(queue))).members
                 )
-            return False
+            except IncumbentError as error:
+                logger.info("semaphore %s: cannot tell whether anybody is waiting: %r", self.name, error)
+                return False
 
         body_of(term).is_wanted = is_wanted
         return Slot(number, term, f"{self.name}#{number}")
@@ -252,10 +253,12 @@ class SlotElections:
         engine, queue, now_s = self._context.engine, self._queue.name, self._context.engine_status.now_s()
         if now_s - self._idle.refused_s.get(queue, -REFUSAL_S) >= REFUSAL_S:
             self._idle.refused_s[queue] = now_s
-            with suppress(IncumbentError, TimeoutError):  # the next refusal tries again
+            try:
                 async with asyncio.timeout(REFUSAL_S):
                     if (cell := await engine.read_cell(queue, CELL)).value is not None:
                         await engine.write_cells(queue, [CellWrite(CELL, cell.value, cell.version)], None)
+            except (IncumbentError, TimeoutError) as error:  # a later refusal tries again
+                logger.info("semaphore %s: the holders were not notified of a caller: %r", self.name, error)
 
     async def _agree(self) -> None:
         """Check that all processes use the same number of slots."""
