@@ -94,7 +94,8 @@ def test_a_dropped_generator_is_collected_only_after_somebody_has_asked(
 
 
 @pytest.mark.slow
-def test_try_hold_frees_the_lock_of_a_dropped_generator_on_every_engine(url, collections):
+def test_try_hold_frees_the_lock_of_a_dropped_generator_on_every_engine(url, collections, monkeypatch):
+    monkeypatch.setattr(leader_policy, "OWN_WAKEUPS_S", 2)  # a busy machine delays wake-ups
     with ExitStack() as stack:
         one, two = (stack.enter_context(incumbent.blocking.connect(url, ttl=9, guardian=False)) for _ in "ab")
         assert is_free(two, 60)
@@ -187,11 +188,13 @@ def test_a_stream_that_lost_its_lock_is_cancelled_in_the_task_that_runs_it(run, 
 
         stream = lines() if state == "behind another generator" else words()
         await asyncio.ensure_future(anext(stream))
+        step = None if state == "suspended" else asyncio.ensure_future(anext(stream, None))
+        await asyncio.sleep(0)  # so that the step has started before the loss
         evict(other)
         if state == "suspended":
             await asyncio.to_thread(until, lambda: "can't be cancelled" in caplog.text)
         with pytest.raises(LeadershipLost, match="evicted"):
-            await asyncio.ensure_future(anext(stream, None))
+            await (step or asyncio.ensure_future(anext(stream, None)))
         assert ("can't be cancelled" in caplog.text) == (state == "suspended")
 
     run(main)
