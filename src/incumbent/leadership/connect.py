@@ -18,7 +18,7 @@ from urllib.parse import quote
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines import registry
-from incumbent.engines.api import Engine, Guarantees
+from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S, Engine, Guarantees
 from incumbent.engines.inputs import check_ttl
 from incumbent.engines.registry import ResolvedUrl
 from incumbent.errors import EngineUnavailable, InvalidInput, Unsupported
@@ -220,6 +220,7 @@ class Cluster:
         on_stuck: Literal["raise", "exit", "kill"] | WorkEnder | None = None,
         grace: Duration | None = None,
         one_off: bool = False,
+        ttl: Duration | None = None,
     ) -> Election:
         """Return the election called `name`. This doesn't contact the engine or start a campaign.
 
@@ -249,6 +250,8 @@ class Cluster:
                 and the maximum is a quarter.
             one_off: Pass True for a job that needs no leader once its work has returned, such as a migration or
                 a script that cron starts. Having no candidates is then reported as idle, and not as a problem.
+            ttl: This candidate's TTL, instead of the cluster's. A longer one survives longer outages and
+                stalls, and delays the failover after a lost host. It doesn't make errors slower.
 
         Raises:
             InvalidInput: A name is empty, too long or not valid UTF-8, or a duration is out of range.
@@ -259,6 +262,7 @@ class Cluster:
             raise InvalidInput(
                 "listener", f"{listener!r} cannot be called", "pass a function that takes a TermEvent"
             )
+        ttl_s = checked_ttl(ttl) or self._context.lease_ttl
         given = (healthy, probe_interval, probe_timeout, progress_timeout, on_stuck, grace)
         election = Election(
             self._context,
@@ -269,10 +273,11 @@ class Cluster:
             preference=preference or Preference(),
             listener=listener,
             one_off=one_off,
+            ttl=ttl_s,
             supervision=self._unsupervised
             if given == NOT_GIVEN
             else SupervisionOptions.of(
-                self._context.ttl,
+                ttl_s,
                 healthy=healthy,
                 probe_interval=probe_interval,
                 probe_timeout=probe_timeout,
@@ -284,6 +289,10 @@ class Cluster:
         if listener is not None:
             announce_candidate(listener, election.name, election.candidate)
         return election
+
+
+def checked_ttl(ttl: Duration | None, field: str = "ttl") -> float | None:
+    return None if ttl is None else seconds(field, ttl, TTL_MIN_S, TTL_MAX_S)
 
 
 def context_of(cluster: object) -> ClientContext:
@@ -300,7 +309,8 @@ def context_of(cluster: object) -> ClientContext:
 
 def unconnected(ttl: float) -> tuple[Cluster, str]:
     """Return a cluster without an engine, on which elections and recipes can only be created, and its candidate's name."""
-    context, candidate = SimpleNamespace(ttl=ttl, closed=False, engine=None, tasks=None), _new_candidate()
+    context = SimpleNamespace(ttl=ttl, lease_ttl=ttl, closed=False, engine=None, tasks=None)
+    candidate = _new_candidate()
     return Cluster(cast(ClientContext, context), set(), candidate), candidate
 
 
@@ -321,6 +331,7 @@ async def _connected(
     trees: TreeProofs | None = None,
     candidate: str | None = None,
     on_response: Callable[[], object] = bool,
+    lease_ttl: float | None = None,
 ) -> AsyncIterator[Cluster]:
     pid = os.getpid()
     end_on_sigterm()
@@ -357,7 +368,16 @@ async def _connected(
         tokens = SeenTokens() if url is None else seen_at(url.parsed or url.text)
         shown = "" if url is None else str(url)
         context = ClientContext(
-            engine, world, sessions, tasks, ttl, engine_status, tokens, history_writer, shown
+            engine,
+            world,
+            sessions,
+            tasks,
+            ttl,
+            engine_status,
+            tokens,
+            history_writer,
+            shown,
+            lease_ttl or ttl,
         )
         if session_file is not None:
             tasks.spawn(session_file.end_former(engine, world), "incumbent-resume")

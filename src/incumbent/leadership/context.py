@@ -29,6 +29,7 @@ T = TypeVar("T")
 class ClientContext(CoreContext):
     history_writer: HistoryWriter
     url: str  # without its secrets; "" if an engine object was given
+    lease_ttl: float  # for elections without their own; `ttl` limits the waits for the engine
     closed: bool = False
     _watchdog: asyncio.Task[WatchdogClient] | None = None
     queue_locks: WeakValueDictionary[str, QueueLock] = field(default_factory=WeakValueDictionary)

@@ -64,6 +64,7 @@ class Lock:
         history: bool = False,
         reentrant: bool = False,
         max_hold: Duration | None = None,
+        ttl: Duration | None = None,
     ) -> None:
         self._connection = connection_of(cluster)
         self._lock = lock.Lock(
@@ -74,6 +75,7 @@ class Lock:
             history=history,
             reentrant=reentrant,
             max_hold=max_hold,
+            ttl=ttl,
         )
         self.name = name
 
@@ -118,10 +120,11 @@ class Semaphore:
         holder: str | None = None,
         fenced: bool = False,
         history: bool = False,
+        ttl: Duration | None = None,
     ) -> None:
         self._connection = connection_of(cluster)
         self._semaphore = semaphore.Semaphore(
-            cluster, name, slots, holder=holder, fenced=fenced, history=history
+            cluster, name, slots, holder=holder, fenced=fenced, history=history, ttl=ttl
         )
         self.name = name
 

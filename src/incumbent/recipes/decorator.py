@@ -14,7 +14,7 @@ from typing import Any, Final, Literal, ParamSpec, Protocol, TypeAlias, TypeVar,
 from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput, LockTaken, Unsupported
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
-from incumbent.leadership.connect import Cluster
+from incumbent.leadership.connect import Cluster, checked_ttl
 from incumbent.leadership.hosts.hold import Hold, as_call
 from incumbent.leadership.term import Term
 from incumbent.recipes.lock import Lock, checked_max_hold
@@ -75,6 +75,7 @@ def locked(
     history: bool = False,
     reentrant: bool = False,
     max_hold: Duration | None = None,
+    ttl: Duration | None = None,
 ) -> Callable[[F], F]: ...
 
 
@@ -90,6 +91,7 @@ def locked(
     history: bool = False,
     reentrant: bool = False,
     max_hold: Duration | None = None,
+    ttl: Duration | None = None,
 ) -> SkippingDecorator: ...
 
 
@@ -104,6 +106,7 @@ def locked(
     history: bool = False,
     reentrant: bool = False,
     max_hold: Duration | None = None,
+    ttl: Duration | None = None,
 ) -> Callable[[Any], Any]:
     """Decorate a function so that each call holds a `Lock`.
 
@@ -127,6 +130,7 @@ def locked(
         history: Passed to `Lock`.
         reentrant: Passed to `Lock`.
         max_hold: Passed to `Lock`.
+        ttl: Passed to `Lock`.
 
     Raises:
         InvalidInput: An option is invalid, or the function is a generator.
@@ -138,7 +142,7 @@ def locked(
     timeout_s = 0.0 if timeout is None else seconds("timeout", timeout, least=0)
     options: dict[str, Any] = {
         "holder": holder, "fenced": fenced, "history": history, "reentrant": reentrant,
-        "max_hold": checked_max_hold(max_hold),
+        "max_hold": checked_max_hold(max_hold), "ttl": checked_ttl(ttl),
     }  # fmt: skip
 
     def hold(lock: Lock) -> Hold[Term | None]:

@@ -48,6 +48,8 @@ class Lock:
             its term.
         max_hold: End the term after this long, with the reason ``stuck``. One second later the lock is
             released even if the block is still running, so use this with fencing.
+        ttl: How long the lock outlasts its last renewal. The default is the cluster's TTL. It is renewed for
+            as long as the block runs, so choose it by the outages and stalls that the holder must survive.
     """
 
     def __init__(
@@ -60,11 +62,14 @@ class Lock:
         history: bool = False,
         reentrant: bool = False,
         max_hold: Duration | None = None,
+        ttl: Duration | None = None,
     ) -> None:
         group, max_hold_s = f"lock/{name}", checked_max_hold(max_hold)
 
         def make(cluster: Cluster) -> Election:
-            election = cluster.election(group, candidate=holder, fenced=fenced, preference=NO_PREFERENCE)
+            election = cluster.election(
+                group, candidate=holder, fenced=fenced, preference=NO_PREFERENCE, ttl=ttl
+            )
             return as_lock(election, history=history, max_hold=max_hold_s)
 
         self._home = home_of(cluster, make, partial(transaction_check, name))

@@ -87,6 +87,7 @@ class Semaphore:
             after a holder dies.
         history: Record each holder for ``incumbent history``. The record stays in the engine after the slot
             is released.
+        ttl: The TTL of a slot, as for `Lock`.
 
     Raises:
         InvalidInput: `slots` is out of range.
@@ -101,10 +102,13 @@ class Semaphore:
         holder: str | None = None,
         fenced: bool = False,
         history: bool = False,
+        ttl: Duration | None = None,
     ) -> None:
         if not 1 <= slots <= SLOTS_MAX:
             raise InvalidInput("slots", f"is {slots}", f"pass a number from 1 to {SLOTS_MAX}")
-        make = partial(SlotElections, name=name, slots=slots, holder=holder, fenced=fenced, history=history)
+        make = partial(
+            SlotElections, name=name, slots=slots, holder=holder, fenced=fenced, history=history, ttl=ttl
+        )
         self._home = home_of(cluster, make, partial(transaction_check, name))
         self._request = HoldRequest(f"semaphore/{name}", slots=slots)
         self.name = name
@@ -140,20 +144,24 @@ class SlotElections:
     """A semaphore's elections, on the cluster's event loop."""
 
     def __init__(
-        self, cluster: Cluster, *, name: str, slots: int, holder: str | None, fenced: bool, history: bool
+        self,
+        cluster: Cluster,
+        *,
+        name: str,
+        slots: int,
+        holder: str | None,
+        fenced: bool,
+        history: bool,
+        ttl: Duration | None,
     ) -> None:
         self.name = name
         self._context = context_of(cluster)
-        # One release delay for all, so that all of them live on one session. A process whose session ended loses its place in the
+        # One TTL and release delay for all, so that they share a session. A process whose session ended loses its place in the
         # queue and its candidacy for a slot together.
-        queue = cluster.election(f"semaphore/{name}/queue", candidate=holder, fenced=fenced)
-        self._queue = as_lock(queue, history=history)
+        election = partial(cluster.election, candidate=holder, fenced=fenced, ttl=ttl)
+        self._queue = as_lock(election(f"semaphore/{name}/queue"), history=history)
         self._slots = tuple(
-            as_lock(
-                cluster.election(f"semaphore/{name}/{number}", candidate=holder, fenced=fenced),
-                history=history,
-                continues=True,
-            )
+            as_lock(election(f"semaphore/{name}/{number}"), history=history, continues=True)
             for number in range(slots)
         )
         self._idle = idle_semaphores(cluster)

@@ -23,6 +23,7 @@ from incumbent.leadership.core.lease import SessionLease
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.reasons import Reason, State
 from incumbent.leadership.term import Term
+from incumbent.recipes import Lock
 from incumbent.sim.loop import Simulation, simulate
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until
 
@@ -430,7 +431,7 @@ def test_elections_do_not_touch_each_other() -> None:
             assert len(lab.store.sessions) == 1
             engine.calls.clear()
             await asyncio.sleep(10 * TTL_S)
-            assert engine.calls.count("renew") <= 10 * 4
+            assert engine.calls.count("renew") <= 10 * 8
             assert await cluster.election("a").resign()
             assert [t.is_valid for t in terms] == [t.election != "a" for t in terms]
             for task in tasks:
@@ -646,7 +647,7 @@ def test_a_stall_just_after_the_claim_was_checked_does_not_fail_the_campaign(mon
             return is_fresh
 
         monkeypatch.setattr(SessionLease, "is_claim_fresh", check_then_stall)
-        async with Lab(sim).connect() as cluster, cluster.election("e").campaign() as term:
+        async with Lab(sim).connect() as cluster, Lock(cluster, "e").hold() as term:
             assert not stalls
             assert 0 < term.remaining() <= TTL_S / 2
 

@@ -47,9 +47,9 @@ def test_leadership_goes_to_the_one_that_was_named() -> None:
 
 
 @pytest.mark.parametrize("verb", ["resign", "handover"])
-def test_letting_go_costs_two_round_trips(verb: str) -> None:
+def test_letting_go_costs_two_round_trips_and_two_for_the_history(verb: str) -> None:
     """P41: between the two bodies the former leader leaves and the successor claims. The claim brings the operators'
-    settings with it."""
+    settings with it. The successor then reads and writes the history."""
 
     async def story(sim: Simulation) -> None:
         async with team(sim) as t:
@@ -72,7 +72,7 @@ def test_letting_go_costs_two_round_trips(verb: str) -> None:
             await getattr(t.elections["a"], verb)()
             await until(lambda: t.leading == ["b"])
             _, ended_s, began_s = times[:3]
-            assert began_s - ended_s == pytest.approx(2 * TRIP_S, abs=TRIP_S / 10)
+            assert began_s - ended_s == pytest.approx(4 * TRIP_S, abs=TRIP_S / 10)
 
     simulate(story)
 

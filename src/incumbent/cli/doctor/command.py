@@ -67,7 +67,7 @@ async def _examine(url: str) -> Examination | None:
 
 def _as_json(url: str, diagnosis: Diagnosis) -> dict[str, Any]:
     examination = diagnosis.examination
-    parts = {name: getattr(diagnosis, name) for name in ("guarantees", "measured", "proposal")}
+    parts = {name: getattr(diagnosis, name) for name in ("guarantees", "measured", "proposal", "long_lease")}
     return {
         "url": url,
         "fit": not diagnosis.is_faulty,
@@ -87,6 +87,11 @@ def _summary(url: str, diagnosis: Diagnosis) -> str:
         lines += _measured(diagnosis.measured)
     if diagnosis.proposal is not None and diagnosis.guarantees is not None:
         lines += _proposed(diagnosis.proposal, diagnosis.guarantees)
+    for each in filter(None, dict.fromkeys((diagnosis.proposal, diagnosis.long_lease))):
+        survives = f"survives an outage of {each.survives_outage_s:.1f} s or a stall of {each.survives_stall_s:.1f} s"
+        lines.append(
+            (f"ttl={each.ttl_s:g}", f"{survives}; a lost host costs about {each.failover_silent_max_s:.0f} s")
+        )
     marks = {Severity.FAULT: "FAULT", Severity.WARNING: "warning", Severity.INFO: "info"}
     lines += [(marks[finding.severity], f"{finding.code}: {finding.words}") for finding in diagnosis.findings]
     verdict = (

@@ -24,7 +24,7 @@ from incumbent.durations import Duration
 from incumbent.engines.postgres.settings import LIBPQ_OPTIONS
 from incumbent.errors import InvalidInput
 from incumbent.leadership.blocking.blocking import Cluster
-from incumbent.leadership.connect import checked_opener
+from incumbent.leadership.connect import checked_opener, checked_ttl
 from incumbent.leadership.term import Term
 from incumbent.recipes.blocking import Lock
 from incumbent.text import get_logger
@@ -46,12 +46,17 @@ def _connect(**arguments: Any) -> Any:
     """Read the settings only now: at import time they may be incomplete, and the test runner changes them later."""
     private = is_under_test() and not getattr(settings, "INCUMBENT_URL", None)
     url = temporary_url() if private else engine_url()
-    return checked_opener(url, ttl=TTL_S)(**arguments)
+    return checked_opener(url, ttl=TTL_S)(lease_ttl=ttl_setting(), **arguments)
+
+
+def ttl_setting() -> float | None:
+    return checked_ttl(getattr(settings, "INCUMBENT_TTL", None), "INCUMBENT_TTL")
 
 
 cluster: Final = Cluster(_connect, TTL_S)
 """The process's `incumbent.blocking.Cluster` on `engine_url`. It reads the settings and connects on first use.
 
+The setting INCUMBENT_TTL is the default `ttl` of its locks, semaphores and elections.
 In tests it uses a temporary directory instead, unless the settings have an INCUMBENT_URL.
 """
 
@@ -63,6 +68,7 @@ def lock_until_commit(
     using: str | None = None,
     fenced: bool = False,
     cluster: Cluster = cluster,
+    ttl: Duration | None = None,
 ) -> Term:
     """Acquire a lock, and hold it until the current transaction has committed or rolled back.
 
@@ -76,6 +82,7 @@ def lock_until_commit(
         using: The alias of the database whose transaction holds the lock.
         fenced: Pass True if every write checks the fencing token. See `incumbent.recipes.Lock`.
         cluster: A result of `incumbent.blocking.connect` to use instead of the project's cluster.
+        ttl: The lock's TTL, instead of the setting INCUMBENT_TTL. See `incumbent.recipes.Lock`.
 
     Returns:
         The lock's term, which has the fencing token.
@@ -86,7 +93,8 @@ def lock_until_commit(
         EngineUnavailable: There is a `timeout`, and the engine is unreachable.
         LeadershipLost: The transaction acquired this lock earlier, and has lost it.
     """
-    lock = Lock(cluster, name, fenced=fenced, reentrant=True)  # another database's transaction may hold it
+    # Reentrant, because another database's transaction may hold it.
+    lock = Lock(cluster, name, fenced=fenced, reentrant=True, ttl=ttl)
     hold = lock.hold() if timeout is None else lock.try_hold(timeout, raise_on_outage=True)
     return locks_of(_connection("default" if using is None else using)).acquire((cluster, name), name, hold)
 

@@ -126,6 +126,7 @@ class Cluster:
         on_stuck: Literal["raise", "exit", "kill"] | None = None,
         grace: Duration | None = None,
         one_off: bool = False,
+        ttl: Duration | None = None,
     ) -> Election:
         """Return the election called `name`. See `incumbent.Cluster.election` for the arguments.
 
@@ -145,6 +146,7 @@ class Cluster:
             on_stuck=on_stuck,
             grace=grace,
             one_off=one_off,
+            ttl=ttl,
         )
         has_callbacks = healthy is not None or preference is not None
         return Election(Remote(self._connection, make, marks_thread=True, has_callbacks=has_callbacks))

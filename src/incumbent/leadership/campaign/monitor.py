@@ -50,7 +50,11 @@ class TermMonitor:
     ) -> None:
         self.cause = ""  # the engine's message, if it has ended the term
         self._context, self._claimed, self._term_state = context, claimed, term_state
-        self._election, self._supervision = candidacy.election, candidacy.supervision
+        self._election, self._supervision, self._ttl = (
+            candidacy.election,
+            candidacy.supervision,
+            candidacy.ttl,
+        )
         self._lane, self._policy, self._deadlines = lane, policy, context.environment.deadlines
         self._tasks: list[asyncio.Task[None]] = []
         # Many terms are over by then, and never need the task.
@@ -111,8 +115,8 @@ class TermMonitor:
                 except (MemberGone, SessionGone):
                     return Reason.EVICTED
                 except IncarnationChanged as error:
-                    log.warning("%s: %s", self._election, error)
                     self.cause = str(error) + context.fix_of_reset(error)
+                    log.warning("%s: stepping down: %s", self._election, self.cause)
                     return Reason.ENGINE_RESET
                 except Unsupported as error:
                     log.error("%s: stepping down: %s", self._election, error)
@@ -121,8 +125,8 @@ class TermMonitor:
                 except Exception as error:
                     now_ns = context.environment.clock.now_ns()
                     if unclear is None:
-                        unclear = Backoff(rng, max_s=min(BACKOFF_MAX_S, context.ttl / UNCLEAR_ASK_PARTS))
-                        unclear_until_ns = now_ns + round(context.ttl / UNCLEAR_PARTS * NS_PER_S)
+                        unclear = Backoff(rng, max_s=min(BACKOFF_MAX_S, self._ttl / UNCLEAR_ASK_PARTS))
+                        unclear_until_ns = now_ns + round(self._ttl / UNCLEAR_PARTS * NS_PER_S)
                         log.error(
                             "%s: the engine does not confirm that this process still leads: %r",
                             self._election,

@@ -49,7 +49,7 @@ async def run(
                 # Inside the term, so that a standby which does not end cannot outlast the lease (P25).
                 await waiting.stop()
                 result = await leader_work.lead(
-                    term, campaign, ttl=context.ttl, supervision=supervision, exits=exits
+                    term, campaign, ttl=campaign.ttl, supervision=supervision, exits=exits
                 )
                 # Work that did not hear of the loss did not stop because of it: it is finished, and is not started again.
                 finished = not campaign.body_was_told
@@ -70,7 +70,7 @@ async def run(
                     lost.reason,
                 )
                 return cast(T, result)
-        if elected_ns is not None and clock.now_ns() - elected_ns > STEADY_TTLS * context.ttl * 1e9:
+        if elected_ns is not None and clock.now_ns() - elected_ns > STEADY_TTLS * campaign.ttl * 1e9:
             backoff.reset()
         await backoff.pause()
 

@@ -25,6 +25,8 @@ from incumbent.leadership.support.environment import (
     log,
     log_aside,
 )
+from incumbent.leadership.support.lapse import LapseCause
+from incumbent.ports import retry_listener
 
 OVERDUE_SLACK_S: Final = 0.001
 """The event loop's clock is not the lease's clock. Looking this much later makes sure that the renewal is overdue by then."""
@@ -75,6 +77,7 @@ class SessionKeepalive:
             rng=environment.rng,
         )
         self.workers = set[Workers]()  # of its terms, until they may be released
+        self.lapse = LapseCause(environment.clock, self.lease.ttl_ns)
         self._engine = engine
         self._environment = environment
         self._pid = os.getpid()
@@ -83,6 +86,7 @@ class SessionKeepalive:
         self._observers: dict[SessionObserver, None] = {}
         self._news = asyncio.Event()  # set and replaced after each renewal, and when the session is over
         self._nudge = asyncio.Event()  # the time of the next renewal has changed
+        self._planned_ns = 0  # when the current pause ends
         self._loop = asyncio.get_running_loop()
         self._stall_told = False
         self._renewed = False
@@ -119,12 +123,17 @@ class SessionKeepalive:
             if self.lease.is_fresh(now_ns):
                 return True
             self.lease.want_fresh(now_ns)
-            self._nudge.set()
+            self.reschedule()
             try:
                 async with asyncio.timeout((until_ns - now_ns) / NS_PER_S):
                     await self._news.wait()
             except TimeoutError:
                 continue
+
+    def reschedule(self) -> None:
+        """Call this if the next renewal may have become due earlier."""
+        if self.lease.next_renewal_ns < self._planned_ns:
+            self._nudge.set()
 
     def end(self, reason: Reason, cause: object = "") -> None:
         """End everything that lives on this session: the engine says that it is over, or this process does not trust it any more.
@@ -134,11 +143,13 @@ class SessionKeepalive:
         self.over, self.cause = reason, str(cause)
         # A restored engine refuses one session after the other. Only the first is logged as a warning.
         again = reason is Reason.ENGINE_RESET and not self._renewed
-        level = logging.INFO if reason is Reason.CLOSED or again else logging.WARNING
+        has_terms = self.lease.term_deadlines  # each of them logs its own warning
+        level = logging.INFO if reason is Reason.CLOSED or again or has_terms else logging.WARNING
         log.log(level, "the session has ended: %s%s", reason, f" ({cause})" if str(cause) else "")
         self._environment.deadlines.clear(self)
         self._environment.deadlines.clear((self, "loop"))
         self._overdue.cancel()
+        self.lapse.stop()
         self._nudge.set()
         self._tell_news()
         for observer in list(self._observers):
@@ -147,6 +158,7 @@ class SessionKeepalive:
     # --- the heartbeat --------------------------------------------------------------------------------------------
 
     async def _renew_until_over(self) -> None:
+        retry_listener.set(self._attempts.note)  # an engine that retries by itself ends with a bare timeout
         with self._attempts:
             while self.over is None and os.getpid() == self._pid:  # a forked child renews nothing (P75)
                 if await self._pause():
@@ -159,7 +171,8 @@ class SessionKeepalive:
         still ends the term.
         """
         self._nudge.clear()
-        pause_ns = self.lease.next_renewal_ns - self._environment.clock.now_ns()
+        self._planned_ns = self.lease.next_renewal_ns
+        pause_ns = self._planned_ns - self._environment.clock.now_ns()
         if pause_ns <= 0:
             return True
         try:
@@ -211,6 +224,7 @@ class SessionKeepalive:
     def _unconfirmed(self, number: int, why: str) -> None:
         log.info("a renewal was not confirmed: %s", why)
         self.disturbed_ns = now_ns = self._environment.clock.now_ns()
+        self.lapse.error = self._attempts.error
         self.lease.renewal_failed(number, now_ns)
         self._tell_news()
 
@@ -254,13 +268,14 @@ class SessionKeepalive:
             self._stall_told = True
             log_aside(
                 logging.ERROR,
-                "the event loop is blocked, so no lease is renewed: move blocking calls to a thread",
+                "the event loop is blocked, so no lease is renewed: look for a call that blocks it or holds the GIL",
             )
         self._look_at_loop()
 
     def _expect_renewal(self) -> None:
         """Set a timer for when the next renewal is overdue. The event loop's own timer will do, because this is only for people."""
         self._overdue.cancel()
+        self.lapse.restart(self.lease.next_renewal_ns)
         left_ns = self.lease.overdue_ns - self._environment.clock.now_ns()
         self._overdue = self._loop.call_later(left_ns / NS_PER_S + OVERDUE_SLACK_S, self._on_overdue)
 

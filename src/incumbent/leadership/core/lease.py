@@ -29,8 +29,14 @@ FRESH_PARTS: Final = 3
 reply is awaited for at most TTL/3."""
 RENEW_EARLY_PARTS: Final = 4
 """Renewals are sent at a random age between 3/4 of TTL/3 and TTL/3, so that many holders do not renew at the same moment (P23)."""
+LEADING_PARTS: Final = 6
+"""With a term, the next renewal is sent before TTL/6 instead, so that a fault finds most of the lease unused."""
 RETRY_PARTS: Final = 24
-"""The first retry of a failed renewal comes after at most TTL/24. The pause doubles with each failure, up to TTL/3."""
+RETRY_NS_MAX: Final = 2 * NS_PER_S
+"""A failed renewal is retried within TTL/24. Without a term, the pause doubles with each failure, up to TTL/3. It is never
+longer than 2 s, or a long TTL would delay new terms after an outage."""
+LAST_CALL_PARTS: Final = 16
+"""Whatever became of earlier attempts, a new one begins TTL/16 before a deadline."""
 HURRY_PARTS: Final = 12
 """A renewal's reply is awaited for at least TTL/12, however little of the lease is left."""
 ACT_PARTS: Final = 20
@@ -80,11 +86,22 @@ def hold_ns(ttl_ns: int, lag_ns: int) -> int:
     return ttl_ns * RATE_SLOW // RATE_FAST - lag_ns
 
 
+def outage_ns(ttl_ns: int, lag_ns: int) -> int:
+    """Return the longest outage that a term always survives: from just before a renewal until the last attempt."""
+    return hold_ns(ttl_ns, lag_ns) - ttl_ns // LEADING_PARTS - ttl_ns // LAST_CALL_PARTS
+
+
+def stall_ns(ttl_ns: int, lag_ns: int) -> int:
+    """Return the same for a stall of the process. It can begin with the term, on a renewal that is already TTL/3 old."""
+    return hold_ns(ttl_ns, lag_ns) - ttl_ns // FRESH_PARTS - ttl_ns // LAST_CALL_PARTS
+
+
 class SessionLease:
     """One session as its holder sees it: the renewal in flight, the last confirmed one, and when to send the next.
 
     Example with a TTL of 6 s, counted from when the last confirmed renewal was sent: the next renewal is sent between 1.5 and 2
-    s, and its reply is awaited for up to 2 s. From 4 s on the renewal is overdue (JEOPARDY). At 5.988 s the holder gives up.
+    s, or in half that time with a term, and its reply is awaited for up to 2 s. From 4 s on the renewal is overdue (JEOPARDY).
+    At 5.988 s the holder gives up.
     """
 
     def __init__(self, *, ttl_ns: int, lag_ns: int, sent_ns: int, rng: Random) -> None:
@@ -100,6 +117,7 @@ class SessionLease:
         self._loop_asked_ns: int | None = None  # since when the event loop has not answered
         self._sent_ns = sent_ns  # when the last confirmed renewal was sent; only rises
         self._next_ns = sent_ns + self._renewal_age_ns()
+        self.term_deadlines = set[int]()  # of the terms that rely on the last confirmed renewal
 
     # --- what follows from the last confirmed renewal -------------------------------------------------------------
 
@@ -137,7 +155,20 @@ class SessionLease:
         that is less. So a request that hangs leaves time for another one."""
         patience_ns = self.ttl_ns // FRESH_PARTS
         left_ns = self.deadline_ns - now_ns
-        return min(patience_ns, max(left_ns // 2, self.ttl_ns // HURRY_PARTS)) if left_ns > 0 else patience_ns
+        if left_ns > 0:
+            patience_ns = min(patience_ns, max(left_ns // 2, self.ttl_ns // HURRY_PARTS))
+        return self._by_last_call(now_ns, now_ns + patience_ns) - now_ns
+
+    def _by_last_call(self, sent_ns: int, time_ns: int) -> int:
+        """Return `time_ns`, or the first last call after `sent_ns` if that is earlier."""
+        calls = (each - self.ttl_ns // LAST_CALL_PARTS for each in (self.deadline_ns, *self.term_deadlines))
+        return min([time_ns, *(each for each in calls if each > sent_ns)])
+
+    def serve_term(self, deadline_ns: int) -> None:
+        """A term relies on the last confirmed renewal until then, so renew sooner and retry steadily."""
+        if not self.term_deadlines:
+            self._next_ns = self._sent_ns + (self._next_ns - self._sent_ns) * FRESH_PARTS // LEADING_PARTS
+        self.term_deadlines.add(deadline_ns)
 
     @property
     def next_renewal_ns(self) -> int:
@@ -167,6 +198,7 @@ class SessionLease:
         self._started_ns = None
         self._tried = False
         self._failures = 0
+        self.term_deadlines.clear()
         self._next_ns = self._sent_ns + self._renewal_age_ns()
         return True
 
@@ -175,10 +207,12 @@ class SessionLease:
         longer than the holder believes, which is safe. The next attempt comes after a pause."""
         if self._started_ns is None or number != self._number:
             return
-        self._started_ns = None
-        pause_ns = min(self.ttl_ns // RETRY_PARTS << min(self._failures, 8), self.ttl_ns // FRESH_PARTS)
+        sent_ns, self._started_ns = self._started_ns, None
+        doublings = 0 if self.term_deadlines and now_ns < self.deadline_ns else min(self._failures, 8)
+        pause_ns = min(self.ttl_ns // RETRY_PARTS << doublings, self.ttl_ns // FRESH_PARTS, RETRY_NS_MAX)
         self._failures += 1
-        self._next_ns = now_ns + self._rng.randint(pause_ns // 2, pause_ns)
+        pause_ns = self._rng.randint(pause_ns // 2, pause_ns)
+        self._next_ns = max(now_ns, self._by_last_call(sent_ns, now_ns + pause_ns))
 
     # --- the event loop, without which nothing is renewed ---------------------------------------------------------
 
@@ -325,6 +359,7 @@ class TermLease:
 
     def _copy_deadline(self) -> None:
         deadline_ns = self._lease.deadline_ns - self._lease.hold_ns + self.lasts_ns
+        self._lease.serve_term(deadline_ns)
         if self._limit_ns is not None:
             deadline_ns = min(deadline_ns, self._limit_ns)
         invariant(deadline_ns >= self.deadline_ns, "a deadline never moves back")

@@ -123,15 +123,21 @@ class OwnMember:
             self.asked_ns, self._seen_at_claim = turn.began_ns, tokens.count
             return await self._context.ask(lambda: engine.claim(self._member, CONTROL_CELL), turn)
 
-    def begin(self, max_hold: float | None) -> TermState | None:
-        """Begin the term, or return None unless the last claim succeeded and both it and the lease are fresh."""
-        keepalive, now_ns = self.keepalive, self._now_ns()
+    def may_begin(self, now_ns: int) -> bool:
+        """Return whether the last claim succeeded, and both it and the lease are fresh."""
+        keepalive = self.keepalive
         is_fresh = keepalive.over is None and keepalive.lease.is_claim_fresh(self.asked_ns, now_ns)
-        if not (self._is_first and is_fresh and self.workers.add(self._owner)):
+        return self._is_first and is_fresh
+
+    def begin(self, max_hold: float | None) -> TermState | None:
+        """Begin the term, or return None if that is not allowed."""
+        keepalive, now_ns = self.keepalive, self._now_ns()
+        if not (self.may_begin(now_ns) and self.workers.add(self._owner)):
             return None
         keepalive.workers.add(self.workers)
         self._limit_ns = None if max_hold is None else now_ns + round(max_hold * NS_PER_S)
         self._lease.elected(self.asked_ns, now_ns, self._limit_ns)
+        keepalive.reschedule()
         self._term = TermState(self._lease, self._context.environment.clock, self._owner.on_term_over)
         return self._term
 

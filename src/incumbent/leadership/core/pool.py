@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Final, Protocol
 
 from incumbent.engines.api import Engine, Ref, Session
-from incumbent.errors import IncarnationChanged, NotAllowed, Unsupported
+from incumbent.errors import IncarnationChanged, InvalidInput, NotAllowed, Unsupported
 from incumbent.leadership.core.keepalive import SessionKeepalive
 from incumbent.leadership.core.lease import NS_PER_S, hold_ns
 from incumbent.leadership.core.release import ReleaseReason, release
@@ -17,6 +17,8 @@ from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import Environment, Tasks, after_known_wait, log, until_answered
 from incumbent.system.backoff import Backoff
 
+TTLS_MAX: Final = 16
+"""Different TTLs in one cluster object. Each has sessions of its own, which are renewed until it is closed."""
 RESET_PAUSE_S_MIN: Final = 0.25
 RESET_PAUSE_S_MAX: Final = 10.0
 """A restored engine refuses sessions until an operator has raised its incarnation. Between two sessions that end for this reason
@@ -29,13 +31,13 @@ class DeathWatch(Protocol):
     It never raises. Where it cannot work it logs that, and the TTL alone protects.
     """
 
-    async def watch(self, ref: Ref, release_delay: float) -> None: ...
+    async def watch(self, ref: Ref, release_delay: float, ttl: float, /) -> None: ...
 
     async def forget(self, ref: Ref) -> None: ...
 
 
 class SessionPool:
-    """One session for each release delay. Opened when first needed, and opened anew when it is over."""
+    """One session for each TTL and release delay. It is opened when first needed, and again when it is over."""
 
     def __init__(
         self,
@@ -56,27 +58,32 @@ class SessionPool:
         self._engine_status = engine_status
         self._ttl = ttl
         self._death_watches = death_watches
-        self._openings: dict[float, asyncio.Task[SessionKeepalive]] = {}
+        self._openings: dict[tuple[float, float], asyncio.Task[SessionKeepalive]] = {}
         self._after_reset = self._new_pauses()
 
-    async def live(self, release_delay: float) -> SessionKeepalive:
-        """Return the live session with that release delay. Waits as long as the engine is unavailable.
+    async def live(self, release_delay: float, ttl: float | None = None) -> SessionKeepalive:
+        """Return the live session with that release delay and TTL. Waits as long as the engine is unavailable.
 
         Raises Unsupported if the engine cannot keep such a session, and InvalidInput if it refuses the TTL.
         """
         # Shielded: several campaigns may wait for this session, and one that is cancelled must not stop the others.
-        return await asyncio.shield(self.opening(release_delay))
+        return await asyncio.shield(self.opening(release_delay, ttl or self._ttl))
 
-    def opening(self, release_delay: float) -> asyncio.Task[SessionKeepalive]:
+    def opening(self, release_delay: float, ttl: float) -> asyncio.Task[SessionKeepalive]:
         """The task whose result `live` returns. It is shared, so do not cancel it."""
-        opening = self._openings.get(release_delay)
+        opening = self._openings.get((ttl, release_delay))
+        if opening is None and len({ttl, self._ttl, *(each for each, _ in self._openings)}) > TTLS_MAX:
+            problem = f"is {ttl:g}, but this cluster object already has {TTLS_MAX} different TTLs"
+            raise InvalidInput(
+                "ttl", problem, "use a few fixed values; a lease is renewed however long the work takes"
+            )
         if opening is None or (opening.done() and not _is_live(opening)):
-            opening = self._tasks.spawn(self._open(release_delay, opening), "incumbent-open-session")
-            self._openings[release_delay] = opening
+            opening = self._tasks.spawn(self._open(release_delay, ttl, opening), "incumbent-open-session")
+            self._openings[ttl, release_delay] = opening
         return opening
 
     async def _open(
-        self, release_delay: float, former: asyncio.Task[SessionKeepalive] | None
+        self, release_delay: float, ttl: float, former: asyncio.Task[SessionKeepalive] | None
     ) -> SessionKeepalive:
         if former is not None and _was_reset(former):
             await self._pause_after(former)
@@ -87,7 +94,7 @@ class SessionPool:
         async def ask() -> Session:
             nonlocal sent_ns
             sent_ns = self._environment.clock.now_ns()  # before the request leaves
-            return await self._engine.open_session(self._ttl, request_id, release_delay=release_delay)
+            return await self._engine.open_session(ttl, request_id, release_delay=release_delay)
 
         rng, status = self._environment.rng, self._engine_status
         session = await after_known_wait(lambda: until_answered(ask, rng, status), rng, status)
@@ -104,7 +111,7 @@ class SessionPool:
         for watch in self._death_watches:
             if former is not None and not former.cancelled() and former.exception() is None:
                 await watch.forget(former.result().session.ref)
-            await watch.watch(session.ref, release_delay)
+            await watch.watch(session.ref, release_delay, ttl)
         return keepalive
 
     async def give_up(self, keepalive: SessionKeepalive) -> None:

@@ -85,12 +85,12 @@ class SessionFile:
             lock.release()
             raise
 
-    async def watch(self, ref: Ref, release_delay: float) -> None:
+    async def watch(self, ref: Ref, release_delay: float, ttl: float | None = None) -> None:
         """Write the session into the file before returning. Logs a warning if that fails."""
         if len(self._own) + len(self._former) >= SESSIONS_MAX:
             log.warning("%s is full: if this process dies, its successor has to wait for the TTL", self._path)
             return
-        self._own[ref] = SavedSession(ref, release_delay, self._ttl)
+        self._own[ref] = SavedSession(ref, release_delay, ttl or self._ttl)
         self._write()
 
     async def forget(self, ref: Ref) -> None:

@@ -123,7 +123,7 @@ class _Guarded:
         self._guardian = guardian
         self._scheme = scheme
 
-    async def watch(self, ref: Ref, release_delay: float) -> None:
+    async def watch(self, ref: Ref, release_delay: float, _ttl: float) -> None:
         try:
             await self._guardian.watch(self._scheme, ref, release_delay)
         except IncumbentError as error:
@@ -154,7 +154,7 @@ class _DeferredGuardian:
         if self._guardian is None or not self._guardian.launched.is_set():
             await self._call(lambda guardian: guardian.launched.wait())
 
-    async def watch(self, ref: Ref, release_delay: float) -> None:
+    async def watch(self, ref: Ref, release_delay: float, _ttl: float) -> None:
         if self._may_launch and not self._untold:
             due_ns = self._world.clock.now_ns() + round(GUARDIAN_DELAY_S * NS_PER_S)
             self._world.deadlines.set(self, due_ns, self._launch)

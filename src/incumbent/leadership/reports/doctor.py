@@ -1,6 +1,6 @@
 """Measures an engine from this process, and proposes a TTL for it. By default it only reads.
 
-The proposal follows from how this package renews (`session.lease`): a renewal leaves at the latest at TTL/3, and its reply is
+The proposal follows from how this package renews (`core.lease`): a renewal leaves at the latest at TTL/6, and its reply is
 awaited for at least TTL/12. So a TTL must be many times the slowest reply. After a silence an engine waits for the whole TTL and
 the release delay, counted from the last renewal.
 """
@@ -20,7 +20,16 @@ from incumbent.engines.examination import Examination, Finding, Severity
 from incumbent.engines.inputs import NeverUsed
 from incumbent.errors import IncumbentError, InvalidInput
 from incumbent.guardian import container
-from incumbent.leadership.core.lease import FRESH_PARTS, HURRY_PARTS, NS_PER_S, RELEASE_DELAY_S, hold_ns
+from incumbent.leadership.core.lease import (
+    FRESH_PARTS,
+    HURRY_PARTS,
+    LEADING_PARTS,
+    NS_PER_S,
+    RELEASE_DELAY_S,
+    hold_ns,
+    outage_ns,
+    stall_ns,
+)
 from incumbent.leadership.core.release import ReleaseReason, release
 from incumbent.system import capabilities
 from incumbent.system.clock import BoottimeClock
@@ -33,8 +42,10 @@ PROBED_TTLS_S: Final = (0.25, 1.0, 1.5, 2.5, 5.0, 10.0, 60.0)
 SLOW_TIMES: Final = 2 * HURRY_PARTS
 """The TTL is this many times the slowest reply, so that the shortest wait for one, TTL/12, is still twice that."""
 LAG_TIMES: Final = 4
-TTL_PROPOSED_S_MIN: Final = 1.0
-"""With a shorter TTL a garbage collection, a busy host or a retransmission looks like a death."""
+TTL_PROPOSED_S_MIN: Final = 5.0
+"""The default. With a shorter TTL a garbage collection, a busy host or a retransmission looks like a death."""
+LONG_TTL_S: Final = 30.0
+"""For work that is neither fenced nor cancellable."""
 SLOW_S: Final = 1.0
 
 
@@ -83,15 +94,18 @@ class Proposal:
     failover_proven_s: float  # with a guardian, or if the engine detects the death itself
     failover_silent_min_s: float
     failover_silent_max_s: float
+    survives_outage_s: float
+    survives_stall_s: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Diagnosis:
     examination: Examination | None  # None: the engine has no examination of its own
     findings: tuple[Finding, ...]  # the worst first
-    guarantees: Guarantees | None = None  # these three are None if the examination found a fault
+    guarantees: Guarantees | None = None  # these four are None if the examination found a fault
     measured: Measured | None = None
     proposal: Proposal | None = None
+    long_lease: Proposal | None = None
 
     @property
     def is_faulty(self) -> bool:
@@ -124,6 +138,7 @@ async def diagnose(
         guarantees=engine.guarantees,
         measured=measured,
         proposal=propose(measured, examination),
+        long_lease=propose(measured, examination, _long_ttl(examination)),
     )
 
 
@@ -224,10 +239,15 @@ async def _timed(act: Callable[[], Awaitable[object]]) -> Spread:
     return Spread(times[len(times) // 2], times[-1], len(times))
 
 
-def propose(measured: Measured, examination: Examination | None) -> Proposal:
+def _long_ttl(examination: Examination | None) -> float:
+    longest_s = math.inf if examination is None else math.floor(examination.ttl_max_s - RELEASE_DELAY_S)
+    return min(LONG_TTL_S, longest_s)
+
+
+def propose(measured: Measured, examination: Examination | None, least_s: float = 0.0) -> Proposal:
     """Propose the shortest TTL that suits the measured times, and compute what it means."""
     lag_s = max((probe.lag_s for probe in measured.ttls if probe.granted_s is not None), default=0.0)
-    ttl_s = max(SLOW_TIMES * measured.slowest_s, LAG_TIMES * lag_s, TTL_PROPOSED_S_MIN)
+    ttl_s = max(SLOW_TIMES * measured.slowest_s, LAG_TIMES * lag_s, TTL_PROPOSED_S_MIN, least_s)
     ttl_s = math.ceil(2 * ttl_s) / 2
     if examination is not None:
         ttl_s = max(ttl_s, examination.ttl_min_s)
@@ -235,15 +255,18 @@ def propose(measured: Measured, examination: Examination | None) -> Proposal:
             ttl_s = math.ceil(ttl_s / examination.ttl_step_s - 1e-9) * examination.ttl_step_s
     commit, claim = measured.commit or measured.round_trip, measured.claim or measured.round_trip
     take_over_s = claim.median_s + measured.round_trip.median_s
+    lease = round(ttl_s * NS_PER_S), round(lag_s * NS_PER_S)
     return Proposal(
         ttl_s=ttl_s,
-        hold_s=hold_ns(round(ttl_s * NS_PER_S), round(lag_s * NS_PER_S)) / NS_PER_S,
-        renew_every_s=ttl_s / FRESH_PARTS,
+        hold_s=hold_ns(*lease) / NS_PER_S,
+        renew_every_s=ttl_s / LEADING_PARTS,
         call_timeout_s=ttl_s / FRESH_PARTS,
         release_delay_s=RELEASE_DELAY_S,
         failover_proven_s=RELEASE_DELAY_S + commit.median_s + take_over_s,
-        failover_silent_min_s=ttl_s - ttl_s / FRESH_PARTS + RELEASE_DELAY_S + take_over_s,
+        failover_silent_min_s=ttl_s - ttl_s / LEADING_PARTS + RELEASE_DELAY_S + take_over_s,
         failover_silent_max_s=ttl_s + RELEASE_DELAY_S + take_over_s,
+        survives_outage_s=outage_ns(*lease) / NS_PER_S,
+        survives_stall_s=stall_ns(*lease) / NS_PER_S,
     )
 
 

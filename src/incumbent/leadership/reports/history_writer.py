@@ -1,6 +1,6 @@
 """Writes the beginnings and ends of this process's terms into the histories, a moment later and several in one write.
 
-No leader waits for it. Only closing the cluster object does.
+Only the start of an election's term is written immediately.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from incumbent.system.process_state import ProcessState, state_of
 
 Alteration: TypeAlias = Callable[[tuple[Record, ...]], tuple[Record, ...]]
 GATHER_S: Final = 0.02
-"""A beginning is written this long after it happened, together with everything else that has happened by then."""
+"""The start of a lock's term is written this long after it happened, together with everything else that has happened by then."""
 LAST_WORDS_S: Final = 2 * GATHER_S
 """An end is written later than a beginning, so that this write does not collide with the successor's."""
 BUSY_GATHER_S: Final = 0.1
@@ -76,7 +76,9 @@ class HistoryWriter:
         ago_ms: int = 0,
         ttl_ms: int | None = None,
         watched: Mapping[int, Watched] | None = None,
-    ) -> None:
+        at_once: bool = False,
+    ) -> asyncio.Task[None] | None:
+        """Return the task that writes it, or None if it joins earlier entries that are still unwritten."""
         start = partial(
             with_start,
             token=token,
@@ -87,7 +89,10 @@ class HistoryWriter:
             why_gone=partial(_why_gone, after_expiry=after_expiry),
             watched=watched or {},
         )
-        self._note(election, start, GATHER_S)
+        return self._note(election, start, 0.0 if at_once else GATHER_S)
+
+    def never_began(self, election: str, token: int) -> None:
+        self._note(election, lambda records: tuple(each for each in records if each.token != token), 0.0)
 
     def ended(
         self,
@@ -127,20 +132,23 @@ class HistoryWriter:
                 "%s: the history lacks this process's last entries; the engine did not respond", election
             )
 
-    def _note(self, election: str, alter: Alteration, within_s: float) -> None:
+    def _note(self, election: str, alter: Alteration, within_s: float) -> asyncio.Task[None] | None:
+        writing = None
         if election not in self._pending:
             self._pending[election] = deque(maxlen=PENDING_MAX)
             writing = self._tasks.spawn(self._write(election, within_s), f"incumbent-history-{election}")
             self._writing.add(writing)
             writing.add_done_callback(self._writing.discard)
         self._pending[election].append(alter)
+        return writing
 
     async def _write(self, election: str, within_s: float) -> None:
         pending = self._pending[election]
         while pending:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(within_s):
-                    await self._closing.wait()
+            if within_s:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(within_s):
+                        await self._closing.wait()
             alterations = tuple(pending)
             pending.clear()
             try:

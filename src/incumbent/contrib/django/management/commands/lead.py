@@ -12,7 +12,7 @@ from django.core.management import get_commands
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.utils.autoreload import get_child_arguments
 
-from incumbent.contrib.django import engine_url
+from incumbent.contrib.django import engine_url, ttl_setting
 from incumbent.errors import InvalidInput
 from incumbent.run.environment import PRIVATE_URL
 from incumbent.run.options import add_arguments
@@ -49,6 +49,7 @@ class Command(BaseCommand):
             raise CommandError(f"{problem}; usage: lead [OPTION ...] ELECTION COMMAND ...")
         try:
             url = engine_url(options["database"])
+            options["ttl"] = ttl_setting() if options["ttl"] is None else options["ttl"]
         except InvalidInput as error:
             raise CommandError(str(error)) from error
         # How this process was started, without its arguments: `python manage.py` or `python -m django`.
