@@ -9,6 +9,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -45,9 +46,9 @@ def engine() -> StrangerEngine:
 # --- what follows from what was measured --------------------------------------------------------------------------------
 
 
-def test_a_fast_engine_still_gets_a_second() -> None:
+def test_a_fast_engine_gets_the_default_ttl() -> None:
     proposal = propose(measured(), None)
-    assert proposal.ttl_s == 1.0
+    assert proposal.ttl_s == 5.0
     assert proposal.hold_s < proposal.ttl_s
     assert proposal.failover_proven_s < proposal.failover_silent_min_s < proposal.failover_silent_max_s
     assert proposal.failover_silent_max_s > proposal.ttl_s + proposal.release_delay_s
@@ -62,8 +63,8 @@ def test_a_slow_engine_gets_a_ttl_that_covers_its_answers() -> None:
 
 def test_a_proposal_is_what_the_server_grants() -> None:
     """P16: The requested TTL is granted exactly, or refused."""
-    assert propose(measured(), examination(ttl_min_s=4.0)).ttl_s == 4.0
-    assert propose(measured(0.06), examination(ttl_step_s=1.0)).ttl_s == 2.0
+    assert propose(measured(), examination(ttl_min_s=8.0)).ttl_s == 8.0
+    assert propose(measured(0.26), examination(ttl_step_s=1.0)).ttl_s == 7.0
 
 
 def test_a_ttl_that_is_changed_is_a_fault() -> None:
@@ -142,6 +143,17 @@ def test_a_local_directory_is_fit(tmp_path: Path, capsys: pytest.CaptureFixture[
     assert report["proposal"]["ttl_s"] >= 1.0
     assert main(["doctor", f"local://{tmp_path}/e"]) == 0
     assert capsys.readouterr().out.endswith("\nsuitable for elections\n")
+
+
+@pytest.mark.linux
+def test_the_report_says_what_a_short_and_a_long_ttl_survive(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr("incumbent.leadership.reports.doctor.measure", AsyncMock(return_value=measured()))
+    assert main(["doctor", f"local://{tmp_path}/e", "--write"]) == 0
+    out = capsys.readouterr().out
+    assert "ttl=5       survives an outage of 3.8 s or a stall of 3.0 s; a lost host costs about 6 s" in out
+    assert (
+        "ttl=30      survives an outage of 23.1 s or a stall of 18.1 s; a lost host costs about 31 s" in out
+    )
 
 
 def test_the_url_comes_from_the_environment_or_a_file(
