@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+from contextlib import suppress
 from typing import Final, Protocol
 
 from incumbent.engines.api import Engine, Session
@@ -27,6 +28,7 @@ from incumbent.leadership.support.environment import (
 )
 from incumbent.leadership.support.lapse import LapseCause
 from incumbent.ports import retry_listener
+from incumbent.system.response_timeout import ResponseTimeout
 
 OVERDUE_SLACK_S: Final = 0.001
 """The event loop's clock is not the lease's clock. Looking this much later makes sure that the renewal is overdue by then."""
@@ -89,7 +91,7 @@ class SessionKeepalive:
         self._planned_ns = 0  # when the current pause ends
         self._loop = asyncio.get_running_loop()
         self._stall_told = False
-        self._renewed = False
+        self.was_renewed = False
         self._overdue: asyncio.Handle = self._loop.call_soon(lambda: None)
         self._arm()
         self._expect_renewal()
@@ -122,13 +124,15 @@ class SessionKeepalive:
                 return False
             if self.lease.is_fresh(now_ns):
                 return True
-            self.lease.want_fresh(now_ns)
-            self.reschedule()
-            try:
-                async with asyncio.timeout((until_ns - now_ns) / NS_PER_S):
-                    await self._news.wait()
-            except TimeoutError:
-                continue
+            await self.renew_now((until_ns - now_ns) / NS_PER_S)
+
+    async def renew_now(self, timeout_s: float) -> None:
+        """Bring the next renewal forward, and wait until it has succeeded or failed."""
+        self.lease.want_fresh(self._environment.clock.now_ns())
+        self.reschedule()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._news.wait()
 
     def reschedule(self) -> None:
         """Call this if the next renewal may have become due earlier."""
@@ -142,7 +146,7 @@ class SessionKeepalive:
             return
         self.over, self.cause = reason, str(cause)
         # A restored engine refuses one session after the other. Only the first is logged as a warning.
-        again = reason is Reason.ENGINE_RESET and not self._renewed
+        again = reason is Reason.ENGINE_RESET and not self.was_renewed
         has_terms = self.lease.term_deadlines  # each of them logs its own warning
         level = logging.INFO if reason is Reason.CLOSED or again or has_terms else logging.WARNING
         log.log(level, "the session has ended: %s%s", reason, f" ({cause})" if str(cause) else "")
@@ -187,7 +191,7 @@ class SessionKeepalive:
         sent_ns = clock.now_ns()  # before the request leaves
         number = self.lease.renewal_sent(sent_ns)
         try:
-            async with asyncio.timeout(self.lease.attempt_ns(sent_ns) / NS_PER_S):
+            async with ResponseTimeout(self.lease.attempt_ns(sent_ns) / NS_PER_S):
                 await self._engine.renew(self.session)
         except SessionGone:
             self.end(Reason.SESSION_GONE)
@@ -212,7 +216,7 @@ class SessionKeepalive:
             )
             self._unconfirmed(number, repr(error))
         else:
-            self._renewed = True
+            self.was_renewed = True
             self._attempts.worked()
             if self.over is None and self.lease.renewal_confirmed(number):
                 for observer in list(self._observers):
