@@ -10,11 +10,10 @@ import asyncio
 import ssl
 from collections.abc import Callable, Coroutine
 from contextvars import Context
-from ipaddress import ip_address
 from typing import Any, Final, TypeVar
 
+from incumbent.net.resolver import resolve
 from incumbent.system.tasks import start_task
-from incumbent.system.threads import connect_by_name, resolve
 
 P = TypeVar("P")
 
@@ -25,42 +24,68 @@ NEXT_ADDRESS_S: Final = 0.25
 async def open_streams(
     connect: Callable[[str], Coroutine[Any, Any, tuple[P, asyncio.StreamWriter]]], host: str
 ) -> tuple[P, asyncio.StreamWriter]:
-    """`connect_by_name` in an empty context, because a connection keeps its context's variables alive."""
-    opening = start_task(connect_by_name(connect, host), context=Context())
-    try:
-        return await opening
-    except asyncio.CancelledError:
-        if not opening.cancelled() and opening.exception() is None:
-            opening.result()[1].transport.abort()
-        raise
+    """Like `connect_to_any`, for `asyncio.open_connection`."""
+    return await _race(connect, await resolve(host), lambda opened: opened[1].transport)
 
 
 async def connect_to_any(
     connect: Callable[[str], Coroutine[Any, Any, tuple[asyncio.Transport, P]]], host: str
 ) -> tuple[asyncio.Transport, P]:
     """Call `connect` with the host's IP addresses, and return the first connection. Raises OSError."""
-    try:
-        untried = [str(ip_address(host))]
-    except ValueError:
-        untried = await resolve(host, None)
-    attempts, errors = set[asyncio.Task[tuple[asyncio.Transport, P]]](), list[OSError]()
+    return await _race(connect, await resolve(host), lambda opened: opened[0])
+
+
+async def connect_protocol(
+    protocol: asyncio.BaseProtocol, host: str, port: int, **options: Any
+) -> asyncio.Transport:
+    """Like `connect_to_any`, for an existing protocol, which must see only one of the connections."""
+    loop, addresses, chosen = asyncio.get_running_loop(), await resolve(host), list[object]()
+    if len(addresses) == 1:
+        return (await loop.create_connection(lambda: protocol, addresses[0], port, **options))[0]
+
+    class FirstOnly(asyncio.Protocol):
+        def connection_made(self, transport: asyncio.BaseTransport) -> None:
+            if not chosen:
+                chosen.append(self)
+                transport.set_protocol(protocol)
+                protocol.connection_made(transport)
+
+    async def connect(address: str) -> asyncio.Transport:
+        transport, attempt = await loop.create_connection(FirstOnly, address, port, **options)
+        if attempt not in chosen:
+            transport.abort()
+            raise ConnectionAbortedError("another address responded first")
+        return transport
+
+    return await _race(connect, addresses, lambda transport: transport)
+
+
+async def _race(
+    connect: Callable[[str], Coroutine[Any, Any, P]],
+    untried: list[str],
+    transport_of: Callable[[P], asyncio.WriteTransport],
+) -> P:
+    attempts, errors = set[asyncio.Task[P]](), list[OSError]()
     try:
         while untried or attempts:
-            if untried:
+            if untried:  # in an empty context, because a connection keeps its context's variables alive
                 attempts.add(start_task(connect(untried.pop(0)), context=Context()))
-            timeout_s = NEXT_ADDRESS_S if untried else None
-            done, _ = await asyncio.wait(attempts, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+            done, timeout_s = set(attempts), NEXT_ADDRESS_S if untried else None
+            if untried or len(attempts) > 1:  # awaiting the only one directly saves a turn of the loop
+                done, _ = await asyncio.wait(attempts, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
             for attempt in done:
-                attempts.remove(attempt)
                 try:
-                    return attempt.result()
+                    await attempt
                 except ssl.SSLError:
                     raise  # the server was reached
                 except OSError as error:
                     errors.append(error)
+                attempts.remove(attempt)
+                if attempt.exception() is None:
+                    return attempt.result()
         causes = dict.fromkeys(map(str, errors))
         raise errors[0] if len(causes) == 1 else OSError("; ".join(causes))
     finally:
         for attempt in attempts:
             if not attempt.cancel() and not attempt.cancelled() and attempt.exception() is None:
-                attempt.result()[0].abort()
+                transport_of(attempt.result()).abort()

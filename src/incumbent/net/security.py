@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address
+from incumbent.net.dialing import connect_protocol
 from incumbent.net.streams import MessageStream
 from incumbent.net.tls import DOMAIN, Tls, TlsFiles, dial
-from incumbent.system.threads import connect_by_name
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.recipes")
@@ -101,13 +101,10 @@ def _patterns_like(own_names: frozenset[str] | None) -> list[str]:
 
 async def _speaks_tls(address: Address) -> bool:
     """Start a handshake that trusts no CA: only a TLS server gets as far as failing verification."""
-    loop, context = asyncio.get_running_loop(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    host, port = address
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     try:
         async with asyncio.timeout(DIAL_S_MAX):
-            transport, _ = await connect_by_name(
-                lambda at: loop.create_connection(asyncio.Protocol, at, port, ssl=context), host
-            )
+            transport = await connect_protocol(asyncio.Protocol(), *address, ssl=context)
     except OSError as error:
         return isinstance(error, ssl.SSLCertVerificationError)
     transport.abort()

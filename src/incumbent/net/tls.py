@@ -19,7 +19,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address
-from incumbent.system.threads import connect_by_name
+from incumbent.net.dialing import connect_protocol
 from incumbent.text import get_logger
 
 LOOK_INTERVAL_S: Final = 1.0
@@ -204,16 +204,11 @@ def _dns_names(certificate: dict[str, Any]) -> frozenset[str]:
 async def dial(make: Callable[[], P], address: Address, tls: Tls | None) -> asyncio.Transport:
     """Connect, with a TLS handshake if `tls` is given. Raises OSError with a readable reason. The caller must check the certificate with
     `examine_certificate` or `examine_voter` once the hello has arrived."""
-    loop = asyncio.get_running_loop()
     secured: dict[str, Any] = {} if tls is None else {"ssl": tls.client(), "server_hostname": ""}
-    host, port = address
     try:
-        transport, _ = await connect_by_name(
-            lambda at: loop.create_connection(make, at, port, **secured), host
-        )
+        return await connect_protocol(make(), *address, **secured)
     except ssl.SSLError as error:
         raise ConnectionError(explain(error)) from error
-    return transport
 
 
 async def accept(

@@ -9,11 +9,9 @@ from __future__ import annotations
 import asyncio
 import os
 import queue
-import socket
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from concurrent.futures import Executor, Future
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final, ParamSpec, TypeVar
 
@@ -106,9 +104,6 @@ async def in_thread(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) ->
         executor.shutdown(wait=False)
 
 
-_resolver: Final = DaemonExecutor(4, "incumbent-resolver")
-
-
 def on_loop(loop: asyncio.AbstractEventLoop, fn: Callable[[], T], timeout_s: float) -> T:
     """Call `fn` on an event loop from another thread. Raises TimeoutError.
 
@@ -128,35 +123,6 @@ def on_loop(loop: asyncio.AbstractEventLoop, fn: Callable[[], T], timeout_s: flo
         return future.result(timeout_s)
     finally:
         future.cancel()
-
-
-async def resolve(host: str, port: int | str | None) -> list[str]:
-    """Look up the addresses of a host, on threads of this module. Raises OSError."""
-    found = await asyncio.wrap_future(
-        _resolver.submit(native.original("socket", "getaddrinfo"), host, port, type=socket.SOCK_STREAM)
-    )
-    return list(dict.fromkeys(str(address[0]) for *_, address in found))
-
-
-async def connect_by_name(connect: Callable[[str], Awaitable[T]], host: str) -> T:
-    """``await connect(host)``, also on an event loop that runs on after the main thread has ended.
-
-    asyncio looks host names up on Python's own pool of threads, which takes no work by then. In that case `connect` is given the
-    host's addresses, one after the other. Raises what `connect` raises, and OSError for a name that is not found.
-    """
-    with suppress(RuntimeError):
-        # so that a thread is there: Python 3.12 starts none after the main thread has ended
-        _resolver.submit(int)
-    try:
-        return await connect(host)
-    except RuntimeError:
-        if threading.main_thread().is_alive():
-            raise
-    *others, last = await resolve(host, None)
-    for address in others:
-        with suppress(OSError):
-            return await connect(address)
-    return await connect(last)
 
 
 def yield_to_other_threads() -> None:

@@ -30,10 +30,10 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.net.address import Address, show_address
+from incumbent.net.dialing import open_streams
 from incumbent.net.http import LOST, HttpClient, HttpConnection, ResponseHead
 from incumbent.net.sockets import configure_socket
 from incumbent.ports import report_retry
-from incumbent.system.threads import connect_by_name
 
 ATTEMPT_S: Final = 1.0
 """How long one endpoint may take to answer, before the next one is asked."""
@@ -185,7 +185,7 @@ class Gateway:
             async with self._openings, asyncio.timeout(self.attempt_s):
                 (host, port), tls = endpoint, self._context()
                 name = None if tls is None else host
-                reader, writer = await connect_by_name(
+                reader, writer = await open_streams(
                     lambda at: asyncio.open_connection(at, port, ssl=tls, server_hostname=name), host
                 )
                 configure_socket(writer.transport)

@@ -24,13 +24,15 @@ from incumbent.engines.mysql.settings import PORT, MysqlSettings
 from incumbent.engines.url import Host
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput
 from incumbent.net.pool import IDLE_S_MAX, ConnectionPool
+from incumbent.net.resolver import resolve
 from incumbent.system.fork import OwningProcess
-from incumbent.system.threads import resolve
+from incumbent.system.recent import Recent
 
 CONNECTIONS_MAX: Final = 4
 """For ordinary calls. Renewals have one more, so that neither a burst nor the server's limit delays them."""
 ABANDONED_MAX: Final = 4
 """Statements of cancelled calls that may finish, so that their connections can be used again."""
+FAILED_ADDRESSES_MAX: Final = 64
 _STATEMENT_ERRORS: Final = CONFLICTS | {1064, 1142, 1146, 1205, 1227}
 """These leave the connection usable."""
 
@@ -42,6 +44,7 @@ class MysqlPool:
         self.silent_hosts: set[Host] = set()  # those to which the last attempt to connect failed
         self.rotates_without_table = False
         self._hosts = list(self.settings.hosts)  # in the order in which they are tried
+        self._failed_s = Recent[str, float](FAILED_ADDRESSES_MAX)  # the latest to fail is tried last
         self._queues = {False: CallQueue(CONNECTIONS_MAX), True: CallQueue(1)}  # by urgency
         self._idle = {
             False: self._new_pool(CONNECTIONS_MAX, math.inf if keeps_connections else IDLE_S_MAX),
@@ -193,7 +196,7 @@ class MysqlPool:
                 socket.AF_INET6 if ":" in each else socket.AF_INET,
                 (each, host.port or PORT),
             )
-            for each in await resolve(host.name, host.port)
+            for each in sorted(await resolve(host.name), key=lambda each: self._failed_s.get(each, 0))
         )
         for attempt in others:
             try:
@@ -208,6 +211,7 @@ class MysqlPool:
         try:
             await connection.open(address, self.settings)
         except BaseException:
+            self._failed_s[address[0]] = asyncio.get_running_loop().time()
             connection.abort()
             raise
         if connection.server.is_read_only:

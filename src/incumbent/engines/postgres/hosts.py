@@ -6,6 +6,7 @@ Each server gets its share of the timeout, so that a silent one leaves time for 
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -18,7 +19,7 @@ from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.refusals import LoginRejected, translated
 from incumbent.engines.postgres.settings import HostParameters, PostgresSettings
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed
-from incumbent.system.threads import resolve
+from incumbent.net.resolver import resolve
 
 RESOLVED: Final = "hostaddr"
 SHARED_POOL: Final = (
@@ -63,7 +64,7 @@ class PostgresHosts:
     async def _choose(self) -> PostgresConnection:
         loop = asyncio.get_running_loop()
         end_s = loop.time() + self.settings.timeout_s
-        todo = deque(self._in_order(self.settings.places))
+        todo = deque(self._in_order(_places(self.settings)))
         choice = len(todo) > 1 and "target_session_attrs" not in self.settings.parameters
         failures = list[str]()
         failure: type[IncumbentError] = EngineUnavailable
@@ -142,9 +143,22 @@ async def short_connection(
             await link.close()
 
 
+def _places(settings: PostgresSettings) -> Sequence[HostParameters]:
+    """Include the names in ``host=`` or PGHOST, which psycopg would look up on the application's executor."""
+    hosts, ports, addresses, service = (
+        str(settings.parameters.get(key, os.environ.get(f"PG{key.upper()}", ""))).split(",")
+        for key in ("host", "port", RESOLVED, "service")
+    )
+    ports = ports * len(hosts) if len(ports) == 1 else ports
+    are_names = all(host[:1].isalnum() and not os.path.isabs(host) for host in hosts)  # noqa: PTH117
+    if any((*settings.places, *addresses, *service)) or not are_names or len(ports) != len(hosts):
+        return settings.places
+    return [{"host": host, "port": port or "5432"} for host, port in zip(hosts, ports, strict=True)]
+
+
 async def _resolve(place: HostParameters) -> list[HostParameters]:
     """The addresses of a host name. Raises OSError."""
-    return [{**place, RESOLVED: address} for address in await resolve(place["host"], place["port"])]
+    return [{**place, RESOLVED: address} for address in await resolve(place["host"])]
 
 
 def _name(place: HostParameters) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
+import random
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -32,6 +33,7 @@ from incumbent.errors import (
     Unsupported,
     WatchLost,
 )
+from incumbent.net.resolver import POLL_S, host_name
 from incumbent.ports import report_retry
 from incumbent.system import native
 from incumbent.text import get_logger
@@ -64,6 +66,17 @@ log: Final = get_logger("incumbent.zookeeper")
 def _sleep(seconds: float) -> None:
     """kazoo binds `time.sleep` at import, which would block the event loop if gevent patches the process later."""
     time.sleep(seconds)
+
+
+def _resolve_all(hosts: Sequence[tuple[str, int]]) -> list[tuple[str, str, int]]:
+    """Replaces kazoo's lookups, on its thread. kazoo calls it again if there is no address that works."""
+    for host, lookup, slow_s in [(host, *host_name(host).refresh()) for host, _ in hosts]:
+        while not lookup.done() and time.monotonic() < slow_s:
+            _sleep(POLL_S)
+        if not host_name(host).addresses and (error := host_name(host).error):
+            log.warning("cannot resolve %s: %s", host, error)
+    found = [(host, address, port) for host, port in hosts for address in host_name(host).addresses]
+    return random.sample(found, len(found))
 
 
 class _KazooHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo has no types
@@ -135,6 +148,7 @@ class KazooConnection:
             keyfile=settings.tls.key if settings.tls is not None else None,
             check_hostname=settings.tls is not None,
         )
+        client._connection._expand_client_hosts = partial(_resolve_all, settings.hosts)  # noqa: SLF001  - no public hook
         client.add_listener(partial(self._on_state, client))
         client.start_async()
 
