@@ -94,7 +94,7 @@ async def test_least_recently_used_name_is_forgotten(dns):
 
 async def test_lookup_on_a_busy_loop_returns_the_new_address_in_one_turn(dns, hanging, monkeypatch):
     monkeypatch.setattr(resolver, "SLOW_S", 0.2)
-    resolving = asyncio.create_task(resolve(NAME))
+    resolving = asyncio.Task(resolve(NAME))  # never eager
     await asyncio.sleep(0)
     lookup, _ = resolver.host_name(NAME).refresh()
     dns.released.set()
