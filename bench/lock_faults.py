@@ -48,7 +48,7 @@ def hold_ours(url: str, name: str, report: Report, **lease: Any) -> None:
     from incumbent.recipes import Lock
 
     url += "?accept=advisory" if url.startswith("redis") else ""
-    lock = Lock(blocking.connect(url, **lease), name)
+    lock = Lock(blocking.connect(url), name, **lease)
     report("waiting")
     with lock.hold() as term:
         report("entered")
