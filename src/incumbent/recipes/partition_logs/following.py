@@ -240,14 +240,14 @@ class FollowedPartitions:
     async def _connect(self, name: str) -> None:
         refusal = ""
         while True:  # also after the node was removed: its name may come back
-            node, member = self._partitions.table.nodes.get(name), self._partitions.id
+            listed, member = self._address_of(name), self._partitions.id
             stream = NodeStream(self._take)
-            if node is not None and node.address and member:
-                address = address_of("address", node.address)
+            if listed and member:
+                address = address_of("address", listed)
                 try:
                     async with asyncio.timeout(DIAL_TIMEOUT_S):
                         await self._security.dial(stream, address)
-                    await self._follow_node(name, member, stream)
+                    await self._follow_node(name, listed, member, stream)
                     await self._security.check_closed(stream, address)
                 except OSError as error:
                     if isinstance(error, TlsMismatch):
@@ -257,10 +257,21 @@ class FollowedPartitions:
             refusal = stream.refusal
             await asyncio.sleep(REFUSED_S if stream.refusal else DIAL_RETRY_S)
 
-    async def _follow_node(self, name: str, member: str, stream: NodeStream) -> None:
-        """Until the connection ends, or this node is another member: leaders report it by its id."""
+    def _address_of(self, name: str) -> str:
+        """Empty if the node is unknown, or is down and a running node has taken its address."""
+        nodes = self._partitions.table.nodes
+        node = nodes.get(name)
+        if node is None or (
+            not node.id and node.address in (one.address for one in nodes.values() if one.id)
+        ):
+            return ""
+        return node.address
+
+    async def _follow_node(self, name: str, address: str, member: str, stream: NodeStream) -> None:
+        """Until the connection ends, the peer moves, or this node rejoins: leaders report it by its ID."""
+        disk = self._journal.head.disk
         hello = NodeFollows(
-            VERSION, self._name, self._node, self._journal.head.disk, member, takes_tables=True, level=LEVEL
+            VERSION, self._name, self._node, disk, member, takes_tables=True, level=LEVEL, peer=name
         )
         stream.send(hello)
         self._streams[name] = stream
@@ -269,6 +280,8 @@ class FollowedPartitions:
                 if leader == name:
                     self._begin(number)
             while not stream.closed.is_set() and self._partitions.id in ("", member):
+                if self._address_of(name) != address:
+                    break
                 with suppress(TimeoutError):
                     async with asyncio.timeout(LOOK_S):
                         await stream.closed.wait()

@@ -29,6 +29,7 @@ class NodeFollows(msgspec.Struct, frozen=True, array_like=True, tag="node"):
     id: str  # of its membership: leaders report it by this
     takes_tables: bool = False  # earlier releases end the connection at a TableNews
     level: int = 0
+    peer: str = ""  # the node that it means to reach; releases up to 0.4.0 neither send nor check it
 
 
 class ClientAsks(msgspec.Struct, frozen=True, array_like=True, tag="client"):

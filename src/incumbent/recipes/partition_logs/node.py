@@ -375,6 +375,10 @@ class PartitionLogs:
                 self._requests.request(stream, frame)
             case NodeFollows(version, name) | ClientAsks(version, name):
                 problem = self._security.not_a_node(stream) if isinstance(frame, NodeFollows) else ""
+                if isinstance(frame, NodeFollows) and (
+                    frame.peer not in ("", self._node) or frame.node == self._node
+                ):
+                    problem = problem or f"its address now belongs to the node {self._node}"
                 if version != VERSION or name != self._name:
                     problem = (
                         f"this node serves {self._name!r} with protocol version {VERSION}, "
