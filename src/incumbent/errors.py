@@ -8,6 +8,7 @@ They form this hierarchy::
     ├── EngineError
     │   ├── EngineUnavailable
     │   ├── Overloaded
+    │   │   └── DiskFull
     │   ├── SessionGone
     │   ├── MemberGone
     │   ├── NotFirst
@@ -80,6 +81,10 @@ class EngineUnavailable(EngineError):
 
 class Overloaded(EngineError):
     """A limit has been reached. Nothing was done. Retry later, with backoff."""
+
+
+class DiskFull(Overloaded):
+    """A partition's replicas are nearly out of disk space, so the records were not appended."""
 
 
 class SessionGone(EngineError):

@@ -116,7 +116,7 @@ async def test_the_first_record_of_an_epoch_leaves_with_a_clients_or_soon(tmp_pa
 def test_the_first_frame_of_another_release_is_read():
     """An earlier one has fewer fields, and a later one may have more."""
     known = ["node", 1, "lines", "b", "B", "b1"]
-    for fields, takes_tables in ((known, False), ([*known, True, 0, "later"], True)):
+    for fields, takes_tables in ((known, False), ([*known, True, 0, "", "later"], True)):
         hello = CODEC.decode(msgspec.msgpack.encode(fields))
         assert hello == NodeFollows(1, "lines", "b", "B", "b1", takes_tables=takes_tables)
 

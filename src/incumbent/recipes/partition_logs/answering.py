@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Final
 
-from incumbent.errors import Compacted, InvalidInput, NotOwner, OutcomeUnknown
+from incumbent.errors import Compacted, DiskFull, InvalidInput, NotOwner, OutcomeUnknown
 from incumbent.recipes.partition_logs.frames import (
     BODY_BYTES_MAX,
     AnswerFailed,
@@ -128,6 +128,8 @@ class PartitionRequests:
 
     async def _answer(self, stream: NodeStream, led: LedPartition, request: PartitionRequest) -> None:
         answer: PartitionFrame
+        if (current := self._led.led.get(led.number, led)).epoch == led.epoch:
+            led = current
         try:
             if led.service is None:
                 led.service = callbacks.call("begin", self._begin, led)
@@ -139,6 +141,10 @@ class PartitionRequests:
             answer = AskAgain(request.id)
         except Compacted as error:
             answer = BodyRefused(request.id, "offset", str(error), "read from a later offset", compacted=True)
+        except DiskFull as error:
+            answer = BodyRefused(request.id, "records", str(error), "then retry", disk_full=True)
+            if self._led.led.get(led.number) is led:  # the service may have noted the records as appended
+                self._led.led[led.number] = led._replace()
         except InvalidInput as error:
             answer = BodyRefused(request.id, error.field, error.problem, error.fix)
         except Exception as error:

@@ -8,6 +8,7 @@ the `index` that the archive must have.
 from __future__ import annotations
 
 import base64
+import shutil
 import sqlite3
 import time
 import zlib
@@ -134,7 +135,9 @@ class RecordArchive:
             for part in parts:
                 self._apply(part)
             numbers = sorted({part.number for part in parts})
-            deleted = self._db.execute(_DELETE, (DELETED_CHUNKS_MAX, DELETED_BYTES_MAX)).rowcount
+            total, _, free = shutil.disk_usage(self.path.parent)  # SQLite first copies as much as it frees
+            limit = min(DELETED_BYTES_MAX, free // 3 + 1) if total else DELETED_BYTES_MAX
+            deleted = self._db.execute(_DELETE, (DELETED_CHUNKS_MAX, limit)).rowcount
             self._insert("chunks", chain.from_iterable(map(self._new_chunks, numbers)))
             self._insert("logs", map(self._log_row, numbers))
             if deleted:

@@ -13,7 +13,7 @@ from itertools import count
 from types import TracebackType
 from typing import Final, Self
 
-from incumbent.errors import Compacted, InvalidInput, OutcomeUnknown, ProtocolViolation
+from incumbent.errors import Compacted, DiskFull, InvalidInput, OutcomeUnknown, ProtocolViolation
 from incumbent.net.address import Address, address_of
 from incumbent.net.failures import ConnectFailures
 from incumbent.net.security import ConnectionSecurity, TlsMismatch
@@ -47,7 +47,7 @@ class AskedRequest:
     body: bytes
     answer: asyncio.Future[bytes]
     sent: tuple[NodeStream, int] | None = None  # to whom, and in which epoch
-    was_sent: bool = False
+    attempts: int = 0
 
 
 class PartitionClient:
@@ -134,7 +134,8 @@ class PartitionClient:
             InvalidInput: The request is invalid or too large, or the nodes reject this client's name or TLS
                 settings.
             Compacted: The request reads records that have been deleted.
-            OutcomeUnknown: The service failed while handling the request.
+            DiskFull: An append was rejected for lack of disk space.
+            OutcomeUnknown: The service failed while handling the request, or a retry found a full disk.
         """
         if not issubclass(type(partition), int) or abs(partition) > PARTITIONS_MAX:
             raise InvalidInput("partition", f"is {partition!r}", "pass the number of a partition")
@@ -161,7 +162,7 @@ class PartitionClient:
         leader = self.table.nodes.get(state.leader)
         stream = None if leader is None else self._streams.get(leader.address)
         if stream is not None and asked.sent != (stream, state.epoch):
-            asked.sent, asked.was_sent = (stream, state.epoch), True
+            asked.sent, asked.attempts = (stream, state.epoch), asked.attempts + 1
             stream.send(PartitionRequest(number, asked.partition, state.epoch, asked.body))
 
     def _send_all(self) -> None:
@@ -216,7 +217,7 @@ class PartitionClient:
         if error is not None:
             for asked in self._asked.values():
                 if not asked.answer.done():
-                    asked.answer.set_exception(OutcomeUnknown(str(error)) if asked.was_sent else error)
+                    asked.answer.set_exception(OutcomeUnknown(str(error)) if asked.attempts else error)
             self._wake()
 
     def _take(self, target: Address, stream: NodeStream, frame: PartitionFrame) -> None:
@@ -233,6 +234,10 @@ class PartitionClient:
                 stream.told = table.version
                 self._failures.accepted(target)
                 self._hear(table)
+            case BodyRefused(number, _, problem, disk_full=True):
+                if (answer := self._answer_to(number)) is not None:
+                    unknown = OutcomeUnknown(f"an earlier attempt may have been applied, but now {problem}")
+                    answer.set_exception(unknown if self._asked[number].attempts > 1 else DiskFull(problem))
             case BodyRefused(number, field, problem, fix, compacted):
                 if (answer := self._answer_to(number)) is not None:
                     answer.set_exception(

@@ -42,6 +42,8 @@ QUIET_TTLS: Final = 2
 """A connection that carries nothing for this long, not even probes, is replaced."""
 UNWRITTEN_BYTES_MAX: Final = 8 << 20
 """Received and not yet durable. Above it, this node stops reading from its leaders."""
+FOLLOWING_RESERVES: Final = 0.5
+"""A follower may use half of its disk's reserve, so that appends which were accepted can commit."""
 
 
 class FollowedPartitions:
@@ -130,7 +132,7 @@ class FollowedPartitions:
                 stream.send(self._partitions.outlines(frame))
             case LinkProbe():
                 self._probing.update(name for name, one in self._streams.items() if one is stream)
-                stream.send(frame)
+                stream.send(LinkProbe(stream.disk_full))
             case Unwelcome(problem):
                 stream.refusal = problem
             case _:
@@ -139,12 +141,18 @@ class FollowedPartitions:
     def _take_records(
         self, stream: NodeStream, number: int, follower: LogFollower, records: LogRecords
     ) -> None:
+        size = sum(map(len, records.payloads))
+        if size and not self._journal.space.has(FOLLOWING_RESERVES, size):
+            del self._followers[number]  # until the next connection, which also brings the leader's deletions
+            stream.refusal = f"the disk of {self._node} is nearly full"
+            return
+        self._journal.space.unwritten += size
         follower.take(records)
         local = self._journal[number]
         local.committed, local.history = max(follower.committed, local.log.start), self._histories[number]
         if records.payloads:
             self._changed(number)  # acknowledged once they are stored
-            self._unwritten += sum(map(len, records.payloads))
+            self._unwritten += size
             if self._unwritten > UNWRITTEN_BYTES_MAX:
                 stream.pause(reading=False)
         else:
@@ -233,7 +241,7 @@ class FollowedPartitions:
         while True:
             await asyncio.sleep(QUIET_TTLS * ttl_s)
             for name, stream in self._streams.items():
-                if stream.is_quiet and name in self._probing:
+                if stream.refusal or (stream.is_quiet and name in self._probing):
                     stream.close()
                 stream.is_quiet = self._unwritten <= UNWRITTEN_BYTES_MAX
 
@@ -282,6 +290,9 @@ class FollowedPartitions:
             while not stream.closed.is_set() and self._partitions.id in ("", member):
                 if self._address_of(name) != address:
                     break
+                if name in self._probing and stream.disk_full != self._journal.space.is_low:
+                    stream.disk_full = self._journal.space.is_low
+                    stream.send(LinkProbe(stream.disk_full))
                 with suppress(TimeoutError):
                     async with asyncio.timeout(LOOK_S):
                         await stream.closed.wait()

@@ -77,7 +77,9 @@ class OutlinesFound(msgspec.Struct, frozen=True, array_like=True, tag="outlines"
 
 
 class LinkProbe(msgspec.Struct, frozen=True, array_like=True, tag="probe"):
-    """Sent to followers regularly. They send it back."""
+    """Sent to followers regularly. They send it back, and also send one when `disk_full` changes."""
+
+    disk_full: bool = False
 
 
 class TableNews(msgspec.Struct, frozen=True, array_like=True, tag="table"):
@@ -112,6 +114,7 @@ class BodyRefused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
     problem: str
     fix: str
     compacted: bool = False  # clients of release 0.2.0 ignore it, and raise InvalidInput
+    disk_full: bool = False  # likewise, up to 0.4.0
 
 
 class AnswerFailed(msgspec.Struct, frozen=True, array_like=True, tag="failed"):

@@ -70,7 +70,8 @@ class NodeHealth:
         elif self.problem and not problem and self._has_recovered(now):
             logger.info("%s can lead again", self._node)
             self.problem, self._stalled_at, self._silent = "", None, set()
-        self._partitions.step_back(is_unable=bool(self.problem))
+        self._journal.space.measure()
+        self._partitions.step_back(is_unable=bool(self.problem) or self._journal.space.is_low)
 
     def _disk_problem(self, now: float) -> str:
         since = self._journal.writing_since

@@ -23,6 +23,7 @@ from incumbent.recipes.log.aside import open_or_put_aside
 from incumbent.recipes.log.journal import PROCESSES_MAX, to_its_end
 from incumbent.recipes.partition_logs.archive import RecordArchive
 from incumbent.recipes.partition_logs.local import CopyOutline, LocalLog, StoredPart
+from incumbent.recipes.partition_logs.space import DiskSpace
 from incumbent.recipes.partitions.table import PartitionTable, TableStamp, is_void
 from incumbent.storage.identity import open_identity
 from incumbent.storage.log import RaftLog
@@ -98,6 +99,7 @@ class SharedJournal:
             self.logs = {number: self._local(number, one) for number, one in self._archive.outlines().items()}
             self._thread = stack.enter_context(DaemonExecutor(1, "incumbent-journal"))
             self._archiver = stack.enter_context(DaemonExecutor(1, "incumbent-archive"))
+            self.space = DiskSpace(directory)
             self._opened = stack.pop_all()
 
     @classmethod
@@ -177,6 +179,8 @@ class SharedJournal:
         self.has_backlog = bool(self._changed)
         await asyncio.wrap_future(self._thread.submit(self._persist, self._writes + 1, parts, head))
         self._writes += 1
+        self.space.unwritten = max(0, self.space.unwritten - size) if self._changed else 0
+        self.space.measure()
         self.durable_head, self.writing_since = head, None
         for number, end in ends.items():
             self.logs[number].durable = end

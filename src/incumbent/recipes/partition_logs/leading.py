@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from incumbent.errors import StorageCorrupt, StorageFailed
+from incumbent.errors import DiskFull, StorageCorrupt, StorageFailed
 from incumbent.net.streams import MessageStream
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.leader import LogLeader
@@ -48,6 +48,7 @@ class NodeStream(MessageStream[PartitionFrame]):
         self.starts = dict[int, int]()
         """By partition whose log was compared: the start that the follower was last sent."""
         self.probed_at = -math.inf  # when a LinkProbe last arrived
+        self.disk_full = False  # as the follower last reported
         self.is_quiet = False  # any data that arrives resets it
         self.is_stranded = False  # a follower of release 0.2.0 that needs deleted records
 
@@ -99,7 +100,7 @@ class LedPartitions:
         leader = LogLeader(
             self._node, local.log, state, OPENING, stored=local.stored, committed=local.committed
         )
-        self.led[number] = LedPartition(number, leader, local, self._appended)
+        self.led[number] = LedPartition(number, leader, local, self._appended, self._admit)
         if not self._opened:
             asyncio.get_running_loop().call_later(OPENING_S, self._open)
         self._opened.add(number)
@@ -109,6 +110,17 @@ class LedPartitions:
             early = self._early.pop((number, _name(stream)), None)
             if early is not None:
                 self.heard(stream, number, early)
+
+    def _admit(self, state: InSyncSet, size: int) -> None:
+        """Account for an append. Raises DiskFull if this node, or a replica that it needs, lacks the space."""
+        space = self._journal.space
+        full = [name for name in state.in_sync if name in self.followers and self.followers[name].disk_full]
+        if space.is_low or not space.has(1):
+            full = [self._node]
+        elif not full or len(state.in_sync) - len(full) >= state.minimum:
+            space.unwritten += size
+            return
+        raise DiskFull(f"the disk of the node {full[0]} is nearly full; set retention or add space")
 
     def _open(self) -> None:
         for number in tuple(self._opened):

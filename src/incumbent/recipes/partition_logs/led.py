@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
+from copy import copy
 from heapq import heappop, heappush
 from itertools import count
 from typing import Final, NamedTuple, Protocol
 
 from incumbent.errors import Compacted, InvalidInput, OutcomeUnknown
+from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.leader import LogLeader
 from incumbent.recipes.log.messages import first_that_fit
 from incumbent.recipes.partition_logs.local import LocalLog
@@ -41,14 +43,15 @@ class LedPartition:
     """
 
     def __init__(
-        self, number: int, leader: LogLeader, local: LocalLog, appended: Callable[[int], None]
-    ) -> None:
+        self, number: int, leader: LogLeader, local: LocalLog, appended: Callable[[int], None],
+        admit: Callable[[InSyncSet, int], None],
+    ) -> None:  # fmt: skip
         self.number = number
         self.epoch = leader.epoch
         self.leader = leader
         self.service: PartitionService | None = None  # made for the first request
         self._local = local
-        self._appended = appended
+        self._appended, self._admit = appended, admit
         self._opening = local.log.end - 1  # the offset of this epoch's first record
         self._over = False
         self._truncated = 0  # the highest offset passed to `truncate`
@@ -79,6 +82,7 @@ class LedPartition:
 
         Raises:
             InvalidInput: A record is empty or larger than 1 MiB.
+            DiskFull: Nothing was appended. Unless the service catches this, it is replaced by a new one.
             OutcomeUnknown: Another epoch began before the records were committed.
         """
         sizes = tuple(map(len, records))
@@ -88,6 +92,7 @@ class LedPartition:
                 "one is empty or too large",
                 f"pass 1 to {PARTITION_RECORD_BYTES_MAX} bytes per record",
             )
+        self._admit(self.leader.known, sum(sizes))
         self._check()
         first = self.end
         self.leader.append(records)
@@ -182,6 +187,12 @@ class LedPartition:
             if not future.done():
                 future.set_result(None)
         self._wake_readers()
+
+    def _replace(self) -> LedPartition:
+        """Return the object for a new service in this epoch. This one can only finish the appends it began."""
+        successor = copy(self)
+        successor.service, self._over = None, True
+        return successor
 
     def finish(self) -> None:
         """Another epoch began."""

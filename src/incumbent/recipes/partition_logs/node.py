@@ -264,6 +264,7 @@ class PartitionLogs:
                 count for count, names, one in table.counted() if names - one.in_sync.keys()
             ),
             lag_records=max([0, *lags]),
+            disk_full=int(self._journal.space.is_low),
         )
 
     async def _recognise_disk(self) -> Cell:
@@ -395,7 +396,7 @@ class PartitionLogs:
                     self._requests.clients.add(stream)
                     self._requests.tell(stream)
             case LinkProbe() if stream.follower:
-                stream.probed_at = asyncio.get_running_loop().time()
+                stream.probed_at, stream.disk_full = asyncio.get_running_loop().time(), frame.disk_full
             case OutlinesFound() if stream.follower:
                 self._partitions.take_outlines(stream.follower.id, frame)
             case _:

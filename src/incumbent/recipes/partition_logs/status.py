@@ -28,6 +28,8 @@ class PartitionNodeStatus:
     """The number of partitions, on all nodes, that have an out-of-sync replica."""
     lag_records: int = _gauge("Committed records that the slowest follower has not acknowledged")
     """The number of committed records that its slowest follower has not acknowledged."""
+    disk_full: int = _gauge("1 while this node's disk is nearly full")
+    """1 while its disk is nearly full, and otherwise 0."""
 
     @property
     def ready(self) -> bool:
