@@ -50,7 +50,7 @@ class PlannedCell(Generic[T]):
 
     async def cells(self) -> AsyncGenerator[Cell, None]:
         """As `values`, with their versions."""
-        context, election, seen = self._context, self._election, 0
+        context, election, seen = self._context, self._election, Cell(None, 0)
         backoff = Backoff(context.environment.rng)
         watch: GroupWatch | None = None
         try:
@@ -66,9 +66,9 @@ class PlannedCell(Generic[T]):
                 if cell is None:
                     await backoff.pause()
                     continue
-                # A lower version is newer too: the engine was restored from a backup.
-                if cell.value is not None and cell.version != seen:
-                    seen = cell.version
+                # Any difference counts, even a lower version: the engine was restored from a backup.
+                if cell.value is not None and cell != seen:
+                    seen = cell
                     yield cell
                 await watch.wait(context.ttl)
         finally:

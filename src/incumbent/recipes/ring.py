@@ -7,17 +7,20 @@ nothing.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
 from typing import Final
 
 from incumbent.engines.api import Roster
+from incumbent.leadership.campaign.run import WaitingWork
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.state.member_value import candidate_of
 from incumbent.leadership.term import Term
 from incumbent.recipes.planned_cell import PlannedCell
 from incumbent.recipes.view import View, decode, encode
+from incumbent.system import callbacks
 
 CELL: Final = "ring"
 
@@ -39,9 +42,22 @@ class Ring:
         self._election = cluster.election(name, candidate=node, fenced=True)
         self._cell = PlannedCell(context_of(cluster), name, name, CELL, partial(decode, epoch=0))
 
-    async def serve(self) -> None:
-        """Take part as a node until cancelled, and act as the coordinator when elected."""
-        await self._election.run(self._coordinate)
+    async def serve(self, work: Callable[[Term], Awaitable[object]] | None = None) -> None:
+        """Take part as a node until cancelled, and act as the coordinator when elected.
+
+        Args:
+            work: An async function to run in each term as the coordinator, for example to set a `LeaderValue`.
+                The term continues if it returns, and its exceptions propagate.
+        """
+
+        async def lead(term: Term) -> None:
+            if work is None:
+                return await self._coordinate(term)
+            async with WaitingWork(partial(self._coordinate, term)):
+                await callbacks.call_async("work", work, term)
+                await asyncio.Event().wait()
+
+        await self._election.run(lead)
 
     async def views(self) -> AsyncGenerator[View, None]:
         """Yield the current view, if there is one, and then each newer one.

@@ -1,0 +1,79 @@
+"""A stored value that only the current leader of an election can change."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import suppress
+from typing import Final
+
+from incumbent.engines.api import CellWrite
+from incumbent.engines.inputs import check_name, check_value
+from incumbent.errors import IncarnationChanged, InvalidInput, MemberGone, NotFirst, VersionConflict
+from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.term import Term
+from incumbent.recipes.planned_cell import PlannedCell
+
+LOSS_CHECKS_PER_TTL: Final = 50
+LOSS_TTLS_MAX: Final = 2
+
+
+class LeaderValue:
+    """A value, such as configuration, that the leader sets and any process can follow. It outlives the term.
+
+    Args:
+        cluster: The cluster object from `incumbent.connect`.
+        election: The name of the election or `Ring` whose leader sets the value.
+        name: Distinguishes the values of one election.
+    """
+
+    def __init__(self, cluster: Cluster, election: str, name: str) -> None:
+        self._context = context_of(cluster)
+        self._election = check_name("election", election)
+        self._cell = check_name("name", "incumbent-value/" + check_name("name", name))
+
+    async def set(self, term: Term, value: bytes | str) -> None:
+        """Store `value`, retrying for as long as `term` lasts. A string is encoded as UTF-8.
+
+        Raises:
+            LeadershipLost: The term has ended. The value may have been stored before that.
+            InvalidInput: The term belongs to another election, or the value is too large.
+        """
+        encoded = check_value(value)
+        await change_as_leader(self._context, self._election, self._cell, term, lambda _: encoded)
+
+    async def get(self) -> bytes | None:
+        """Return the value, or None if it was never set. Raises `EngineUnavailable` or `OutcomeUnknown`."""
+        self._context.check_open()
+        return (await self._context.engine.read_cell(self._election, self._cell)).value
+
+    def watch(self) -> AsyncGenerator[bytes, None]:
+        """Yield the value, if there is one, and then each newer one. Rapid changes are merged."""
+        return PlannedCell(self._context, self._election, self._election, self._cell, bytes).values()
+
+
+async def change_as_leader(
+    context: ClientContext, election: str, name: str, term: Term, change: Callable[[bytes | None], bytes]
+) -> bytes:
+    """Replace a cell's value with ``change(value)``, and return that. A lost response can apply it twice."""
+    if term.election != election:
+        raise InvalidInput("term", f"belongs to {term.election!r}", f"pass a term of {election!r}")
+
+    async def attempt() -> bytes:
+        term.check()
+        cell = await context.engine.read_cell(election, name)
+        value = change(cell.value)
+        await context.engine.write_cells(election, [CellWrite(name, value, cell.version)], term.claimed)
+        return value
+
+    try:
+        while True:
+            with suppress(VersionConflict):
+                return await context.ask(attempt)
+    except (NotFirst, MemberGone, IncarnationChanged):
+        # The engine knew first. `Election.run` only campaigns again if the term itself reports the loss.
+        for _ in range(LOSS_TTLS_MAX * LOSS_CHECKS_PER_TTL):
+            await asyncio.sleep(context.ttl / LOSS_CHECKS_PER_TTL)
+            term.check()
+        raise

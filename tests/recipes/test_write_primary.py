@@ -1,0 +1,101 @@
+"""Runs the guide to a write primary."""
+
+import asyncio
+import gc
+import signal
+import socket
+import sqlite3
+import subprocess
+import sys
+from contextlib import ExitStack, closing
+
+import pytest
+
+import incumbent
+import incumbent.blocking
+from incumbent.leadership.blocking.blocking import portal_of
+from incumbent.recipes import blocking
+from tests.examples import ROOT, programs, run, sections
+from tests.net.ports import free_port
+from tests.recipes.test_docs import Enough
+
+PAGE = ROOT / "docs/write-primary.md"
+
+
+@pytest.mark.slow
+def test_the_client_follows_failovers_and_a_stale_write_is_rejected(tmp_path):
+    primary, client = (program.save(tmp_path) for program in programs(PAGE))
+    url, ports = f"local://{tmp_path}/engine", (free_port(), free_port())
+
+    def write(note):
+        said = subprocess.check_output([sys.executable, client, url, note], text=True, timeout=40)
+        return int(said.removeprefix("stored by 127.0.0.1:"))
+
+    def start(port):
+        process = stack.enter_context(
+            subprocess.Popen([sys.executable, primary, url, str(port)], cwd=tmp_path)
+        )
+        stack.callback(process.kill)
+        return process
+
+    with ExitStack() as stack:
+        first = start(ports[0])
+        assert write("a") == ports[0]
+        stale = stack.enter_context(socket.create_connection(("127.0.0.1", ports[0]), timeout=30))
+        assert write("a") == ports[0]  # so the earlier connection has been accepted
+        second = start(ports[1])
+        first.send_signal(signal.SIGSTOP)
+        assert write("b") == ports[1]
+        stale.sendall(b"stale\n")
+        first.send_signal(signal.SIGCONT)
+        assert stale.recv(100) == b"not the primary\n"
+        second.kill()
+        assert write("c") == ports[0]
+    with closing(sqlite3.connect(tmp_path / "notes.db")) as database:
+        assert sorted(database.execute("select * from notes")) == [("a",), ("b",), ("c",)]
+
+
+async def test_a_node_receives_the_configuration(tmp_path):
+    def configure(value):
+        raise Enough(value)
+
+    (block,) = sections(PAGE)["Publish configuration"]
+    async with incumbent.connect(f"local://{tmp_path}/e") as cluster:
+        with pytest.raises(ExceptionGroup) as ended:
+            await run(block, cluster=cluster, asyncio=asyncio, configure=configure)
+    assert ended.group_contains(Enough, match="copies")
+
+
+def test_a_blocking_coordinator_publishes_and_its_error_propagates(tmp_path):
+    def publish(term):
+        config.set(term, "x")
+        raise Enough
+
+    with incumbent.blocking.connect(f"local://{tmp_path}/e") as cluster:
+        config = blocking.LeaderValue(cluster, "cache", "config")
+        with pytest.raises(Enough):
+            blocking.Ring(cluster, "cache", node="a").serve(publish)
+        with closing(config.watch()) as values:
+            assert next(values) == config.get() == b"x"
+
+
+@pytest.mark.slow
+def test_a_blocking_coordinator_that_loses_its_term_works_again(tmp_path, caplog):
+    tokens = []
+
+    def publish(term):
+        tokens.append(term.token)
+        if len(tokens) == 2:
+            raise Enough
+        portal, inner = portal_of(cluster)
+        member = term.claimed.member
+        portal.call(inner.engine.remove(member.group, member.id, member.revision))
+        config.set(term, "stale")
+
+    with incumbent.blocking.connect(f"local://{tmp_path}/e") as cluster:
+        config = blocking.LeaderValue(cluster, "cache", "config")
+        with pytest.raises(Enough):
+            blocking.Ring(cluster, "cache", node="a").serve(publish)
+        assert config.get() is None
+    gc.collect()
+    assert "never retrieved" not in caplog.text
