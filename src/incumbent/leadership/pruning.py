@@ -27,6 +27,8 @@ from incumbent.leadership.state.history import HISTORY_CELL, Record
 SLOTS_CELL: Final = "slots"
 """In a semaphore's queue: its number of slots. See `recipes/semaphore.py`."""
 SLOTS_DIGITS_MAX: Final = 3
+SEQUENCE_CELLS: Final = "incumbent-sequence/"
+"""The prefix of cells that are never pruned, because a `Sequence` would then repeat its numbers."""
 _ABSENT = Cell(None, 0)
 
 
@@ -82,7 +84,8 @@ async def prune_one(engine: Engine, group: StoredGroup, options: PruneOptions, n
     has_data = bool(set(group.cells) - {CONTROL_CELL, HISTORY_CELL})
     if await _has_members(engine, group.name, wait=not options.dry_run):
         return KeptFor.IN_USE
-    if has_data and not options.include_data:
+    has_sequence = any(name.startswith(SEQUENCE_CELLS) for name in group.cells)
+    if has_sequence or (has_data and not options.include_data):
         return KeptFor.DATA
     cells = {name: await answered(engine.read_cell(group.name, name)) for name in group.cells}
     for other in _groups_using_data(group.name, cells) if has_data else ():

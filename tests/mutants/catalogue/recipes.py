@@ -24,6 +24,77 @@ OF_TICKS: Final = "tests/recipes/test_ticks.py"
 
 RECIPES: Final[tuple[Mutant, ...]] = (
     Mutant(
+        "sequence: a block ignores the token",
+        "recipes/sequence.py",
+        "offset + token)",
+        "offset)",
+        (
+            suite(
+                "tests/recipes/test_sequence_engines.py::test_numbers_rise_after_a_local_directory_was_deleted"
+            ),
+        ),
+    ),
+    Mutant(
+        "sequence: a block ignores the stored number",
+        "recipes/sequence.py",
+        "max(last, self._last,",
+        "max(self._last,",
+        (suite("tests/recipes/test_sequence.py"),),
+    ),
+    Mutant(
+        "sequence: a block outlives its term",
+        "recipes/sequence.py",
+        "owner is not term",
+        "owner is None",
+        (suite("tests/recipes/test_sequence.py"),),
+    ),
+    Mutant(
+        "sequence: a former leader issues numbers",
+        "recipes/sequence.py",
+        "        term.check()\n",
+        "",
+        (suite("tests/recipes/test_sequence.py"),),
+    ),
+    Mutant(
+        "sequence: numbers pass the next leap of the tokens",
+        "recipes/sequence.py",
+        "min(offset + limit, NUMBER_MAX)",
+        "NUMBER_MAX",
+        (suite("tests/recipes/test_sequence.py"),),
+    ),
+    Mutant(
+        "sequence: a leader's write has no guard",
+        "recipes/leader_value.py",
+        "term.claimed)",
+        "None)",
+        (suite("tests/recipes/test_sequence.py"),),
+    ),
+    Mutant(
+        "sequence: a leader's write ignores the version",
+        "recipes/leader_value.py",
+        "cell.version)",
+        "None)",
+        (suite("tests/recipes/test_sequence.py"),),
+    ),
+    Mutant(
+        "sequence: pruning removes it",
+        "leadership/pruning.py",
+        "if has_sequence or (",
+        "if (",
+        (suite("tests/recipes/test_sequence_engines.py::test_pruning_keeps_a_sequence"),),
+    ),
+    Mutant(
+        "a service remembers records that a full disk rejected",
+        "recipes/partition_logs/led.py",
+        "successor.service, self._over = None, True",
+        "pass",
+        (
+            suite(
+                "tests/recipes/partition_logs/test_full_disks.py::test_a_service_that_noted_a_rejected_append_does_not_acknowledge_it"
+            ),
+        ),
+    ),
+    Mutant(
         "a lock shares its queue with the election of that name",
         LOCK,
         'f"lock/{name}"',

@@ -1,0 +1,95 @@
+"""Issues rising numbers from blocks that the leader reserves in a cell.
+
+A new process can't tell that a restore or a promotion has set the cell back. Both make tokens leap, however.
+So every block starts above its term's token, and ends below the token that such a leap would reach.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from functools import partial
+from typing import Final
+
+from incumbent.engines.inputs import check_name
+from incumbent.errors import InvalidInput, Unsupported
+from incumbent.ids import TOKEN_NATIVE_MAX
+from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.pruning import SEQUENCE_CELLS
+from incumbent.leadership.term import Term
+from incumbent.recipes.engine_needs import check_guarantees
+from incumbent.recipes.leader_value import change_as_leader
+from incumbent.system import native
+
+NUMBER_MAX: Final = 2**63 - 1
+BLOCK_MAX: Final = 1_000_000
+PROMOTION_LEAP_MIN: Final = 2**39
+"""A promotion adds at least 2**40 to a token of PostgreSQL or MySQL, less the joins that the replica missed."""
+
+
+class Sequence:
+    """Rising numbers that are never repeated. They have gaps, and fit a signed 64-bit integer.
+
+    Args:
+        cluster: The cluster object from `incumbent.connect`.
+        election: The name of the election whose leader issues the numbers.
+        name: Distinguishes the sequences of one election.
+        above: All numbers are greater than this. You can raise it later, but don't lower it.
+        block: How many numbers each write to the engine reserves, at most 1,000,000.
+    """
+
+    def __init__(
+        self, cluster: Cluster, election: str, name: str, *, above: int = 0, block: int = 10_000
+    ) -> None:
+        for field, value, least, most in (("above", above, 0, NUMBER_MAX), ("block", block, 1, BLOCK_MAX)):
+            if type(value) is not int or not least <= value <= most:
+                raise InvalidInput(field, f"is {value!r}", f"pass an integer from {least} to {most}")
+        self._context = context_of(cluster)
+        self._election = check_name("election", election)
+        self._cell = check_name("name", SEQUENCE_CELLS + check_name("name", name))
+        self._name, self._above, self._block = name, above, block
+        self._reserved: tuple[Term | None, Iterator[int]] = None, iter(())
+        self._last = 0  # of the last block
+        self._reserving, self._taking = asyncio.Lock(), native.new_lock()
+
+    async def next(self, term: Term) -> int:
+        """Return the next number. If that needs a new block, this retries for as long as `term` lasts.
+
+        Raises:
+            LeadershipLost: The term has ended.
+            InvalidInput: The term belongs to another election.
+            Unsupported: The engine can repeat tokens, or the numbers are used up.
+        """
+        if number := self._take(term):
+            return number
+        async with self._reserving:
+            while not (number := self._take(term)):
+                extend = partial(self._extended, term.token)
+                stored = await change_as_leader(self._context, self._election, self._cell, term, extend)
+                self._last = int(stored.split()[0])
+                self._reserved = term, iter(range(self._last - self._block + 1, self._last + 1))
+        return number
+
+    def _take(self, term: Term) -> int:
+        """Return a reserved number, or 0. Thread-safe."""
+        term.check()
+        owner, numbers = self._reserved
+        if owner is not term:
+            return 0
+        with self._taking:
+            return next(numbers, 0)
+
+    def _extended(self, token: int, stored: bytes | None) -> bytes:
+        """Add a block. The cell holds the last reserved number, and an offset that is added to tokens."""
+        guarantees = self._context.engine.guarantees
+        if not guarantees.fenced:
+            check_guarantees(f"sequence {self._name}", guarantees)
+        last, offset = map(int, (stored or b"0 0").split())
+        if self._above > last:
+            offset = self._above  # as a mere lower bound, a large one would hide the leap
+        last = max(last, self._last, offset + token) + self._block
+        limit = token | TOKEN_NATIVE_MAX if guarantees.linearizable else token + PROMOTION_LEAP_MIN
+        if last > min(offset + limit, NUMBER_MAX):
+            fix = "they must fit 63 bits" if last > NUMBER_MAX else "run `incumbent engine bump` to get more"
+            raise Unsupported(f"sequence {self._name}: the numbers are used up; {fix}")
+        return b"%d %d" % (last, offset)
