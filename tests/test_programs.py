@@ -17,7 +17,7 @@ OWN_TESTS = [
     ROOT / "README.md",
     *(
         ROOT / "docs" / f"{name}.md"
-        for name in ("tutorial", "frameworks", "shutdown", "locks", "reference/history")
+        for name in ("tutorial", "frameworks", "shutdown", "locks", "reference/history", "write-primary")
     ),
     *EXAMPLE_PAGES,
 ]

@@ -5,12 +5,14 @@ Import them from this package, as in ``from incumbent.recipes import Lock``.
 - `Lock` and `Semaphore`: one holder at a time, or at most n. `locked` puts a function under a lock.
 - `Membership`: the live members of a group.
 - `Schedule`: periodic work that runs on one machine.
+- `Sequence`: rising numbers that never repeat. `LeaderValue`: a value that only the leader can set.
 - `Ring`: assigns keys to nodes. `CacheRing` also ensures that a key never has two owners; its client is `KeyRouter`.
 - `Partitions`: elects a leader for each partition of data that you replicate.
 - `PartitionLogs`: also replicates the records; its client is `PartitionClient`.
 - `Standby`: a state machine with hot standbys; its clients are `StandbyClient` and `BlockingStandbyClient`.
 
-`incumbent.recipes.blocking` has `Lock`, `Semaphore`, `Membership`, `Schedule` and `Ring` for threads.
+`incumbent.recipes.blocking` has `Lock`, `Semaphore`, `Membership`, `Schedule`, `Sequence`, `LeaderValue` and
+`Ring` for threads.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ if TYPE_CHECKING:
     from incumbent.recipes.cache_ring import CacheRing, KeyRouter, ServedSlot
     from incumbent.recipes.cache_ring.slots import SlotNode, SlotOwner, SlotView
     from incumbent.recipes.decorator import held_term, locked
+    from incumbent.recipes.leader_value import LeaderValue
     from incumbent.recipes.lock import Lock
     from incumbent.recipes.log.insync import InSyncSet
     from incumbent.recipes.membership import Membership, News, Peer
@@ -46,6 +49,7 @@ if TYPE_CHECKING:
     from incumbent.recipes.ring import Ring
     from incumbent.recipes.schedule import Schedule
     from incumbent.recipes.semaphore import Semaphore, Slot
+    from incumbent.recipes.sequence import Sequence
     from incumbent.recipes.standby import (
         BlockingStandbyClient,
         Standby,
@@ -66,6 +70,7 @@ __all__ = [
     "CommittedRecords",
     "InSyncSet",
     "KeyRouter",
+    "LeaderValue",
     "LedPartition",
     "Lock",
     "Mark",
@@ -87,6 +92,7 @@ __all__ = [
     "Ring",
     "Schedule",
     "Semaphore",
+    "Sequence",
     "ServedSlot",
     "Slot",
     "SlotNode",
@@ -115,6 +121,7 @@ _HOMES = {
     "CommittedRecords": "partition_logs",
     "InSyncSet": "log.insync",
     "KeyRouter": "cache_ring",
+    "LeaderValue": "leader_value",
     "LedPartition": "partition_logs",
     "Lock": "lock",
     "Mark": "ticks",
@@ -136,6 +143,7 @@ _HOMES = {
     "Ring": "ring",
     "Schedule": "schedule",
     "Semaphore": "semaphore",
+    "Sequence": "sequence",
     "ServedSlot": "cache_ring",
     "Slot": "semaphore",
     "SlotNode": "cache_ring.slots",

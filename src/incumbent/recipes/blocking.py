@@ -25,19 +25,19 @@ from typing import TypeAlias, TypeVar
 from incumbent.durations import Duration
 from incumbent.leadership import connect as asynchronous
 from incumbent.leadership.blocking.blocking import Cluster, connection_of
-from incumbent.leadership.blocking.remote import BlockingWrapper, Remote
+from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
 from incumbent.leadership.hosts.calling_thread import CallingThread
 from incumbent.leadership.hosts.hold import Hold, HoldRequest
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting, Unknown
 from incumbent.leadership.term import Term
-from incumbent.recipes import lock, membership, ring, schedule, semaphore
+from incumbent.recipes import leader_value, lock, membership, ring, schedule, semaphore, sequence
 from incumbent.recipes.membership import News, Peer
 from incumbent.recipes.semaphore import Slot
 from incumbent.recipes.ticks import Mark, Missed, Tick, Ticks
 from incumbent.recipes.view import View
 from incumbent.system import callbacks
 
-__all__ = ["Lock", "Membership", "Ring", "Schedule", "Semaphore"]
+__all__ = ["LeaderValue", "Lock", "Membership", "Ring", "Schedule", "Semaphore", "Sequence"]
 
 R = TypeVar("R")
 
@@ -261,19 +261,56 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         return self._remote.call(schedule.Schedule.last)
 
 
+class Sequence(BlockingRecipe[sequence.Sequence]):
+    """Rising numbers that are never repeated. Takes the arguments of `incumbent.recipes.Sequence`."""
+
+    def __init__(
+        self, cluster: Cluster, election: str, name: str, *, above: int = 0, block: int = 10_000
+    ) -> None:
+        super().__init__(
+            cluster, lambda inner: sequence.Sequence(inner, election, name, above=above, block=block)
+        )
+        self._issuer = self.inner  # looking it up would take longer than issuing a number
+
+    def next(self, term: Term) -> int:
+        """Return the next number. See `incumbent.recipes.Sequence.next`."""
+        if number := self._issuer._take(term):  # noqa: SLF001  - avoids a switch of threads
+            return number
+        self._issuer = self.inner
+        return self._remote.call(lambda inner: inner.next(term))
+
+
+class LeaderValue(BlockingRecipe[leader_value.LeaderValue]):
+    """A value that only the leader can set. Takes the arguments of `incumbent.recipes.LeaderValue`."""
+
+    def __init__(self, cluster: Cluster, election: str, name: str) -> None:
+        super().__init__(cluster, lambda inner: leader_value.LeaderValue(inner, election, name))
+
+    get = called(leader_value.LeaderValue.get)
+    set = called(leader_value.LeaderValue.set)
+
+    def watch(self) -> Generator[bytes, None, None]:
+        """Yield the value, if there is one, then block until each newer one. Rapid changes are merged."""
+        return self._remote.each(leader_value.LeaderValue.watch)
+
+
 class Ring(BlockingRecipe[ring.Ring]):
     """One node of a ring that assigns keys to nodes. Takes the arguments of `incumbent.recipes.Ring`."""
 
     def __init__(self, cluster: Cluster, name: str, *, node: str) -> None:
         super().__init__(cluster, lambda inner: ring.Ring(inner, name, node=node))
 
-    def serve(self) -> None:
+    def serve(self, work: Callable[[Term], object] | None = None) -> None:
         """Be a node of the ring, and its coordinator while elected. Call it in a separate thread.
 
         Blocks until another thread closes the cluster object. Then it raises EngineUnavailable, or LeadershipLost if this node
-        was the coordinator.
+        was the coordinator. `work` is called in this thread in each term as the coordinator, and must call ``term.check()``.
         """
-        self._remote.run(lambda inner, _: inner.serve())
+        self._remote.run(
+            lambda inner, here: inner.serve(
+                None if work is None else lambda term: here.do(lambda: callbacks.call("work", work, term))
+            )
+        )
 
     def views(self) -> Generator[View, None, None]:
         """Yield the current view, if there is one, then block until each newer one. Rapid changes are merged.

@@ -38,7 +38,7 @@ KEPT: Final[Mapping[KeptFor, str]] = {
     KeptFor.IN_USE: "in use",
     KeptFor.RECENT: "used recently, or at an unknown time (see --older-than)",
     KeptFor.SETTINGS: "paused or with drained candidates (see --include-settings)",
-    KeptFor.DATA: "with data of a recipe or an application (see --include-data)",
+    KeptFor.DATA: "with data of a recipe or an application (see --include-data), or a sequence",
 }
 
 
