@@ -1,5 +1,7 @@
 """Restores, read-only servers and replicas, on real servers. `tests/engines/records` has the rarer orders of events."""
 
+import asyncio
+
 import pytest
 
 from incumbent.engines import registry
@@ -126,3 +128,18 @@ async def test_a_write_is_not_sent_to_a_server_that_was_not_verified(server, url
             assert server.dump(url.rpartition("=")[2], REPLICA) == before
             front.server = server.addresses[PRIMARY]
             await until_reached(lambda: engine.leave(claimed.member))
+
+
+async def test_the_run_changes_only_with_a_restart():
+    async def run():
+        engine.store.raw.reconnect()
+        return (await engine.store.raw.read([b"absent"], {})).run
+
+    with mysql() as server:
+        async with opened(server.url()) as engine:
+            first = await run()
+            await asyncio.sleep(1)  # the start time is in whole seconds
+            assert await run() == first
+            server.kill()
+            server.start()
+            assert await run() != first

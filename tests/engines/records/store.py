@@ -17,6 +17,7 @@ class Server:
     def __init__(self, name="a", records=None):
         self.name, self._created = name, count(1)
         self.records = dict(records or {})
+        self.run = b""
         self.on_change = lambda server, key, before, after: None
 
     def next_version(self):
@@ -72,7 +73,7 @@ class SimStore:
                 )
             if is_torn:
                 await self._delay()
-        return await self._respond(StoreResponse(records, server.name), EngineUnavailable)
+        return await self._respond(StoreResponse(records, server.name, server.run), EngineUnavailable)
 
     async def scan(self, prefix, after, limit, bytes_max=None):
         server = await self._arrive()

@@ -51,6 +51,39 @@ async def opened_after_wait(engine, ttl=5.0):
             await asyncio.sleep(0.1)
 
 
+@pytest.mark.parametrize("first", ["holder", "waiter", "patrol"])
+@simulated
+async def test_a_session_has_its_own_ttl_after_a_restart(world, first):
+    holder, waiter = world.engine(), world.engine()
+    session, _ = await lead(holder, ttl=20)
+    member, _ = await waiter.stand(await waiter.open_session(60, "b"), "g", "r", b"")
+    holder.store.raw.is_closed = waiter.store.raw.is_closed = True
+    await asyncio.sleep(1000)
+    world.server.run = b"second"
+    holder.store.raw.is_closed = waiter.store.raw.is_closed = False
+    if first == "holder":
+        await holder.renew(session)
+    elif first == "patrol":
+        await waiter._cleanup.patrol()
+    for pause_s in (19, 2):
+        assert isinstance(await waiter.claim(member), Waiting)
+        await asyncio.sleep(pause_s)
+    assert isinstance(await waiter.claim(member), Claimed)
+
+
+@simulated
+async def test_a_dead_holder_expires_although_the_nodes_of_a_cluster_respond_in_turn(world):
+    holder, waiter = world.engine(), world.engine()
+    await lead(holder, ttl=5)
+    await holder.close()
+    member, answer = await waiter.stand(await waiter.open_session(60, "b"), "g", "r", b"")
+    for second in range(9):
+        world.server.run = b"%d" % (second % 3)
+        await asyncio.sleep(1)
+        answer = await waiter.claim(member)
+    assert isinstance(answer, Claimed)
+
+
 # --- restores ---------------------------------------------------------------------------------------------------------
 
 

@@ -84,6 +84,8 @@ async def test_a_candidate_waits_although_the_holder_expired_on_the_new_primary(
     server.promote()
     server.ask("DEL", holder, name=REPLICA)
     async with opened(server.url(REPLICA)) as moved:
+        assert isinstance(await moved.claim(member), Waiting)  # the session gets one more TTL
+        server.ask("DEL", holder, name=REPLICA)
         with pytest.raises(EngineUnavailable, match=WAITS):
             await moved.claim(member)
 

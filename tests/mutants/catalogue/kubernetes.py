@@ -19,6 +19,20 @@ REFUSALS: Final = suite("tests/engines/kubernetes/test_refusals.py")
 
 KUBERNETES: Final[tuple[Mutant, ...]] = (
     Mutant(
+        "an API server's downtime counts against a Lease",
+        PLACE + "client.py",
+        "self.on_outage_end()",
+        "pass",
+        (suite("tests/engines/kubernetes/test_outages.py"),),
+    ),
+    Mutant(
+        "a bad connection always counts as the server's downtime",
+        PLACE + "observed.py",
+        "outages + 1",
+        "outages",
+        (suite("tests/engines/kubernetes/test_outages.py"),),
+    ),
+    Mutant(
         "a roster shows a labelled holder behind the waiting members",
         PLACE + "engine.py",
         "not member.may_be(held_by)",
@@ -84,8 +98,8 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "what is seen for the first time is taken for ancient",
         PLACE + "observed.py",
-        "        self._seen[name] = (record, self._clock.now_ns(), known is not None)",
-        "        self._seen[name] = (record, self._clock.now_ns() if known else 0, known is not None)",
+        "        self._seen[name] = (record, self._clock.now_ns(), known is not None, 0)",
+        "        self._seen[name] = (record, self._clock.now_ns() if known else 0, known is not None, 0)",
         (ENGINE,),
         promises=("P17",),
     ),

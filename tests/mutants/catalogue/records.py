@@ -22,6 +22,20 @@ def of_fence(test):
 
 RECORDS = (
     Mutant(
+        "a server's downtime counts against a session's record",
+        SESSIONS,
+        "< self._store.restarted_ns",
+        "< 0",
+        RARE_ORDERS,
+    ),
+    Mutant(
+        "MySQL doesn't report a server's downtime",
+        "engines/mysql/store.py",
+        "UUID_SHORT() >> 24",
+        "0",
+        on_mysql("restores.py::test_the_run_changes_only_with_a_restart"),
+    ),
+    Mutant(
         "a leave whose write may have succeeded reports that the member was gone",
         GROUPS,
         "changed = None",

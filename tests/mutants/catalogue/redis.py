@@ -15,6 +15,41 @@ def on_redis(*tests: str) -> Suite:
 
 REDIS: Final[tuple[Mutant, ...]] = (
     Mutant(
+        "after a server's downtime, a claim removes the holder",
+        SCRIPTS,
+        " or revive() or ",
+        " or ",
+        (on_redis("restarts.py::test_a_restart_keeps_the_queue_whichever_call_comes_first"),),
+    ),
+    Mutant(
+        "after a server's downtime, a replaced session returns",
+        SCRIPTS,
+        "if ended then call('HDEL', KEYS[1], 's:' .. session) end",
+        "",
+        (on_redis("restarts.py::test_a_session_that_was_removed_before_the_restart_stays_gone"),),
+    ),
+    Mutant(
+        "after a server's downtime, a session returns without a member that 0.4.0 removed",
+        SCRIPTS,
+        " == 0 and replid ~= meta[7]",
+        " == 0",
+        (on_redis("restarts.py::test_nothing_is_revived_after_a_failover_that_release_0_4_0_noticed"),),
+    ),
+    Mutant(
+        "after a server's downtime, an outdated snapshot goes unnoticed",
+        "engines/redis/recovery.py",
+        "self.revision > head.kept",
+        "False",
+        (on_redis("restarts.py::test_a_session_from_an_outdated_snapshot_is_not_renewed"),),
+    ),
+    Mutant(
+        "a slot's migration is taken for a server's downtime",
+        SCRIPTS,
+        " and not ARGV.importing",
+        "",
+        (on_redis("cluster.py::test_a_leader_whose_key_has_not_arrived_is_no_dead_one"),),
+    ),
+    Mutant(
         "who stands on a Redis does not look who came before",
         SCRIPTS,
         "local before, changes = living(group, -1)\n",

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Any, Final
@@ -43,6 +43,7 @@ __all__ = ["ApiServer", "Conflict", "Exists", "Gone", "Leases", "Listed", "NotTh
 
 PAGE: Final = 500
 RETRY_AFTER_DEFAULT_S: Final = 0.2
+OUTAGE_S_MIN: Final = 1.0
 READ_PAUSE_S: Final = 0.1
 GROUP_PATH: Final = "/apis/coordination.k8s.io/v1/namespaces/{}/leases"
 PROBE: Final = "incumbent-probe"
@@ -67,6 +68,8 @@ class ApiServer:
         self.access = access
         self.done: set[str] = set()
         """Verbs that were allowed before, in a namespace that existed."""
+        self.on_outage_end: Callable[[], None] = lambda: None
+        self._asked_s: float | None = None  # when the first request since the last success was sent
         self._runner = None if access.plugin is None else PluginRunner(access.plugin)
         self._credential: PluginCredential | None = None  # the runner's, which `_http` is set up for
         self._unreadable = ""  # why the changed files could not be read, as it was last logged
@@ -103,6 +106,8 @@ class ApiServer:
         credential = await self._renew_access(timeout, afresh=afresh)
         data = b"" if body is None else json.dumps(body).encode()
         headers = self.headers()
+        sent_s = loop.time()
+        self._asked_s = self._asked_s or sent_s
         try:
             reply = await self._http.request(method, target, headers, data, timeout=deadline_s - loop.time())
         except (EngineUnavailable, OutcomeUnknown):
@@ -112,6 +117,10 @@ class ApiServer:
             self._rejected(credential)
         elif reply.status >= 500:
             self._http.close_idle()  # behind a balancer, a new connection may reach an API server that has its etcd
+        elif reply.status not in (403, 429):  # an API server also sends these while it starts
+            if loop.time() - min(sent_s, self._asked_s or sent_s) >= OUTAGE_S_MIN:
+                self.on_outage_end()
+            self._asked_s = None
         return reply
 
     def _rejected(self, credential: PluginCredential | None) -> None:

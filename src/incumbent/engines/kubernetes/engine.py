@@ -114,6 +114,7 @@ class KubernetesEngine:
         self._settings = settings
         self._calls = Calls(server, call_timeout_s)
         self._observed = Observed(clock or BoottimeClock())
+        server.on_outage_end = self._observed.start_again
         self._history = KubernetesHistory(settings.url(server.access.namespace))
         self._informer = Informer(server, self._observed, self._history)
         self._cells = CellStore()

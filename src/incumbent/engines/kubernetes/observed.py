@@ -25,6 +25,8 @@ from incumbent.system.recent import Recent
 
 OBSERVED_MAX: Final = 100_000
 """Leases that are remembered. Beyond that the one that changed longest ago is forgotten, and its time starts again."""
+OUTAGES_MAX: Final = 3
+"""How often the time of an unchanged Lease starts again. A client can't tell an outage from its own bad connection."""
 
 _Record = tuple[object, ...]
 
@@ -32,8 +34,8 @@ _Record = tuple[object, ...]
 class Observed:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        # The state, since when it has lasted, and whether it ever changed.
-        self._seen = Recent[str, tuple[_Record, int, bool]](OBSERVED_MAX)
+        # The state, since when it has lasted, whether it was seen changing, and how many outages it has lasted through.
+        self._seen = Recent[str, tuple[_Record, int, bool, int]](OBSERVED_MAX)
 
     def saw(self, lease: Lease) -> None:
         """To be called with each Lease that arrives, at once."""
@@ -44,7 +46,13 @@ class Observed:
         known = self._seen.get(name)
         if known is not None and known[0] == record:
             return
-        self._seen[name] = (record, self._clock.now_ns(), known is not None)
+        self._seen[name] = (record, self._clock.now_ns(), known is not None, 0)
+
+    def start_again(self) -> None:
+        """Call after an outage, during which nobody could renew."""
+        for name, (record, _, _, outages) in tuple(self._seen.items()):
+            if outages < OUTAGES_MAX:
+                self._seen[name] = (record, self._clock.now_ns(), False, outages + 1)
 
     def forget(self, name: str) -> None:
         self._seen.pop(name, None)
@@ -52,13 +60,13 @@ class Observed:
     def left_ns(self, lease: Lease) -> int:
         """How much of the holder's duration is left. 0 or less: it was silent for all of it."""
         self.saw(lease)
-        _, seen_ns, _ = self._seen[name_of(lease)]
+        _, seen_ns, _, _ = self._seen[name_of(lease)]
         return seen_ns + duration_ns(lease) - self._clock.now_ns()
 
     def expires_in(self, lease: Lease) -> float | None:
         """See `Entry.expires_in`."""
         left_ns = self.left_ns(lease)
-        _, _, changed = self._seen[name_of(lease)]
+        _, _, changed, _ = self._seen[name_of(lease)]
         return None if changed or recently_renewed(lease) else max(0, left_ns) / NS
 
     def is_over(self, session: Lease) -> bool:

@@ -38,7 +38,7 @@ async def examine(url: str) -> Examination:
         try:
             with suppress(NeverUsed):
                 await store.prepare(may_create=False)
-                records, identity = await store.read([META], {})
+                records, identity, _ = await store.read([META], {})
                 meta = decoded(records[META].content, MetaRecord) if records else meta
         except InvalidInput as error:
             findings.append(Finding(Severity.FAULT, "mysql-name-clash", f"{error.problem}; {error.fix}"))

@@ -96,7 +96,7 @@ class MysqlStore:
             servers.add(response.server)
         if len(servers) > 1:
             raise EngineUnavailable(f"{self._settings.shown} led to another server during a read")
-        return StoreResponse(records, servers.pop())
+        return StoreResponse(records, servers.pop(), response.run)
 
     async def scan(
         self, prefix: bytes, after: bytes, limit: int, bytes_max: int | None = None
@@ -172,11 +172,11 @@ class MysqlStore:
         rest = f", record_key, version, {content} FROM {self._table} WHERE {condition}"
         rows = (await self.pool.run(partial(_with_server, rest), urgent=urgent)).rows
         first, *_ = rows or (await self.pool.run(partial(_with_server, ""), urgent=urgent)).rows
-        *flags, server = first[0].split(b",", 2)
+        *flags, run, server = first[0].split(b",", 3)
         if not _WRITABLE.issuperset(flags):
             self.reconnect()
             raise read_only(self._settings)
-        return StoreResponse({row[1]: VersionedRecord(row[3], row[2]) for row in rows}, server.decode())
+        return StoreResponse({row[1]: VersionedRecord(row[3], row[2]) for row in rows}, server.decode(), run)
 
     async def _check_privileges(self) -> None:
         """Before the first write. Otherwise a client could create records that it can't change or delete."""
@@ -197,9 +197,9 @@ class MysqlStore:
 
 
 def _with_server(rest: str, server: MysqlServer) -> str:
-    return (
-        f"SELECT CONCAT_WS(',', @@global.read_only, @@global.innodb_read_only, {server.identity_sql}){rest}"
-    )
+    """UUID_SHORT is a counter that begins with the server's start time, shifted by 24 bits."""
+    state = "@@global.read_only, @@global.innodb_read_only, UUID_SHORT() >> 24"
+    return f"SELECT CONCAT_WS(',', {state}, {server.identity_sql}){rest}"
 
 
 def _hex(values: Iterable[bytes]) -> str:

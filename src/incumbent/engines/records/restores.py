@@ -44,6 +44,8 @@ CONFLICT_PAUSE_S_MIN: Final = 0.001
 CONFLICT_PAUSE_S_MAX: Final = 0.05
 COUNTERS_MAX: Final = 4096
 """Groups and sessions whose last acknowledged counter is remembered."""
+RUNS_MAX: Final = 64
+"""Server runs that are remembered, because the nodes of a cluster can respond in turn."""
 SESSIONS_SCANNED_MAX: Final = 10_000
 """How many sessions are read to find the longest one after a promotion."""
 
@@ -94,6 +96,8 @@ class VerifiedStore:
         self.raw = store
         self.host = host or RecordHost()
         self.latest = StoreView(MetaRecord(), None, "", is_owner=False)  # of the highest era
+        self.restarted_ns = 0  # when the newest run of a server first responded
+        self._runs = Recent[bytes, None](RUNS_MAX)
         self._latest_since_ns = 0
         self._history = History()
         self._counters = Recent[bytes, tuple[object, int, int]](COUNTERS_MAX)  # place, counter, number
@@ -119,6 +123,8 @@ class VerifiedStore:
             asked_ns, latest, floor = self.host.clock.now_ns(), self.latest, self._history.position
             acknowledgements = self._acknowledgements
             response = await self.raw.read([*keys, META], known or {}, urgent=urgent)
+            if response.run not in self._runs:
+                self._runs[response.run], self.restarted_ns = None, self.host.clock.now_ns()
             view = self._verify(response.records.get(META), response.server, latest, floor)
             if view.is_owner or not to_write:
                 return StoreReading(keys, response.records, view, asked_ns, acknowledgements)

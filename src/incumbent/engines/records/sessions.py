@@ -162,6 +162,8 @@ class RecordSessions:
             return None
         if before is not None and before.view.place != view.place:
             before = None  # renewals may have been lost in between
+        if before is not None and before.ends_ns - before.record.lasts_ns < self._store.restarted_ns:
+            before = None  # nobody could renew while the server was down
         if before is not None and before.version == found.version:
             seen = before._replace(view=view)
         else:

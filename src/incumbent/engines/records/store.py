@@ -20,6 +20,8 @@ class StoreResponse(NamedTuple):
     records: Mapping[bytes, VersionedRecord]
     server: str
     """Differs between copies of the data that can diverge, such as a primary and its replica."""
+    run: bytes = b""
+    """Changes when the server restarts, and rarely otherwise."""
 
 
 class RecordStore(Protocol):

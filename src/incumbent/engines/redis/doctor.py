@@ -83,8 +83,8 @@ async def _blindness(pool: RedisPool) -> tuple[Finding, ...]:
         _, (allowed,) = await pool.run(TRIAL_OF_INFO, reads=True)
         if not allowed and pool.sentinels is None:
             words = (
-                "scripts cannot run INFO, so they cannot detect that a replica was promoted, and terms can "
-                "overlap; grant +info if the server has a replica"
+                "scripts cannot run INFO, so they cannot detect a restart or that a replica was promoted, "
+                "and two holders can overlap; grant +info"
             )
             return (Finding(Severity.WARNING, "redis-failover-unseen", words),)
     return ()

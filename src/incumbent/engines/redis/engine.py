@@ -216,10 +216,10 @@ class RedisEngine:
 
     async def roster(self, group: str) -> Roster:
         head, (changes, may_claim, found) = await self._run(scripts.ROSTER, group, reads=True)
-        revisions = [int(text) for text in found[::2]]
+        revisions = [int(text) for text in found[::3]]
         members = tuple(
-            Entry(_member(group, revision).id, revision, value, ours=True)
-            for revision, value in zip(revisions, found[1::2], strict=True)
+            Entry(_member(group, revision).id, revision, value, ours=True, expires_in=ms and ms / 1000)
+            for revision, value, ms in zip(revisions, found[1::3], found[2::3], strict=True)
         )
         token = make_token(head.incarnation, revisions[0]) if may_claim else None
         self._recovery.saw_token(token or 0)

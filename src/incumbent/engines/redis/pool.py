@@ -42,6 +42,8 @@ class RedisHeader(msgspec.Struct, frozen=True):
     longest_ms: int  # how long the longest session on the server lasts without a renewal
     inherited: int  # the revision that the primary had when it took over
     primary: str  # changes with every failover that a script has noticed
+    restarted_us: int = 0  # when a script last noticed a restart
+    kept: int = 0  # the revision at that time
 
 
 class RedisPool:
@@ -199,7 +201,8 @@ class RedisPool:
         await link.open()
         try:
             await link.ask("ASKING")
-            return await link.ask("EVAL", script.text, *self._words(script, arguments))
+            text = f"ARGV.importing = true {script.text}"  # sessions that are missing here have not expired
+            return await link.ask("EVAL", text, *self._words(script, arguments))
         except ErrorReply as error:
             raise translated(error, self._settings) from error
         finally:
@@ -246,10 +249,9 @@ def _read(answer: Any) -> tuple[RedisHeader, list[Any]]:
     """Split what a script answers. Raises OutcomeUnknown for anything else, which no Redis server sends."""
     try:
         head, *rest = answer
-        uuid, version, incarnation, revision, longest, inherited, primary = head.decode().split(" ", 6)
-        return RedisHeader(
-            uuid, version, int(incarnation), int(revision), int(longest), int(inherited), primary
-        ), rest
+        uuid, version, incarnation, revision, longest, inherited, replid, epoch, *more = head.decode().split()
+        counters = int(incarnation), int(revision), int(longest), int(inherited)
+        return RedisHeader(uuid, version, *counters, f"{replid} {epoch}", *map(int, more)), rest
     except (TypeError, ValueError, AttributeError) as error:
         raise OutcomeUnknown(f"the server is not Redis: it responded with {answer!r:.100}") from error
 

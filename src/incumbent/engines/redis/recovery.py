@@ -39,6 +39,7 @@ class Recovery:
         self.loss: DataLoss | None = None  # set until this client may lead again
         self.highest_token = 0
         self.primary = ""  # as of the last answer
+        self._restarted_us = 0
         self._shown_url = shown_url
         self._lost_token = 0  # the highest token before the last loss
         self._own_ms = 0  # the longest session that this client has opened
@@ -71,7 +72,9 @@ class Recovery:
         elif head.primary != self.primary and self.revision > head.inherited and not is_bumped:
             # Other clients' writes may have brought the new primary's revision past the lost ones.
             self._begin_wait(history, _FAILED_OVER)
-        self.primary = head.primary
+        elif head.restarted_us > self._restarted_us and self.revision > head.kept and not is_bumped:
+            self._begin_wait(history, "Redis restarted without its last writes")
+        self.primary, self._restarted_us = head.primary, max(self._restarted_us, head.restarted_us)
         self.history.learn(head.uuid, here, used=head.revision > 0)
         self._others_ms = head.longest_ms
         if self.loss is not None and head.incarnation > self.loss.incarnation:

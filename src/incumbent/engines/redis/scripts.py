@@ -4,11 +4,13 @@
                     revision) and forgotten (the revision of the last deletion). For the wait after a loss of data: longest (the
                     highest `lasts` of the live sessions) and longest_until (when that session expires, in ms). For the last failover:
                     replid and epoch (the signs that revealed it), inherited (the revision that the new primary began with), noticed
-                    (when it was recorded) and wait_until (no term starts before this time, in ms)
+                    (when it was recorded) and wait_until (no term starts before this time, in ms). For restarts: run (the
+                    replication ID), restart (when the last one was noticed, and the revision then), s:<id> (what `revive` needs to
+                    create that session's key again) and swept (when those fields of expired sessions were deleted, in ms)
     {ns}s:<id>      hash of a session: ttl, lasts (ms), incarnation. For each group that it is in: g:<group> = its join revision. For the
                     last groups that it left: l:<group> = the revision at that time; a join that was sent before it is void. These
                     marks form a ring (marks, r:<place> = group), and `left` stands in for those that were evicted from it. The server
-                    expires the key, and so ends all memberships of the session at once
+                    expires the key, and so ends all memberships of the session at once. `revived` is set from `revive` until a renewal
     {ns}g:<group>   hash: last (the highest join revision), changes. Deleted when the group has no members and no cells
     {ns}due         sorted set of the groups with members, scored by when to check for expired sessions (ms). Each join checks a few
     {ns}m:<group>   sorted set of "<revision, 19 digits>:<session>", all of score 0, so ordered as text
@@ -42,6 +44,8 @@ MARKS_MAX: Final = 256
 """Marks that a session keeps. A join that more leaves overtake is refused, and the client sends it again."""
 SWEPT_MAX: Final = 4
 """Groups that one join checks for expired sessions. More than one, so that they are deleted faster than they are created."""
+SWEEP_EVERY_MS: Final = 60_000
+"""How often a join deletes the fields that expired sessions have left in `meta`."""
 DROPPED_MAX: Final = 1000
 """Members whose keys the end of a session deletes. The server runs nothing else meanwhile, and each member sends a message to
 every subscriber. The other members end too, but leave their keys to later scripts, as if the session had expired."""
@@ -69,21 +73,27 @@ _PRELUDE: Final = (
 local P = string.sub(KEYS[1], 1, -5)
 local call = redis.call
 local meta = call('HMGET', KEYS[1], 'uuid', 'format', 'incarnation', 'revision', 'longest',
-    'inherited', 'replid', 'epoch', 'wait_until', 'floor', 'forgotten')
+    'inherited', 'replid', 'epoch', 'wait_until', 'floor', 'forgotten', 'restart', 'swept', 'run')
 local fresh = not meta[1]
 if fresh then meta[1], meta[2] = string.sub(ARGV[1], 1, 32), '1' end
-for at = 3, 11 do meta[at] = meta[at] or '0' end
+for at = 3, 13 do meta[at] = meta[at] or '0' end
 local floor, forgotten = meta[10], meta[11]
 local incarnation = meta[3]
-local function answer(...) return {table.concat(meta, ' ', 1, 8), ...} end
+local function answer(...) return {table.concat(meta, ' ', 1, 8) .. ' ' .. meta[12], ...} end
 local function pad(text) return string.rep('0', 19 - #text) .. text end
 local function count(key, field) return string.format('%.0f', call('HINCRBY', key, field, 1)) end
 local function now()
     local time = call('TIME')
     return time[1] .. string.rep('0', 6 - #time[2]) .. time[2]
 end
-local replication
-local function notice(lasts)  -- records a failover, before the first change on the new primary
+local function sessions(act)
+    local fields = call('HGETALL', KEYS[1])
+    for at = 1, #fields, 2 do
+        if string.sub(fields[at], 1, 2) == 's:' then act(fields[at], string.match(fields[at + 1], '(%S+) (%S+) (%S+)')) end
+    end
+end
+local replication, replid, run, noticed
+local function revive()  -- after a restart, gives a new TTL to each session that no script has removed
     if replication then return end
     -- INFO is optional. Checking first keeps a denied command out of the server's ACL log
     local known, allowed = pcall(redis.acl_check_cmd, 'info', 'replication')
@@ -91,7 +101,33 @@ local function notice(lasts)  -- records a failover, before the first change on 
     if type(replication) ~= 'string' then replication = '' end
     -- A promoted replica reports the ID of its former primary. Other servers report zeros
     local _, at = string.find(replication, 'master_replid2:', 1, true)
-    local replid = at and string.match(replication, '^0*([1-9a-f]%x*)', at + 1) or meta[7]
+    replid = at and string.match(replication, '^0*([1-9a-f]%x*)', at + 1)
+    _, at = string.find(replication, 'master_replid:', 1, true)
+    run = at and not ARGV.importing and string.sub(replication, at + 1, at + 40)
+    if not run or not meta[14] or run == meta[14] then return end
+    call('HDEL', KEYS[1], 'swept')  -- a server whose memory is full only allows writes after a deletion
+    local revived = {}
+    sessions(function(name, ttl, lasts, opened_in)
+        -- If release 0.4.0 has recorded this failover, it may also have removed members whose terms are still valid
+        if call('PEXPIRE', P .. name, lasts) == 0 and replid ~= meta[7] then
+            call('HSET', P .. name, 'ttl', ttl, 'lasts', lasts, 'incarnation', opened_in, 'left', meta[4], 'revived', 1)
+            call('PEXPIRE', P .. name, lasts)
+        end
+        revived[name] = call('HGET', P .. name, 'revived') or nil
+    end)
+    for _, group in ipairs(next(revived) and call('ZRANGE', P .. 'due', 0, -1) or {}) do
+        for _, entry in ipairs(call('ZRANGE', P .. 'm:' .. group, 0, -1)) do
+            local revision, session = string.match(entry, '^0*(%d+):(.*)')
+            if revived['s:' .. session] then call('HSET', P .. 's:' .. session, 'g:' .. group, revision) end
+        end
+    end
+    meta[12] = now() .. ' ' .. meta[4]
+    call('HSET', KEYS[1], 'run', run, 'restart', meta[12])
+end
+local function notice(lasts)  -- records a failover, before the first change on the new primary
+    if noticed then return end
+    revive()
+    noticed, replid = true, replid or meta[7]
     -- Only a higher epoch counts, or clients of Sentinels that disagree would restart the wait again and again
     local epoch = string.match(ARGV[1], '^%d+', 33) or '0'
     if tonumber(epoch) < tonumber(meta[8]) then epoch = meta[8] end
@@ -155,7 +191,8 @@ local function mark(key, group)
     call('HSET', key, place, group)
 end
 local function lives(group, entry)
-    local revision = call('HGET', P .. 's:' .. string.sub(entry, 21), 'g:' .. group)
+    local key, field = P .. 's:' .. string.sub(entry, 21), 'g:' .. group
+    local revision = call('HGET', key, field) or revive() or call('HGET', key, field)
     return revision and pad(revision) == string.sub(entry, 1, 19)
 end
 local function drop(group, entry, living)
@@ -167,6 +204,7 @@ local function drop(group, entry, living)
         moved()  -- before the mark is set, so that every later answer has a revision that is not below the mark
         mark(P .. 's:' .. session, group)
     end
+    if ended then call('HDEL', KEYS[1], 's:' .. session) end
     if living or ended then call('HDEL', P .. 'v:' .. group, session) end
     call('ZREM', P .. 'm:' .. group, entry)
     if not living then moved() end
@@ -198,9 +236,10 @@ local function beside(group, name)
 end
 """
 )
-_JOIN: Final = """
+_JOIN: Final = f"""
 local lasts
 local function found(session, group, since)
+    revive()
     local fields = call('HMGET', P .. 's:' .. session, 'incarnation', 'g:' .. group, 'l:' .. group, 'left', 'lasts')
     if not fields[1] then return 'session' end
     if fields[1] ~= incarnation then return 'incarnation' end
@@ -210,6 +249,10 @@ local function found(session, group, since)
     return 'ok', fields[2]
 end
 local function sweep(time)
+    if math.abs(time - meta[13]) > {SWEEP_EVERY_MS} then
+        call('HSET', KEYS[1], 'swept', time)
+        sessions(function(name) if call('PTTL', P .. name) == -2 then call('HDEL', KEYS[1], name) end end)
+    end
     for _ = 1, SWEPT_MAX do
         local due = call('ZRANGE', P .. 'due', 0, 0, 'WITHSCORES')
         if not due[1] or tonumber(due[2]) > time then return end
@@ -242,6 +285,7 @@ local function join(session, group, value)
 end
 """
 _EXTEND: Final = """
+revive()
 local function extend(key, lasts)
     local time, known = math.floor(now() / 1000), call('HGET', KEYS[1], 'longest_until') or 0
     call('PEXPIRE', key, lasts)
@@ -333,6 +377,7 @@ else
     moved()
     extend(key, ARGV[4])
     call('HSET', key, 'ttl', ARGV[3], 'lasts', ARGV[4], 'incarnation', incarnation)
+    if run then call('HSET', KEYS[1], 'run', run, 's:' .. ARGV[2], ARGV[3] .. ' ' .. ARGV[4] .. ' ' .. incarnation) end
 end
 extend(key, call('HGET', key, 'lasts'))
 return answer('ok', replicas())
@@ -346,13 +391,15 @@ RENEW: Final = _script(
     _EXTEND
     + """
 local key = KEYS[2]
-local fields = call('HMGET', key, 'lasts', 'incarnation')
+local fields = call('HMGET', key, 'lasts', 'incarnation', 'revived')
 if not fields[1] then
+    call('HDEL', KEYS[1], 's:' .. ARGV[2])
     notice(ARGV[3])  -- so that the client moves its other connections to this server
     return answer('session')
 end
 if fields[2] ~= incarnation then return answer('incarnation') end
 extend(key, fields[1])
+if fields[3] then call('HDEL', key, 'revived') end
 return answer('ok', replicas())
 """,
     "s",
@@ -363,6 +410,8 @@ return answer('ok', replicas())
 END: Final = _script(
     f"local DROPPED_MAX, EVERY_GROUP = {DROPPED_MAX}, '{EVERY_GROUP}'"
     """
+revive()
+call('HDEL', KEYS[1], 's:' .. ARGV[2])
 local key, dropped = KEYS[2], 0
 local fields = call('HGETALL', key)
 for at = 1, #fields, 2 do
@@ -451,15 +500,17 @@ return answer(1)
     "gmv",
 )
 
-# group. Writes nothing, so it also works for a user without write rights, and on a server that cannot write now
+# group. Also works for a user who may not write, and on a server that cannot write now
 ROSTER: Final = _script(
     """
-local group, found, may = ARGV[2], {}, 0
+local group, found, may, attempt = ARGV[2], {}, 0, revive
+revive = function() pcall(attempt) end
 for _, entry in ipairs(call('ZRANGE', P .. 'm:' .. group, 0, -1)) do
     if lives(group, entry) then
         if #found == 0 and current(entry) then may = 1 end
         table.insert(found, string.sub(entry, 1, 19))
         table.insert(found, call('HGET', P .. 'v:' .. group, string.sub(entry, 21)) or '')
+        table.insert(found, call('HGET', P .. 's:' .. string.sub(entry, 21), 'revived') and left(entry))
     end
 end
 return answer(changes(group), may, found)
