@@ -87,16 +87,16 @@ class MysqlStore:
     async def read(
         self, keys: Sequence[bytes], known: Mapping[bytes, bytes], *, urgent: bool = False
     ) -> StoreResponse:
-        records, servers = dict[bytes, VersionedRecord](), set[str]()
+        records, servers = dict[bytes, VersionedRecord](), dict[str, bytes]()
         for part in self._parts(keys):
             versions = [known[key] for key in part if key in known]
             content = f"IF(version IN ({_hex(versions)}), '', content)" if versions else "content"
             response = await self._select(content, f"record_key IN ({_hex(part)})", urgent=urgent)
             records |= response.records
-            servers.add(response.server)
+            servers[response.server] = response.run
         if len(servers) > 1:
             raise EngineUnavailable(f"{self._settings.shown} led to another server during a read")
-        return StoreResponse(records, servers.pop(), response.run)
+        return StoreResponse(records, *servers.popitem())
 
     async def scan(
         self, prefix: bytes, after: bytes, limit: int, bytes_max: int | None = None
