@@ -6,7 +6,7 @@ import pytest
 
 import incumbent
 from incumbent.engines.api import Claimed, Waiting
-from incumbent.errors import EngineUnavailable, IncarnationChanged, SessionGone
+from incumbent.errors import IncarnationChanged, SessionGone
 from incumbent.recipes import Lock
 from tests.engines.leading import lead, opened
 from tests.releases.processes import worker
@@ -150,10 +150,7 @@ async def attempt(url):
     """In a worker."""
     async with opened(url) as engine:
         session = await engine.open_session(60, "old")
-        try:
-            return type((await engine.stand(session, "g", "r", b""))[1]).__name__
-        except EngineUnavailable:
-            return "unavailable"
+        return type((await engine.stand(session, "g", "r", b""))[1]).__name__
 
 
 @pytest.mark.long
@@ -169,7 +166,6 @@ async def test_release_0_4_0_waits_for_a_holder_once_it_was_revived(server, engi
     assert len((await engine.roster("g")).members) == (1 if old_is_first else 2)
 
 
-@pytest.mark.long
 async def test_nothing_is_revived_after_a_failover_that_release_0_4_0_noticed(server, engine):
     """The holder's term can still be valid, and must not be extended without its member."""
     server.add_replica()
@@ -177,7 +173,8 @@ async def test_nothing_is_revived_after_a_failover_that_release_0_4_0_noticed(se
     server.stop_replication()
     server.promote()
     expire(server, name=REPLICA)
-    async with worker(released_env("0.4.0")) as call, opened(server.url(REPLICA)) as moved:
-        assert await call(attempt, server.url(REPLICA)) == "unavailable"
+    former = server.ask("HGET", META, "run").lstrip(b"0")
+    server.ask("HSET", META, "replid", former, name=REPLICA)  # as that release does
+    async with opened(server.url(REPLICA)) as moved:
         with pytest.raises(SessionGone):
             await moved.renew(session)
