@@ -24,3 +24,9 @@ def test_the_declared_guarantees_hold(topology, scenario, tmp_path):
 def test_the_scenario_catches_a_known_fault(topology, scenario, tmp_path):
     with pytest.raises(ScenarioFailed, match=r"was still leading|lost its term|still leads"):
         play(topology, scenario, tmp_path, {"PYTHONPATH": str(released_tree("0.3.0") / "src")})
+
+
+@cases("fails_on_0_4_0")
+def test_the_scenario_catches_two_holders_after_a_restart(topology, scenario, tmp_path):
+    with pytest.raises(ScenarioFailed, match="entered while the block was running"):
+        play(topology, scenario, tmp_path, {"PYTHONPATH": str(released_tree("0.4.0") / "src")})

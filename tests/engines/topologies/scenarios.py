@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
 
 from incumbent.check.history import HistoryEventKind as Kind
@@ -16,6 +16,7 @@ from incumbent.check.leadership import ElectionFault, judge
 from incumbent.check.progress import progress_bound_ns
 from incumbent.demo.election.recorder import CLOCK
 from tests.engines.candidates import candidates
+from tests.engines.topologies.blocks import Blocks
 
 PROGRAM = ("-m", "tests.engines.topologies.candidate")
 OLD, NEW = "old", "new"
@@ -36,11 +37,11 @@ class Run:
         self.standing = standing
         self.ttl_s = topology.ttl_s
         self.declared = set()
-        self._environment = environment
+        self.environment = environment
 
     def connect(self, name):
         url = self.servers.old_url if name == OLD else self.servers.new_url
-        self.standing.start(name, url, environment=self._environment)
+        self.standing.start(name, url, environment=self.environment)
         ready = self.standing.history.with_name(f"{name}.ready")
         self.standing.until(
             lambda: ready.exists() and ready.read_text().endswith("\n"), f"{name} didn't connect"
@@ -159,7 +160,45 @@ def forgetting(run, *, rounds):
     run.expect_work(NEW)
 
 
+def restart(run):
+    """The server is down for three TTLs while blocks run. Their holder is the last to reconnect, and another one dies."""
+    with closing(Blocks(run.servers.new_url, run.standing.log, run.environment)) as blocks:
+
+        def expect(name, *outcomes):
+            run.standing.until(lambda: blocks.state(name) in outcomes, f"{name} is not {outcomes}")
+
+        def expect_attempt(name, outcome):
+            expect(name, "inside", "skipped")
+            run.expect(blocks.state(name) == outcome, f"{name}: {blocks.state(name)}, instead of {outcome}")
+
+        for name, *locks in (("holder", "awaited", "quiet"), ("dead", "abandoned"), ("waiter", "awaited")):
+            blocks.start(name, "hold", *locks)
+            blocks.proceed(name)
+            expect(name, "connected" if name == "waiter" else "inside")
+        blocks.start("newcomer", "try", "quiet")
+        blocks.start("cron", "try", "abandoned")
+        time.sleep(run.ttl_s / 2)
+        run.servers.kill()
+        blocks.crash("dead")
+        time.sleep(3 * run.ttl_s)
+        with blocks.paused("holder"):
+            run.servers.start()
+            blocks.proceed("newcomer")
+            time.sleep(run.ttl_s / 5)
+        time.sleep(2.5 * run.ttl_s)
+        run.expect(blocks.state("waiter") != "inside", "the waiter entered while the block was running")
+        expect_attempt("newcomer", "skipped")
+        blocks.proceed("cron")
+        blocks.proceed("holder")
+        expect_attempt("cron", "inside")
+        expect("waiter", "inside")
+    run.connect(OLD)
+    run.campaign(OLD)
+    run.expect_work(OLD)
+
+
 SCENARIOS = {
+    "restart": (restart, None),
     "takeover": (takeover, "survives_partition"),
     "retirement": (retirement, "survives_partition"),
     "lost-write": (lost_write, "survives_failover"),

@@ -16,6 +16,7 @@ TAKEOVER = ("takeover",)
 RETIREMENT = ("retirement",)
 LOST_WRITES = ("lost-write", "lost-write-late-client", "lost-renewals")
 FORGETTING = ("forget-all", "forget-some")
+RESTART = ("restart",)
 EVERY_SCENARIO = (*TAKEOVER, *RETIREMENT, *LOST_WRITES, *FORGETTING)
 
 
@@ -47,8 +48,16 @@ class Servers:
         """LOST_WRITES: kill the primary and replace it, with the lagging replica if the set-up allows that."""
         raise NotImplementedError
 
+    def kill(self):
+        """RESTART: make the service unavailable, without a loss of data."""
+        raise NotImplementedError
+
+    def start(self):
+        """RESTART: start what was killed, and wait until it responds."""
+        raise NotImplementedError
+
     def reunite(self):
-        """After all but FORGETTING: let new connections to `old_url` reach the current primary."""
+        """After a change of primary: let new connections to `old_url` reach the current primary."""
         raise NotImplementedError
 
 
@@ -63,6 +72,7 @@ class Topology:
     also_exclusive: tuple[str, ...] = ()
     """Scenarios without an overlap although no guarantee says so, because the engine's page promises it."""
     fails_on_0_3_0: tuple[str, ...] = ()
+    fails_on_0_4_0: tuple[str, ...] = ()
     ttl_s: float = 3.0
 
 
