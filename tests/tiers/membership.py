@@ -36,6 +36,7 @@ GATE = (
     # Fault injection.
     "engines/redis/test_sentinel.py",
     "engines/test_topologies.py::*_hold[postgresql-single-retirement]",
+    "engines/test_topologies.py::*_hold[redis-plain-restart]",
     "engines/test_topologies.py::*_hold[redis-sentinel-lost-write]",
     "engines/zookeeper/test_partitions.py",
     "engines/zookeeper/test_processes.py",
