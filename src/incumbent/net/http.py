@@ -17,6 +17,7 @@ from incumbent.errors import EngineUnavailable, OutcomeUnknown
 from incumbent.net.dialing import open_streams
 from incumbent.net.pool import IDLE_S_MAX, ConnectionPool
 from incumbent.net.sockets import configure_socket, limit_reads
+from incumbent.system.response_timeout import ResponseTimeout
 
 LINE_BYTES_MAX: Final = 4 * 1024 * 1024
 """For a header, and for one event of a watch: a Lease has up to 256 KiB of annotations, and JSON makes them longer."""
@@ -176,16 +177,17 @@ class HttpClient:
         self, method: str, target: str, headers: Mapping[str, str], body: bytes, *, timeout: float
     ) -> HttpResponse:
         """Send one request, once. Raises EngineUnavailable, OutcomeUnknown."""
-        deadline_s = asyncio.get_running_loop().time() + timeout
+        now_s = asyncio.get_running_loop().time
+        deadline_s = now_s() + timeout
         connection = self._pool.take_idle()
         if connection is None:
             try:
-                async with asyncio.timeout_at(deadline_s):
+                async with ResponseTimeout(deadline_s - now_s()):
                     connection = await self._connect()
             except TimeoutError as error:
                 raise EngineUnavailable(f"{self.authority} did not accept a connection in time") from error
         try:
-            async with asyncio.timeout_at(deadline_s):
+            async with ResponseTimeout(deadline_s - now_s()):
                 await connection.send(method, self.authority, target, headers, body)
                 head = await connection.head()
                 reply = HttpResponse(head.status, head.headers, await connection.body(head))
@@ -238,7 +240,7 @@ class HttpClient:
         if self._pool.closed:
             raise EngineUnavailable("this client is closed")
         try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            async with ResponseTimeout(CONNECT_TIMEOUT_S):
                 reader, writer = await open_streams(
                     lambda at: asyncio.open_connection(
                         at,

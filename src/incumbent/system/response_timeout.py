@@ -33,6 +33,9 @@ class ResponseTimer:
         self._handle.cancel()
         self._callback = bool  # breaks a reference cycle
 
+    def cancelled(self) -> bool:
+        return self._handle.cancelled()
+
     def _tick(self) -> None:
         if not self._left:
             self._callback()

@@ -34,6 +34,7 @@ from incumbent.net.dialing import open_streams
 from incumbent.net.http import LOST, HttpClient, HttpConnection, ResponseHead
 from incumbent.net.sockets import configure_socket
 from incumbent.ports import report_retry
+from incumbent.system.response_timeout import ResponseTimeout
 
 ATTEMPT_S: Final = 1.0
 """How long one endpoint may take to answer, before the next one is asked."""
@@ -182,7 +183,7 @@ class Gateway:
         headers = {**_headers(token), "Grpc-Metadata-hasleader": "true"}
         connection: HttpConnection | None = None
         try:
-            async with self._openings, asyncio.timeout(self.attempt_s):
+            async with self._openings, ResponseTimeout(self.attempt_s):
                 (host, port), tls = endpoint, self._context()
                 name = None if tls is None else host
                 reader, writer = await open_streams(

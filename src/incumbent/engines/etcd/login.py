@@ -11,6 +11,7 @@ from incumbent.engines.etcd.refusals import EtcdRefusal, Json, RefusalReason, re
 from incumbent.engines.etcd.settings import EtcdSettings
 from incumbent.engines.password import Password
 from incumbent.errors import EngineUnavailable, NotAllowed, OutcomeUnknown
+from incumbent.system.response_timeout import ResponseTimeout
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
@@ -45,7 +46,7 @@ class Login:
             self._asking = start_task(self._log_in(), name="incumbent-etcd-login")
             self._asking.add_done_callback(self._on_answer)
         try:
-            async with asyncio.timeout(timeout_s):
+            async with ResponseTimeout(timeout_s):
                 return await asyncio.shield(self._asking)
         except TimeoutError as error:
             raise EngineUnavailable(

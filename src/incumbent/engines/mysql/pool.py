@@ -27,6 +27,7 @@ from incumbent.net.pool import IDLE_S_MAX, ConnectionPool
 from incumbent.net.resolver import resolve
 from incumbent.system.fork import OwningProcess
 from incumbent.system.recent import Recent
+from incumbent.system.response_timeout import ResponseTimeout, ResponseTimer
 
 CONNECTIONS_MAX: Final = 4
 """For ordinary calls. Renewals have one more, so that neither a burst nor the server's limit delays them."""
@@ -115,7 +116,7 @@ class MysqlPool:
                 outcome.set_result(result)
 
         self._busy[connection] = urgent
-        timer = loop.call_later(self.settings.timeout_s, lambda: finish(TimeoutError()))
+        timer = ResponseTimer(self.settings.timeout_s, lambda: finish(TimeoutError()))
         connection.send(text, finish)
         return outcome
 
@@ -165,7 +166,7 @@ class MysqlPool:
         errors: list[IncumbentError] = []
         for host in tuple(self._hosts):
             try:
-                async with asyncio.timeout(self.settings.timeout_s):
+                async with ResponseTimeout(self.settings.timeout_s):
                     connection = await self._open(host)
             except InvalidInput:
                 raise
@@ -200,7 +201,7 @@ class MysqlPool:
         )
         for attempt in others:
             try:
-                async with asyncio.timeout(self.settings.timeout_s / 2):
+                async with ResponseTimeout(self.settings.timeout_s / 2):
                     return await attempt()
             except (OSError, EngineUnavailable):
                 continue

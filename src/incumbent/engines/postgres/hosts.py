@@ -20,6 +20,7 @@ from incumbent.engines.postgres.refusals import LoginRejected, translated
 from incumbent.engines.postgres.settings import HostParameters, PostgresSettings
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed
 from incumbent.net.resolver import resolve
+from incumbent.system.response_timeout import ResponseTimeout
 
 RESOLVED: Final = "hostaddr"
 SHARED_POOL: Final = (
@@ -73,7 +74,7 @@ class PostgresHosts:
             place = todo.popleft()
             share_s = (end_s - loop.time()) / (len(todo) + (1 if second_best is None else 2))
             try:
-                async with asyncio.timeout(share_s):
+                async with ResponseTimeout(share_s):
                     if place and RESOLVED not in place:
                         todo.extendleft(reversed(self._in_order(await _resolve(place))))
                         continue

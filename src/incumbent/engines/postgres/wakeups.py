@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final
 
@@ -12,6 +11,7 @@ from incumbent.engines.postgres.hosts import PostgresHosts
 from incumbent.engines.postgres.refusals import translated
 from incumbent.engines.wakeups import Ready, Wake, Wakeups
 from incumbent.errors import EngineUnavailable, WatchLost
+from incumbent.system.response_timeout import ResponseTimeout
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -74,7 +74,7 @@ def wakeups(hosts: PostgresHosts, announcer: GroupAnnouncer) -> Wakeups:
                     settings.poll_s,
                 )
                 return
-            async with asyncio.timeout(settings.timeout_s):
+            async with ResponseTimeout(settings.timeout_s):
                 await link.exchange(f"LISTEN {settings.quoted}; SELECT 1".encode(), b"SELECT 1")
             ready()
             while hosts.is_current(link):
@@ -85,7 +85,7 @@ def wakeups(hosts: PostgresHosts, announcer: GroupAnnouncer) -> Wakeups:
                 if groups:
                     wake(ANY_GROUP)
                     continue
-                async with asyncio.timeout(settings.timeout_s):
+                async with ResponseTimeout(settings.timeout_s):
                     await link.exchange(b"SELECT 1", b"SELECT 1")
             raise EngineUnavailable("another server may be the primary now")
         except psycopg.Error as error:

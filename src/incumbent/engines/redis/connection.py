@@ -18,6 +18,7 @@ from incumbent.errors import (
     Overloaded,
     Unsupported,
 )
+from incumbent.system.response_timeout import ResponseTimeout
 
 LOST: Final = (OSError, ValueError)
 """A failed connection, a timeout, an answer that is not RESP."""
@@ -42,7 +43,7 @@ class RedisConnection:
         """Raises EngineUnavailable, NotAllowed, InvalidInput."""
         settings = self._settings
         try:
-            async with asyncio.timeout(settings.timeout_s):
+            async with ResponseTimeout(settings.timeout_s):
                 self._wire = await connect(
                     *self.address, settings.context(), settings.timeout_s, _aliases(settings, self.address)
                 )

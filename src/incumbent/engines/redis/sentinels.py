@@ -16,6 +16,7 @@ from incumbent.engines.redis.wire import ErrorReply
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed, OutcomeUnknown
 from incumbent.net.address import Address, show_address
 from incumbent.net.pool import ConnectionPool
+from incumbent.system.response_timeout import ResponseTimeout
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
@@ -138,7 +139,7 @@ class Sentinels:
         """Return the epoch of this Sentinel's configuration, and its primary."""
         if (link := self._pools[address].take_idle()) is not None:
             with suppress(TimeoutError, OutcomeUnknown, NotAllowed):
-                async with asyncio.timeout(REUSED_TIMEOUT_S):
+                async with ResponseTimeout(REUSED_TIMEOUT_S):
                     return await self._ask_on(link)
         return await self._ask_on(await self._open_sentinel(address))
 

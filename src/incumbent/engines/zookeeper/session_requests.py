@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from contextlib import closing
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -21,6 +22,8 @@ from incumbent.engines.zookeeper.session_connection import SessionConnection
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown, Overloaded, SessionGone
 from incumbent.ports import report_retry
+from incumbent.system.portal import Portal
+from incumbent.system.response_timeout import ResponseTimeout
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
@@ -36,6 +39,8 @@ IDLE_S_MAX: Final = 60.0
 """A connection that was idle for longer is not used again: load balancers may have dropped it silently."""
 ROUNDS: Final = 2
 """How often all servers are tried for one connection."""
+THREAD_TIMEOUT_MS_MIN: Final = 20_000
+"""A session this long has its connection on a thread. Each renewal connects again, which takes a busy event loop too many turns."""
 
 log: Final = get_logger("incumbent.zookeeper")
 
@@ -66,6 +71,8 @@ class SessionRequests:
         self._used_s = 0.0  # by the loop's clock
         self._xids = session_connection.fresh_xids()  # over all connections of the session
         self._closed = False
+        needs_thread = reference.timeout_ms >= THREAD_TIMEOUT_MS_MIN and Portal.current() is None
+        self._portal = Portal() if needs_thread else None
 
     async def do(self, *requests: wire.Request, anew: bool = False) -> list[wire.WireAnswer]:
         """Send requests and return their answers. With `anew`, attach over a new connection first. The requests are done even when the
@@ -103,6 +110,9 @@ class SessionRequests:
         """Use the connection on which the session was opened."""
         self._connection, self._xids = first, first.xids
         self._used_s = asyncio.get_running_loop().time()
+        if self._portal is not None:
+            first.close()
+            self._connection = None
 
     async def close(self) -> None:
         self._closed = True
@@ -111,6 +121,13 @@ class SessionRequests:
             runner.cancel()
             await asyncio.gather(runner, return_exceptions=True)
         self._fail(self._waiting, EngineUnavailable("this engine is closed"))
+        if self._portal is None:
+            await self._disconnect()
+        else:
+            with closing(self._portal):
+                await self._portal.call_async(self._disconnect())
+
+    async def _disconnect(self) -> None:
         if self._connection is not None:
             self._connection.close()
 
@@ -140,6 +157,19 @@ class SessionRequests:
         return batch
 
     async def _ask(self, batch: list[_SessionCall]) -> None:
+        exchange = self._exchange(batch)
+        answers = iter(await (exchange if self._portal is None else self._portal.call_async(exchange)))
+        for call in batch:
+            given = list[wire.WireAnswer]()
+            for answer in islice(answers, len(call.requests)):
+                if isinstance(answer, OutcomeUnknown):
+                    _set(call.done, answer)
+                else:
+                    given.append(answer)
+            if not call.done.done():
+                call.done.set_result(given)
+
+    async def _exchange(self, batch: list[_SessionCall]) -> list[wire.WireAnswer | OutcomeUnknown]:
         former, now_s = self._connection, asyncio.get_running_loop().time()
         if former is not None and now_s - self._used_s > IDLE_S_MAX:
             former.close()
@@ -154,24 +184,15 @@ class SessionRequests:
         assert self._connection is not None
         requests = [request for call in batch for request in call.requests]
         try:
-            async with asyncio.timeout(self._host_timeout_s * 2):
-                answers = iter(await self._connection.ask(*requests))
+            async with ResponseTimeout(self._host_timeout_s * 2):
+                answers = await self._connection.ask(*requests)
         except TimeoutError:
             self._hosts.failed(self._connection.address)
-            answers = iter([OutcomeUnknown("the server did not respond in time")] * len(requests))
-        for call in batch:
-            given = list[wire.WireAnswer]()
-            for answer in islice(answers, len(call.requests)):
-                if isinstance(answer, OutcomeUnknown):
-                    self.unsettled = True
-                    _set(call.done, answer)
-                else:
-                    self.unsettled |= answer.error == wire.SESSION_MOVED
-                    given.append(answer)
-            if not call.done.done():
-                call.done.set_result(given)
-        if self.unsettled:
+            answers = [OutcomeUnknown("the server did not respond in time")] * len(requests)
+        if any(isinstance(each, OutcomeUnknown) or each.error == wire.SESSION_MOVED for each in answers):
+            self.unsettled = True
             self._connection.close()
+        return answers
 
     async def _attach(self) -> SessionConnection:
         """Raises SessionGone, EngineUnavailable."""
@@ -179,7 +200,7 @@ class SessionRequests:
         for attempt in range(len(self._hosts) * ROUNDS):
             address = self._hosts.first
             try:
-                async with asyncio.timeout(self._host_timeout_s):
+                async with ResponseTimeout(self._host_timeout_s):
                     return await renewal.attach(
                         self._settings,
                         address,

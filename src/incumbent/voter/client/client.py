@@ -34,6 +34,7 @@ from incumbent.net.tls import Tls
 from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestUnknown
 from incumbent.ports import report_retry
 from incumbent.system.backoff import Backoff
+from incumbent.system.response_timeout import ResponseTimeout, ResponseTimer
 from incumbent.system.tasks import start_task
 from incumbent.voter.client.voter_connection import AnswerOutcome, VoterConnection
 from incumbent.voter.transport.changed_keys import ChangedKeys
@@ -306,7 +307,7 @@ class ClusterClient:
             caller = self._open_caller(name)
             if caller is None:
                 was_leader = name == self._supposed_leader()
-                async with asyncio.timeout_at(deadline):
+                async with ResponseTimeout(deadline - loop.time()):
                     caller = await self._caller(name)
                 if was_leader and self._supposed_leader() not in (name, None):
                     return f"voter {name} is no longer the leader"
@@ -319,14 +320,18 @@ class ClusterClient:
         # Only a leader can leave a request without an answer. Other voters refuse it, however slowly, and a refusal is better than an unknown result.
         if name == self._supposed_leader():
             self._await_leader(future, name)
-        overdue = loop.call_at(deadline, _give_up, future)
+        overdue = ResponseTimer(deadline - loop.time(), partial(_give_up, future))
         try:
             return await future
         finally:
             overdue.cancel()
             del self._sent[future]
             self._asked.pop(future, None)
-            if caller.is_unresponsive and caller is self._open_caller(name):
+            # On a busy event loop, the response to a later ping can look overdue.
+            was_answered = (
+                future.done() and not future.cancelled() and not isinstance(future.result(), AnswerUnknown)
+            )
+            if not was_answered and caller.is_unresponsive and caller is self._open_caller(name):
                 self._retire(name)
 
     def _supposed_leader(self) -> str | None:

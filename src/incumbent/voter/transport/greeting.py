@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from incumbent.errors import EngineUnavailable, IncumbentError
 from incumbent.net.address import Address
 from incumbent.net.tls import Tls, dial
+from incumbent.system.response_timeout import ResponseTimeout
 from incumbent.voter.transport.certificates import examine_voter
 from incumbent.voter.transport.connection import FrameConnection, ended_early
 from incumbent.voter.transport.formation import client_hello
@@ -28,7 +29,7 @@ class VoterGreeting:
         """Connect, and wait until the voter was accepted. Raises EngineUnavailable if it does not answer in time, or the error that its
         refusal stands for."""
         try:
-            async with asyncio.timeout(timeout_s):
+            async with ResponseTimeout(timeout_s):
                 await dial(lambda: connection, self._address, tls)
                 await self.done
         except (OSError, TimeoutError) as error:
