@@ -137,6 +137,24 @@ def test_with_two_ttls_on_one_name_a_lost_holder_is_replaced_after_its_own(holde
     play(scenario)
 
 
+def test_a_long_leases_renewal_that_hangs_on_a_shared_connection_costs_no_short_lease():
+    async def scenario(_, cluster, __):
+        renew, connection, hangs = cluster.engine.renew, asyncio.Lock(), [asyncio.Event()]
+
+        async def one_at_a_time(session):
+            async with connection:
+                if session.ttl == 60 and hangs:
+                    await hangs.pop().wait()
+                await renew(session)
+
+        async with Lock(cluster, "short").hold() as short, Lock(cluster, "long", ttl=60).hold() as long:
+            cluster.engine.renew = one_at_a_time
+            await asyncio.sleep(120)
+            assert (hangs, short.is_valid, long.is_valid) == ([], True, True)
+
+    play(scenario)
+
+
 @pytest.mark.parametrize("was_used", [False, True])
 @pytest.mark.parametrize("make", [Lock, lambda *names, ttl: Semaphore(*names, 2, ttl=ttl)])
 def test_a_long_ttl_delays_neither_the_error_in_an_outage_nor_the_next_lock(make, was_used):

@@ -10,12 +10,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Protocol
 
 from incumbent.engines.api import Engine, Session
 from incumbent.errors import IncarnationChanged, SessionGone, Unsupported
-from incumbent.leadership.core.lease import NS_PER_S, SessionLease
+from incumbent.leadership.core.lease import FRESH_PARTS, NS_PER_S, SessionLease
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
@@ -66,6 +67,7 @@ class SessionKeepalive:
         engine_status: EngineStatus,
         session: Session,
         sent_ns: int,
+        shortest_ttl: Callable[[], float],
     ) -> None:
         self.session = session
         self.opened_ns = sent_ns
@@ -80,7 +82,7 @@ class SessionKeepalive:
         )
         self.workers = set[Workers]()  # of its terms, until they may be released
         self.lapse = LapseCause(environment.clock, self.lease.ttl_ns)
-        self._engine = engine
+        self._engine, self._shortest_ttl = engine, shortest_ttl
         self._environment = environment
         self._pid = os.getpid()
         self._engine_status = engine_status
@@ -190,8 +192,11 @@ class SessionKeepalive:
         clock = self._environment.clock
         sent_ns = clock.now_ns()  # before the request leaves
         number = self.lease.renewal_sent(sent_ns)
+        timeout_s = self.lease.attempt_ns(sent_ns) / NS_PER_S
+        if self._attempts.error is None:  # sessions share a connection, which may be dead
+            timeout_s = min(timeout_s, self._shortest_ttl() / FRESH_PARTS)
         try:
-            async with ResponseTimeout(self.lease.attempt_ns(sent_ns) / NS_PER_S):
+            async with ResponseTimeout(timeout_s):
                 await self._engine.renew(self.session)
         except SessionGone:
             self.end(Reason.SESSION_GONE)

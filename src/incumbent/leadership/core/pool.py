@@ -106,13 +106,22 @@ class SessionPool:
                 f"use a longer one"
             )
         keepalive = SessionKeepalive(
-            self._engine, self._environment, self._tasks, self._engine_status, session, sent_ns
+            self._engine,
+            self._environment,
+            self._tasks,
+            self._engine_status,
+            session,
+            sent_ns,
+            self._shortest_ttl,
         )
         for watch in self._death_watches:
             if former is not None and not former.cancelled() and former.exception() is None:
                 await watch.forget(former.result().session.ref)
             await watch.watch(session.ref, release_delay, ttl)
         return keepalive
+
+    def _shortest_ttl(self) -> float:
+        return min((ttl for ttl, _ in self._openings), default=self._ttl)
 
     async def give_up(self, keepalive: SessionKeepalive) -> None:
         """End that session and everything that it holds."""
