@@ -155,6 +155,27 @@ def test_a_long_leases_renewal_that_hangs_on_a_shared_connection_costs_no_short_
     play(scenario)
 
 
+def test_an_idle_short_session_gives_up_no_request_while_a_long_lease_uses_a_slow_server():
+    async def scenario(_, cluster, __):
+        cancelled = []
+
+        async def slowly(method):
+            try:
+                await asyncio.sleep(TTL_S / 2)
+            except asyncio.CancelledError:
+                cancelled.append(method)
+                raise
+
+        async with Lock(cluster, "short").hold():
+            pass
+        async with Lock(cluster, "long", ttl=30).hold():
+            cluster.engine.on_request = slowly
+            await asyncio.sleep(120)
+            assert not cancelled
+
+    play(scenario)
+
+
 @pytest.mark.parametrize("was_used", [False, True])
 @pytest.mark.parametrize("make", [Lock, lambda *names, ttl: Semaphore(*names, 2, ttl=ttl)])
 def test_a_long_ttl_delays_neither_the_error_in_an_outage_nor_the_next_lock(make, was_used):
@@ -233,8 +254,8 @@ async def eviction(_, __, other):
 @pytest.mark.parametrize(
     ("fault", "text"),
     [
-        (outage, r"renew_timeout: the engine could not be reached .*connection refused.*ttl above 6 s"),
-        (retried_by_the_engine, r"renew_timeout: the engine could not be reached .*connection refused"),
+        (outage, r"renew_timeout: the engine did not renew the lease .*connection refused.*ttl above 6 s"),
+        (retried_by_the_engine, r"renew_timeout: the engine did not renew the lease .*connection refused"),
         (stall, r"expired: this process did not run for at least [78]\.\d s; .*GIL.*ttl above 6 s"),
         (short_stalls, r"did not run for at least [^(]*ttl above 6 s"),
         (eviction, r"evicted: .*incumbent evict"),

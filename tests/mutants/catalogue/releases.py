@@ -4,6 +4,7 @@ from tests.mutants.mutant import Mutant, suite
 
 RELEASE = "tests/leadership/core/test_release.py::"
 EVICTION = "tests/leadership/core/test_eviction.py"
+HEALTHY = "tests/leadership/core/test_healthy_holder.py"
 GENERATORS = "tests/leadership/hosts/test_generators.py::"
 SIMULATION = f"{RELEASE}test_holders_never_work_at_once_under_operators_threads_and_busy_loops[0-10]"
 
@@ -13,6 +14,28 @@ def mutant(name, file, text, instead, test):
 
 
 RELEASES = (
+    mutant(
+        "a holder renews as rarely as a waiter",
+        "core/lease",
+        "self._lease.serve_term(deadline_ns)",
+        "pass",
+        HEALTHY,
+    ),
+    mutant("a hung renewal outlasts the deadline", "core/lease", "if each > sent_ns", "if False", HEALTHY),
+    mutant(
+        "a new term waits for an idle session's pause",
+        "core/member",
+        "keepalive.reschedule()",
+        "pass",
+        HEALTHY,
+    ),
+    mutant(
+        "a renewal ignores the other sessions",
+        "core/keepalive",
+        "if each.is_in_use(sent_ns)",
+        "if False",
+        HEALTHY,
+    ),
     mutant(
         "the first worker to finish ends all",
         "core/workers",

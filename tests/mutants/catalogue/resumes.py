@@ -116,17 +116,17 @@ RESUMES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a session leads before it is written down",
         POOL,
-        "            await watch.watch(session.ref, release_delay)\n",
+        "            await watch.watch(session.ref, release_delay, ttl)\n",
         "            asyncio.get_running_loop().call_later(\n"
-        "                1, lambda: self._tasks.spawn(watch.watch(session.ref, release_delay), 'late')\n"
+        "                1, lambda: self._tasks.spawn(watch.watch(session.ref, release_delay, ttl), 'late')\n"
         "            )\n",
         (suite(OF_RESUME),),
     ),
     Mutant(
         "a session is written down when the next one is",
         RESUME,
-        "        self._own[ref] = SavedSession(ref, release_delay, self._ttl)\n        self._write()\n",
-        "        self._own[ref] = SavedSession(ref, release_delay, self._ttl)\n",
+        "        self._own[ref] = SavedSession(ref, release_delay, ttl or self._ttl)\n        self._write()\n",
+        "        self._own[ref] = SavedSession(ref, release_delay, ttl or self._ttl)\n",
         (suite(OF_RESUME),),
     ),
     Mutant(

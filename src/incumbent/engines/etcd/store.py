@@ -27,6 +27,7 @@ from incumbent.engines.transactions.members import KeyRange
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import DeleteRange, KvResultCode, Result, Txn
+from incumbent.ports import report_retry
 
 TXN: Final = "/v3/kv/txn"
 KEEP_ALIVE: Final = "/v3/lease/keepalive"
@@ -187,6 +188,7 @@ class EtcdStore:
                 trouble = refusal.words
             if _now_s() + PAUSE_S >= deadline:
                 raise EngineUnavailable(trouble)
+            report_retry(EngineUnavailable(trouble))
             await asyncio.sleep(PAUSE_S)
 
     async def _renew_once(

@@ -34,6 +34,8 @@ WAITING_MAX: Final = 8192
 HOST_TIMEOUT_MAX_S: Final = 2.0
 HOST_TIMEOUT_PARTS: Final = 8
 """A server may take an eighth of the TTL to answer, so that after three that hang there is time for a fourth."""
+SLOW_HOST_PARTS: Final = 4
+"""If no server has responded within HOST_TIMEOUT_MAX_S, each gets a quarter of the TTL in the next round."""
 PAUSE_S: Final = 0.02
 IDLE_S_MAX: Final = 60.0
 """A connection that was idle for longer is not used again: load balancers may have dropped it silently."""
@@ -198,9 +200,11 @@ class SessionRequests:
         """Raises SessionGone, EngineUnavailable."""
         trouble: Exception | None = None
         for attempt in range(len(self._hosts) * ROUNDS):
-            address = self._hosts.first
+            address, timeout_s = self._hosts.first, self._host_timeout_s
+            if attempt >= len(self._hosts) and timeout_s == HOST_TIMEOUT_MAX_S:
+                timeout_s = self.reference.timeout_ms / 1000 / SLOW_HOST_PARTS
             try:
-                async with ResponseTimeout(self._host_timeout_s):
+                async with ResponseTimeout(timeout_s):
                     return await renewal.attach(
                         self._settings,
                         address,
@@ -216,7 +220,7 @@ class SessionRequests:
                 report_retry(error)
             self._hosts.failed(address)
             await asyncio.sleep(PAUSE_S)
-        raise EngineUnavailable(f"no server responded: {trouble}")
+        raise EngineUnavailable(f"no server responded: {str(trouble) or 'timed out'}")
 
     def _fail(self, calls: deque[_SessionCall] | list[_SessionCall], error: IncumbentError) -> None:
         for call in calls:

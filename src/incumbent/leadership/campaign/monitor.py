@@ -116,7 +116,6 @@ class TermMonitor:
                     return Reason.EVICTED
                 except IncarnationChanged as error:
                     self.cause = str(error) + context.fix_of_reset(error)
-                    log.warning("%s: stepping down: %s", self._election, self.cause)
                     return Reason.ENGINE_RESET
                 except Unsupported as error:
                     log.error("%s: stepping down: %s", self._election, error)

@@ -10,13 +10,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final, Protocol
 
 from incumbent.engines.api import Engine, Session
 from incumbent.errors import IncarnationChanged, SessionGone, Unsupported
-from incumbent.leadership.core.lease import FRESH_PARTS, NS_PER_S, SessionLease
+from incumbent.leadership.core.lease import NS_PER_S, SessionLease
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
@@ -67,7 +67,7 @@ class SessionKeepalive:
         engine_status: EngineStatus,
         session: Session,
         sent_ns: int,
-        shortest_ttl: Callable[[], float],
+        sessions: Callable[[], Iterable[SessionKeepalive]],
     ) -> None:
         self.session = session
         self.opened_ns = sent_ns
@@ -82,7 +82,7 @@ class SessionKeepalive:
         )
         self.workers = set[Workers]()  # of its terms, until they may be released
         self.lapse = LapseCause(environment.clock, self.lease.ttl_ns)
-        self._engine, self._shortest_ttl = engine, shortest_ttl
+        self._engine, self._sessions = engine, sessions
         self._environment = environment
         self._pid = os.getpid()
         self._engine_status = engine_status
@@ -105,6 +105,9 @@ class SessionKeepalive:
 
     def detach(self, observer: SessionObserver) -> None:
         self._observers.pop(observer, None)
+
+    def is_in_use(self, now_ns: int) -> bool:
+        return bool(self._observers) and now_ns < self.lease.deadline_ns
 
     def serves_only(self, observer: SessionObserver) -> bool:
         return set(self._observers) <= {observer}
@@ -192,9 +195,10 @@ class SessionKeepalive:
         clock = self._environment.clock
         sent_ns = clock.now_ns()  # before the request leaves
         number = self.lease.renewal_sent(sent_ns)
-        timeout_s = self.lease.attempt_ns(sent_ns) / NS_PER_S
-        if self._attempts.error is None:  # sessions share a connection, which may be dead
-            timeout_s = min(timeout_s, self._shortest_ttl() / FRESH_PARTS)
+        # Sessions share a connection. A renewal that hangs delays the others, and one that gives up closes it.
+        # So the leases that are in use decide for all.
+        in_use = [each.lease for each in self._sessions() if each.is_in_use(sent_ns)] or [self.lease]
+        timeout_s = min(lease.attempt_ns(sent_ns) for lease in in_use) / NS_PER_S
         try:
             async with ResponseTimeout(timeout_s):
                 await self._engine.renew(self.session)
@@ -273,7 +277,7 @@ class SessionKeepalive:
                 self._loop.call_soon_threadsafe(self.lease.loop_answered)
             except RuntimeError:
                 return  # the loop is closed
-        elif not self._stall_told:
+        elif not self._stall_told and self._environment.clock.now_ns() >= self.lease.overdue_ns:
             self._stall_told = True
             log_aside(
                 logging.ERROR,

@@ -112,7 +112,7 @@ class SessionPool:
             self._engine_status,
             session,
             sent_ns,
-            self._shortest_ttl,
+            self._all_live,
         )
         for watch in self._death_watches:
             if former is not None and not former.cancelled() and former.exception() is None:
@@ -120,8 +120,8 @@ class SessionPool:
             await watch.watch(session.ref, release_delay, ttl)
         return keepalive
 
-    def _shortest_ttl(self) -> float:
-        return min((ttl for ttl, _ in self._openings), default=self._ttl)
+    def _all_live(self) -> list[SessionKeepalive]:
+        return [each.result() for each in self._openings.values() if each.done() and _is_live(each)]
 
     async def give_up(self, keepalive: SessionKeepalive) -> None:
         """End that session and everything that it holds."""

@@ -41,7 +41,7 @@ class LapseCause:
         late_ns = max(0, self._clock.now_ns() - self._due_ns)
         total_ns, longest_ns = self._total_ns + late_ns, max(self._longest_ns, late_ns)
         error, longer = self.error, f"use a ttl above {self._ttl_ns / 1e9:g} s"
-        failure = f"the engine could not be reached (last error: {in_words(error or TimeoutError())})"
+        failure = f"the engine did not renew the lease (last error: {in_words(error or TimeoutError())})"
         if total_ns < self._ttl_ns // STALLED_PARTS:
             return f"{failure}; check the server and the network, or {longer}"
         lasted = f"for at least {total_ns / 1e9:.1f} s"
