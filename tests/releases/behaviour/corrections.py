@@ -110,8 +110,17 @@ RACES = {
 }
 """Like REWORDED, for the set-up of a test that depends on the machine's speed."""
 
+BOTH = {
+    "a holder renewed so rarely that a short outage ended its term": (
+        "leadership/test_campaign.py::test_elections_do_not_touch_each_other",
+    ),
+    "work began before its term was recorded, so a crash loop left no history": (
+        "leadership/test_handover.py::test_letting_go_costs_two_round_trips",
+    ),
+}
 CORRECTED = {
     "0.3.0": {
+        **BOTH,
         "a lock was released when the thread or task that entered its block ended, although the block went on": (
             "leadership/test_blocking.py::test_a_thread_that_ends_without_leaving_its_block_is_released",
             "leadership/test_supervision.py::test_a_body_whose_task_is_gone_is_released",
@@ -130,6 +139,7 @@ CORRECTED = {
         ),
     },
     "0.4.0": {
+        **BOTH,
         "any work that returned made its election idle, even a service that was stopped": (
             "contrib/test_prometheus.py::test_only_work_that_succeeded_is_idle_until_its_next_campaign[None-",
             "dashboard/test_browser.py::test_many_names_share_a_lane",
