@@ -92,8 +92,9 @@ async def test_a_promoted_standby_is_found_behind_a_primary_that_says_nothing() 
                 assert chosen == port
 
 
-async def test_the_first_lock_needs_one_connection_and_four_queries(url: str, monkeypatch) -> None:
-    """They identify the server, check the schema, open the session, and join."""
+@pytest.mark.parametrize(("ttl", "for_renewals"), [(19, 0), (60, 2)])
+async def test_the_first_lock_needs_one_connection_and_four_queries(url, monkeypatch, ttl, for_renewals):
+    """They identify the server, check the schema, open the session, and join. A long lease is also renewed once."""
     async with opened(url) as earlier:
         await lead(earlier)
     used = list[PostgresConnection]()
@@ -107,8 +108,8 @@ async def test_the_first_lock_needs_one_connection_and_four_queries(url: str, mo
 
     for method in ("run", "exchange"):
         monkeypatch.setattr(PostgresConnection, method, counted(getattr(PostgresConnection, method)))
-    async with incumbent.connect(url, ttl=60, guardian=False) as cluster, Lock(cluster, "first").hold():
-        assert used == 4 * used[:1]
+    async with incumbent.connect(url, ttl=ttl, guardian=False) as cluster, Lock(cluster, "first").hold():
+        assert used == 4 * used[:1] + for_renewals * used[-1:]
 
 
 async def test_a_connection_that_was_quiet_is_closed(server: Postgres) -> None:
