@@ -10,7 +10,7 @@ import pytest
 
 from incumbent.errors import InvalidInput, ProtocolViolation, StateDiverged
 from incumbent.recipes.log.journal import Journal
-from incumbent.recipes.standby import monitor, skipped, turns
+from incumbent.recipes.standby import backlog, monitor, skipped, turns
 from incumbent.recipes.standby.frames import SnapshotPart
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import RecordKind, encode_record
@@ -67,6 +67,7 @@ async def gated(path, names, minimum=2):
 
         try:
             await replicas.start_in_order(names, Gated)
+            await replicas.until(lambda: not turns_of(replicas)._behind and is_queue_settled(replicas))
             yield replicas, add
         finally:
             release(replicas, *replicas.machines)
@@ -81,6 +82,14 @@ def state_of(replicas, name):
     return replicas.standbys[name]._state
 
 
+def turns_of(replicas):
+    return replicas.standbys["a"]._server.active.turns
+
+
+def is_queue_settled(replicas):
+    return all(one.is_active or not one._election.preference.priority for one in replicas.standbys.values())
+
+
 async def start_dump(replicas, add, name="b"):
     await add(EVERY)
     await replicas.until(lambda: replicas.machines[name].dumps)
@@ -92,17 +101,17 @@ async def add_until(add, condition):
             await add(1)
 
 
-async def test_responses_continue_while_followers_dump_in_turn(tmp_path):
+async def test_one_follower_applies_and_responses_continue_while_the_other_dumps(tmp_path):
     """P60. Every commit needs every follower, so one that dumps must still acknowledge records."""
     names = "abc"
     async with gated(tmp_path, names, minimum=len(names)) as (replicas, add):
         await start_dump(replicas, add)
-        for name in names[1:]:
-            await replicas.until(lambda: replicas.machines[name].dumps)  # noqa: B023
-            await add(2 * EVERY)
-            assert not any(replicas.machines[other].dumps for other in names if other > name)
-            release(replicas, name)
-        await replicas.until(lambda: state_of(replicas, "a")._former_end == EVERY)
+        for dumping, other in ("bc", "cb"):
+            await add_until(add, lambda: replicas.machines[dumping].dumps)  # noqa: B023
+            total = await add(2 * EVERY)
+            await replicas.until(lambda: replicas.machines[other].total == total)  # noqa: B023
+            release(replicas, dumping)
+            await replicas.until(lambda: state_of(replicas, "a")._former_end)
         await add_until(add, lambda: all(state_of(replicas, name).log.start > 4 * EVERY for name in names))
         assert (replicas.active, replicas.machines["a"].dumps) == ("a", [])
         total = await add(1)
@@ -118,8 +127,6 @@ async def test_next_follower_dumps_if_one_stops_during_its_dump(tmp_path):
     async with gated(tmp_path, "abc") as (replicas, add):
         await start_dump(replicas, add)
         replicas.tasks["b"].cancel()
-        await replicas.until(lambda: replicas.machines["c"].dumps)
-        await add(EVERY)
         release(replicas, "b", "c")
         await replicas.stop("b")
         replicas.start("b", Gated())
@@ -131,17 +138,36 @@ async def test_next_follower_dumps_if_one_stops_during_its_dump(tmp_path):
         assert not replicas.machines["a"].dumps
 
 
-async def test_next_follower_dumps_if_one_hangs_but_its_snapshot_is_not_copied(tmp_path, monkeypatch):
-    """P69. Nothing confirms that snapshot."""
+async def test_next_follower_does_not_dump_until_the_previous_one_has_caught_up(tmp_path):
     async with gated(tmp_path, "abc") as (replicas, add):
-        release(replicas, "c")
         await start_dump(replicas, add)
-        monkeypatch.setattr(turns, "TURN_S_MAX", 0.3)
-        await add_until(add, lambda: len(replicas.machines["c"].dumps) > 1)
-        assert state_of(replicas, "a")._newest_end == 0
+        await add(EVERY)
+        state_of(replicas, "b")._can_apply = lambda: False
         release(replicas, "b")
-        await add_until(add, lambda: state_of(replicas, "a")._former_end)
-        assert not replicas.machines["a"].dumps
+        await replicas.until(lambda: state_of(replicas, "a")._former_end)
+        await add(3 * EVERY)
+        assert not replicas.machines["c"].dumps
+        del state_of(replicas, "b")._can_apply
+        await add_until(add, lambda: replicas.machines["c"].dumps)
+
+
+async def test_follower_in_a_long_dump_is_not_ready_and_is_not_elected(tmp_path, monkeypatch):
+    monkeypatch.setattr(backlog, "BACKLOG_TTLS_MAX", 0.02)
+    async with gated(tmp_path, "abc") as (replicas, add):
+        await start_dump(replicas, add)
+        election = replicas.standbys["c"]._election
+        async with asyncio.timeout(10):
+            while [(one.candidate, one.priority < 0) for one in await election.candidates()][1:] != [
+                ("c", False),
+                ("b", True),
+            ]:
+                await asyncio.sleep(0.02)
+        assert "taking a snapshot" in replicas.standbys["b"].status().problem
+        await replicas.stop("a")
+        await add(1)
+        assert replicas.active == "c"
+        release(replicas, "b")
+        await replicas.until(lambda: not replicas.standbys["b"].status().problem)
 
 
 async def test_active_replica_dumps_once_it_has_only_one_follower(tmp_path):
@@ -157,10 +183,11 @@ async def test_active_replica_dumps_once_it_has_only_one_follower(tmp_path):
 
 
 @pytest.mark.usefixtures("prompt_handover")
-async def test_waiting_follower_serves_if_the_active_replica_stops_during_a_dump(tmp_path, caplog):
-    """P71. The follower that dumps is the next candidate."""
+async def test_follower_that_is_elected_during_its_dump_steps_down(tmp_path, caplog):
+    """P71."""
     async with gated(tmp_path, "abc") as (replicas, add):
         await start_dump(replicas, add)
+        await replicas.standbys["c"]._election.operations.anoint("b")
         await replicas.stop("a")
         release(replicas, "c")
         await add(2 * EVERY)
@@ -173,11 +200,12 @@ async def test_active_replica_steps_down_if_a_quick_dump_becomes_slow(tmp_path, 
     monkeypatch.setattr(turns, "QUICK_DUMP_TTLS", 1)
     async with gated(tmp_path, "abc", minimum=3) as (replicas, add):
         release(replicas, "b", "c")
-        await start_dump(replicas, add, "c")
-        await replicas.until(lambda: not replicas.standbys["a"]._server.active.turns._queue)
-        replicas.machines["b"].gate.clear()
+        await start_dump(replicas, add)
+        await replicas.until(lambda: not turns_of(replicas)._dumper)
+        for name in "bc":
+            replicas.machines[name].gate.clear()
         await add(3 * EVERY)
-        assert replicas.active == "b"
+        assert replicas.active in ("b", "c")
         assert len(replicas.machines["a"].dumps) == 1
 
 
@@ -210,7 +238,6 @@ async def test_command_that_raises_waits_for_one_dump_only(tmp_path):
 @pytest.mark.parametrize("limit", ["SKIPPED_RECORDS_MAX", "SKIPPED_BYTES_MAX"])
 async def test_logs_stay_bounded_if_a_dump_never_ends(tmp_path, monkeypatch, limit):
     monkeypatch.setattr(skipped, limit, 2 * EVERY if "RECORDS" in limit else 2 * EVERY * 33)
-    monkeypatch.setattr(turns, "TURN_S_MAX", 600)
     async with gated(tmp_path, "abc") as (replicas, add):
         release(replicas, "a", "c")
         await add(7 * EVERY)
@@ -247,29 +274,11 @@ async def test_only_follower_is_compared_with_the_active_replica_although_dumps_
         assert await add(1) == EVERY + 1
 
 
-@pytest.mark.parametrize("faulty", ["b", "c"])
-async def test_active_replica_decides_between_followers_whose_dumps_differ(tmp_path, caplog, faulty):
-    """P69. The outputs are equal."""
-    async with gated(tmp_path, "abc") as (replicas, add):
-        release(replicas, *"abc")
-        replicas.machines[faulty].dump = lambda: b"-1"
-        await add(EVERY)
-        await replicas.until(lambda: "the followers' states differ" in caplog.text)
-        await add(EVERY)
-        with pytest.raises(StateDiverged, match=r"dump\(\) differs"):
-            await asyncio.wait_for(replicas.tasks.pop(faulty), 10)
-        assert len(replicas.machines["a"].dumps) == 1
-        await add(EVERY)
-
-
-async def test_snapshot_that_is_unrequested_or_disputed_is_not_stored(tmp_path):
+async def test_snapshot_that_was_not_requested_is_not_stored(tmp_path):
     async with gated(tmp_path, "abc") as (replicas, add):
         await start_dump(replicas, add)
-        active, part = replicas.standbys["a"]._server.active, SnapshotPart(EVERY, 1, b"junk", last=True)
         with pytest.raises(ProtocolViolation, match="not requested"):
-            active.turns.heard("c", part)
-        active.turns._parts["c"], active.turns._digests[EVERY] = [], {"b": 1, "c": 2}
-        active.turns.heard("c", part)
+            turns_of(replicas).heard("c", SnapshotPart(EVERY, 1, b"junk", last=True))
         assert state_of(replicas, "a")._newest_end == 0
 
 

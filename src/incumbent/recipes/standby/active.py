@@ -20,7 +20,6 @@ from incumbent.recipes.standby.frames import (
     ApplyReport,
     Orders,
     Outputs,
-    ReplicaDigest,
     ReplicaJoins,
     SessionCloses,
     SessionOpens,
@@ -87,18 +86,18 @@ class ActiveReplica:
         self._dropped: dict[str, tuple[ProcessId, int]] = {}  # with the commit point when each left the set
         self._takes_queries: dict[str, bool] = {}
         self._rejections = OrderRejections(state, self._append, self._query, self._began_s)
-        state.on_stored, state.on_applied, state.on_digest = self._stored, self._applied, self._digest
-        self.turns = SnapshotTurns(state, lambda: self._known.in_sync, ttl_s)
+        state.on_stored, state.on_applied = self._stored, self._applied
+        self.turns = SnapshotTurns(state, lambda: self._known, ttl_s)
         self._appended()
 
-    async def keep_set(self) -> None:
-        """Add followers that have everything, and remove the ones that hold the commit point back. Until cancelled; raises when
-        another replica leads."""
+    async def keep_set(self, minimum: int | None = None) -> None:
+        """Add complete followers, remove those that delay commits, and apply `minimum`. Runs until cancelled,
+        and raises when another replica leads."""
         while True:
             self._change_rules()
             self._rejections.check(self._known, asyncio.get_running_loop().time())
             self.turns.check(asyncio.get_running_loop().time())
-            wanted = self._wanted()
+            wanted = self._wanted() or self._known.with_minimum(minimum or self._known.minimum)
             if wanted is None:
                 self._report_waiting()
                 try:
@@ -178,6 +177,7 @@ class ActiveReplica:
 
     def follower_applied(self, node: str, result: ApplyReport) -> None:
         self._rejections.results[node] = result
+        self.turns.caught_up(node)
         self._set_due.set()
 
     def _query(self, node: str, offset: int) -> bool:
@@ -386,11 +386,6 @@ class ActiveReplica:
             outputs = first_that_fit(tuple(islice(sequencer.outputs, place, place + OUTPUTS_SENT_MAX)))
             stream.send(Outputs(begin, self.epoch, tuple(outputs), begin > first))
             self._subscribers[stream] = begin + len(outputs)
-
-    def _digest(self, end: int, crc: int) -> None:
-        for stream in self._followers.values():
-            stream.send(ReplicaDigest(end, crc))
-        self.turns.dumped(end)
 
 
 def _answer_bytes(answer: OrderAnswer) -> int:

@@ -48,6 +48,12 @@ class StandbyCell(InSyncSet, frozen=True, kw_only=True, omit_defaults=True):
             return disk.history < self.history
         return self.lineage.covers(disk.lineage.last)
 
+    def with_minimum(self, minimum: int) -> StandbyCell | None:
+        """None if it is unchanged or must wait: a set below its minimum would let an empty replica lead."""
+        if minimum == self.minimum or len(self.in_sync.keys() & self.members.keys()) < minimum:
+            return None
+        return replace(self, minimum=minimum, eligible={})  # commits continue without the eligible replicas
+
     def forced(self, node: str, head: JournalHead) -> StandbyCell:
         """A new history, in which only `node` is complete."""
         disks: list[JournalHead | LogReport] = [head, *self.reports.values()]

@@ -24,6 +24,11 @@ class DigestComparison(Generic[K]):
         return other.get(key, crc) != crc
 
 
+def is_pickle(dump: bytes) -> bool:
+    """Whether it has the first and last opcode of a pickle, whose bytes depend on the identity of objects."""
+    return b"\x80\x02" <= bytes(dump[:2]) <= b"\x80\x05" and dump[-1:] == b"."
+
+
 def keep_recent(values: dict[K, V], key: K, value: V) -> None:
     """Add a value, and drop the one with the lowest key if there are too many."""
     values[key] = value

@@ -96,7 +96,7 @@ class SnapshotQuery(msgspec.Struct, frozen=True, array_like=True, tag="fetch"):
 
 
 class ApplyQuery(msgspec.Struct, frozen=True, array_like=True, tag="query"):
-    """The record at `offset` raised on the leader. A follower that has got that far sends an ApplyReport."""
+    """A follower that has tried the record at `offset` responds with an ApplyReport."""
 
     offset: int
 

@@ -9,7 +9,7 @@ from typing import Final
 from incumbent.errors import IncarnationChanged
 from incumbent.leadership.election import Election
 from incumbent.leadership.support.environment import TRANSIENT
-from incumbent.recipes.log.stall import StallWatch
+from incumbent.recipes.log.stall import RETRY_TTLS, StallWatch
 from incumbent.recipes.standby.active import ActiveReplica
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.text import get_logger
@@ -28,6 +28,7 @@ class CommitMonitor:
     def __init__(self, election: Election, ttl_s: float) -> None:
         self._election, self._ttl_s = election, ttl_s
         self._stall = StallWatch(ttl_s)
+        self.demoted_until_s = 0.0  # after a stall, so that a preferred replica doesn't return immediately
         self._yielded_dump_s: float | None = None  # when the dump began that last ended a term
 
     async def until_dump_is_long(self, active: ActiveReplica, state: ReplicaState) -> None:
@@ -71,6 +72,7 @@ class CommitMonitor:
                 and committed == state.committed
             ):
                 self._stall.yielded(committed)
+                self.demoted_until_s = now_s + RETRY_TTLS * ttl_s
                 cause = "its disk is stalled" if disk_hangs else "too few followers acknowledge its records"
                 logger.warning("%s: %s cannot commit and steps down: %s", self._election.name, node, cause)
                 return

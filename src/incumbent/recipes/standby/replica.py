@@ -59,6 +59,7 @@ class ReplicaState:
         self.on_position: Callable[[OutputsDigest], None] = lambda _: None
         self.on_saved: Callable[[SnapshotReport], None] = lambda _: None
         self.snapshot_every = snapshot_every
+        self.compares_dumps = True
         self.skipped = SkippedSnapshots()
         self.is_waiting = False  # at a snapshot position, for its turn
         self.dumping_since_s: float | None = None
@@ -340,7 +341,7 @@ class ReplicaState:
 
     def compare_states(self, end: int, crc: int, *, is_ours: bool) -> None:
         """Fail if this replica's dump of the records below `end` differs from the leader's."""
-        if self._states.differs(end, crc, is_ours=is_ours):
+        if self.compares_dumps and self._states.differs(end, crc, is_ours=is_ours):
             self._diverged(end, "dump() differs")
 
     def compare_outputs(self, outputs: OutputsDigest, *, is_ours: bool) -> None:

@@ -7,8 +7,9 @@ stand for election. The cell is written under the term that was won, so a former
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -41,10 +42,12 @@ from incumbent.net.listener import advertised_address, listen_address
 from incumbent.net.security import TlsMismatch
 from incumbent.net.tls import TlsFiles
 from incumbent.recipes.engine_needs import check_guarantees
-from incumbent.recipes.log.insync import encode_set
+from incumbent.recipes.log.insync import REPLICAS_MAX, encode_set
 from incumbent.recipes.log.lineage import TERMS_MAX
 from incumbent.recipes.standby.active import ActiveReplica
+from incumbent.recipes.standby.backlog import BacklogWatch
 from incumbent.recipes.standby.cell import CELL, StandbyCell, decode_cell, report_on
+from incumbent.recipes.standby.digests import is_pickle
 from incumbent.recipes.standby.host import StandbyHost
 from incumbent.recipes.standby.known_replicas import remember_replicas
 from incumbent.recipes.standby.lag import publish_lag
@@ -66,6 +69,7 @@ REFUSED_S: Final = 1.0
 """Between two attempts to follow a replica that refuses this one until somebody changes something."""
 BUMP_NEEDED: Final = "the engine issues tokens that were used before: run `incumbent engine bump URL`"
 SNAPSHOT_EVERY: Final = 100_000
+BACKLOG_CHECK_S: Final = 0.1
 
 
 class Standby:
@@ -86,8 +90,8 @@ class Standby:
         listen: The ``host:port`` to bind.
         directory: This replica's data directory. Replicas must not share one.
         machine: Your state machine, in its initial state.
-        minimum: The number of replicas that must store a command before it is committed. The first replica to
-            start fixes this value for the group. With three replicas, use 2 to tolerate one failure.
+        minimum: The number of replicas that must store a command before it is committed. With three replicas,
+            use 2 to tolerate one failure. The active replica raises the group's stored value to this one.
         patience: How long an unresponsive follower can delay commits before it leaves the in-sync set.
         snapshot_every: The number of records between snapshots, 100,000 by default. Use the same value on all
             replicas.
@@ -99,6 +103,7 @@ class Standby:
         address: Where other replicas connect, if that differs from `listen`.
         node_names: Patterns for the DNS names in the replicas' certificates, if they are not
             ``NODE.CLUSTER.incumbent``.
+        lower_minimum: Also apply `minimum` if it is below the group's stored value.
 
     Raises:
         InvalidInput: An argument is invalid.
@@ -122,6 +127,7 @@ class Standby:
         host: StandbyHost | None = None,
         address: str = "",
         node_names: Iterable[str] = (),
+        lower_minimum: bool = False,
     ) -> None:
         self.name = name
         self.node = node
@@ -134,13 +140,15 @@ class Standby:
         self._directory = Path(directory)
         self._machine = machine
         self._empty: bytes | None = None  # the state before the first order
-        self._minimum = minimum
+        self._minimum, self._lowers_minimum = minimum, lower_minimum
         self._patience_s = seconds("patience", patience)
         self._snapshot_every = snapshot_every
         self._host = host or StandbyHost(tls, node_names, is_node=True)
         self._force = force
         self._context = context_of(cluster)
         self._election = cluster.election(f"standby/{name}", candidate=node, fenced=True)
+        self._preference = self._election.preference  # while this replica can take over immediately
+        self._backlog = BacklogWatch(self._context.ttl)
         self._engine = cluster.engine
         self._known = self._last_written = StandbyCell()
         self._version = 0
@@ -151,6 +159,7 @@ class Standby:
         self._monitor = CommitMonitor(self._election, self._context.ttl)
         self._server = ReplicaServer(name, self._host, lambda: self._known, lambda: self._elected)
         self._state: ReplicaState
+        self._now_s: Callable[[], float]
 
     @property
     def is_active(self) -> bool:
@@ -175,6 +184,8 @@ class Standby:
             problem = "this replica is not in sync"
         elif len(known.in_sync) < known.minimum:
             problem = "too few replicas are in sync"
+        elif not self.is_active and not self._is_current():
+            problem = "this replica is still applying commands or taking a snapshot"
         return ReplicaStatus(
             problem=known.problem or problem,
             active=self.is_active,
@@ -183,6 +194,14 @@ class Standby:
             committed=state.committed,
             unapplied=state.log.end - state.applied,
         )
+
+    def _is_current(self) -> bool:
+        known, state = self._known, self._state
+        follows = known.leader != self.node and known.in_sync.get(self.node) == state.journal.process
+        return self._backlog.is_current(state, self._now_s(), follows_in_sync=follows)
+
+    def _dumps_with_pickle(self) -> bool:
+        return is_pickle(self._empty or b"")
 
     async def serve(self) -> None:
         """Run the replica until cancelled.
@@ -193,6 +212,7 @@ class Standby:
             StorageFailed: A write to the disk failed.
             StateDiverged: This replica's state differs from that of the others.
         """
+        self._now_s = asyncio.get_running_loop().time
         while True:
             use_rules(self._machine, 1)
             if self._empty is None:
@@ -203,6 +223,12 @@ class Standby:
                 journal = await self._host.open_journal(self._directory, self.name, self.node)
                 self._state = await ReplicaState.open(journal, self._machine, self._snapshot_every)
                 stack.callback(self._state.journal.close)
+                if self._dumps_with_pickle():
+                    self._state.compares_dumps = False
+                    logger.warning(
+                        "standby %s: dump() uses pickle, whose bytes can differ for equal states, so replicas "
+                        "compare only their outputs; use a reproducible format, such as JSON", self.name,
+                    )  # fmt: skip
                 stack.push_async_callback(self._server.listen(self.address).close)
                 self._is_open = True
                 try:
@@ -245,7 +271,19 @@ class Standby:
             before, self._known, self._version = self._known, decode_cell(cell.value), cell.version
             if self._known.problem not in ("", before.problem):
                 logger.warning("standby %s has no leader: %s", self.name, self._known.problem)
+            stored = self._known.minimum
+            if (
+                self._known.epoch
+                and stored != self._minimum
+                and (stored != before.minimum or not before.epoch)
+            ):
+                logger.warning(
+                    "standby %s: %s has minimum=%d, but the group uses %d until a replica with that minimum%s "
+                    "leads and enough replicas are in sync", self.name, self.node, self._minimum, stored,
+                    " and lower_minimum=True" if self._minimum < stored else "",
+                )  # fmt: skip
             if self._known != before:
+                self._is_current()  # notices that this replica has left the set
                 self._remember_cell()
                 self._tell()
 
@@ -370,6 +408,11 @@ class Standby:
             return True  # the founder writes the cell before its journal, and has stopped in between
         return not self._known.in_sync and not self._known.eligible and not self._state.log.end
 
+    def _priority(self) -> int:
+        """A replica that would keep clients waiting ranks below all that would not."""
+        is_fit = self._is_current() and self._now_s() >= self._monitor.demoted_until_s
+        return self._preference.priority - (0 if is_fit else REPLICAS_MAX)
+
     async def _lead(self) -> None:
         """Stand for election for as long as this replica has every committed order."""
         if self._force:
@@ -377,10 +420,14 @@ class Standby:
         while True:
             while not self._may_lead():
                 await self._changed.wait()
+            priority = self._priority()
+            self._election.preference = dataclasses.replace(self._preference, priority=priority)
             campaigning = start_task(self._campaign())
             try:
-                while not campaigning.done() and (self._elected or self._may_lead()):
-                    await _either(campaigning, self._changed)
+                while not campaigning.done() and (
+                    self._elected or (self._may_lead() and priority == self._priority())
+                ):
+                    await _either(campaigning, self._changed, None if self._elected else BACKLOG_CHECK_S)
             finally:
                 campaigning.cancel()
                 await asyncio.wait((campaigning,))
@@ -435,7 +482,7 @@ class Standby:
                 self._last_written = known
                 self._server.begin_term(active)
                 await first_end(
-                    active.keep_set(),
+                    active.keep_set(max(self._minimum, 1 if self._lowers_minimum else known.minimum)),
                     self._until_disputed(),
                     self._monitor.until_stalled(active, self._state),
                     self._monitor.until_dump_is_long(active, self._state),
@@ -571,10 +618,10 @@ class _UnusableJournal(Exception):
     """The journal must be set aside. The message completes "it has N records"."""
 
 
-async def _either(task: asyncio.Future[None], event: asyncio.Event) -> None:
-    """Until the task ends or the event is set."""
+async def _either(task: asyncio.Future[None], event: asyncio.Event, timeout_s: float | None = None) -> None:
+    """Until the task ends, the event is set or the timeout expires."""
     waiting = start_task(event.wait())
     try:
-        await asyncio.wait((task, waiting), return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait((task, waiting), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
     finally:
         waiting.cancel()

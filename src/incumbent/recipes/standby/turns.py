@@ -4,25 +4,24 @@ A replica cannot apply commands during a dump, and only dumps of the same log po
 follower that reaches a snapshot position waits there until it is told to dump or to skip. It still stores and
 acknowledges records, and it can take over.
 
-If dumps are quick, the active replica dumps first, and then all followers do. Otherwise it skips the position
-and starts a round, in which the followers dump one after another. If their checksums agree, it fetches the
-snapshot from one of them. Everybody skips the positions that are reached during a round.
-
-A round needs two followers. A single follower's dump could be compared with nothing, because the active
-replica has left that position, so a wrong state would be copied instead of detected.
+If dumps are quick, or there is only one follower, the active replica dumps first. Then all followers do, and the
+results are compared. Otherwise one follower dumps, provided that another one is current, and the active replica
+fetches that snapshot. Everybody else skips the position, so only the outputs are compared.
 """
 
 from __future__ import annotations
 
-import asyncio
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Final
 
 from incumbent.errors import ProtocolViolation
+from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.standby.digests import keep_recent
 from incumbent.recipes.standby.frames import (
+    ApplyQuery,
     OutputsDigest,
+    ReplicaDigest,
     ReplicaJoins,
     SnapshotPart,
     SnapshotQuery,
@@ -37,66 +36,64 @@ logger = get_logger("incumbent.standby")
 
 QUICK_DUMP_TTLS: Final = 0.1
 """The active replica takes its own snapshots while a dump takes less than this."""
-TURN_S_MAX: Final = 30.0
-"""After this time the next follower starts its dump, because the current one may hang."""
 DUMP_S_LONG: Final = 0.5
-AGREEING_MIN: Final = 2
-"""Followers whose dumps must be equal before the active replica stores one of them."""
 
 
 class SnapshotTurns:
     """For one term."""
 
-    def __init__(self, state: ReplicaState, in_sync: Callable[[], Collection[str]], ttl_s: float) -> None:
-        self._state, self._in_sync, self._quick_s = state, in_sync, QUICK_DUMP_TTLS * ttl_s
-        self._followers: dict[str, FrameStream] = {}
-        self._independent: set[str] = set()  # followers of an earlier release, or with other positions
+    def __init__(self, state: ReplicaState, known: Callable[[], InSyncSet], ttl_s: float) -> None:
+        self._state, self._known, self._quick_s = state, known, QUICK_DUMP_TTLS * ttl_s
+        self._followers: dict[str, FrameStream] = {}  # in the order of their next turns
+        self._independent: dict[str, FrameStream] = {}  # of an earlier release, or with other positions
         # Inherited positions are skipped: clients are waiting, and the followers have not connected yet.
         self._inherited = self._passed = state.log.end
         self._skip_below, self._dumped = self._passed + 1, 0
-        self._round = 0  # the position of the latest round
-        self._queue: list[str] = []  # followers that have yet to finish it; the first one may dump
-        self._turn_began_s = 0.0
-        self._digests: dict[int, dict[str, int]] = {}  # for each round, the checksums by follower
-        self._source: tuple[str, int] | None = None  # a follower, and the position of its snapshot
+        self._dumper, self._dumper_at = "", 0  # the follower whose turn it is, and the position
+        self._behind: dict[str, tuple[int, float]] = {}  # the record that each must apply, and by when
+        self._digests: dict[int, tuple[int, set[str]]] = {}  # own checksums, and the followers that agree
         self._parts: dict[str, list[bytes]] = {}  # by the followers that were queried
-        self._is_disputed = False  # followers disagree, so this replica's own dump must decide
         if state.is_waiting:
             state.dump_s = math.inf  # a slow dump may have ended the last term
-        state.on_position = self._reached
+        state.on_position, state.on_digest = self._reached, self._own_dump_ended
         state.take_turn(SnapshotTurn(self._skip_below, 0))
 
     def substitutes(self) -> set[str]:
         """The in-sync followers that can relieve this replica, by dumping or by leading while it dumps."""
-        if self._independent or self._is_disputed or self._state.skipped.is_full:
+        if self._independent or self._state.skipped.is_full:
             return set()
-        followers = self._followers.keys() & self._in_sync()
+        followers = self._followers.keys() & self._known().in_sync.keys()
         # At a position of this term, a single follower needs this replica's dump for comparison.
-        return (
-            followers if len(followers) >= AGREEING_MIN or self._state.applied <= self._inherited else set()
-        )
+        return followers if len(followers) > 1 or self._state.applied <= self._inherited else set()
 
     def joined(self, stream: FrameStream, joins: ReplicaJoins) -> None:
         self.left(joins.node)
         if joins.snapshot_every == self._state.snapshot_every:
             self._followers[joins.node] = stream
+            self._behind[joins.node] = (0, -math.inf)
             stream.send(self._turn_of(joins.node))
         else:
-            self._independent.add(joins.node)
+            self._independent[joins.node] = stream
 
     def left(self, node: str) -> None:
-        self._followers.pop(node, None)
-        self._parts.pop(node, None)
-        self._independent.discard(node)
+        for by_node in (self._followers, self._independent, self._parts, self._behind):
+            by_node.pop(node, None)
         self._end_turn(node)
 
     def check(self, now_s: float) -> None:
-        """Call regularly."""
-        if self._state.raised is not None and len(self._queue) > 1:
-            del self._queue[1:]  # they must try that command before it can be rejected
-            self._announce()
-        if self._queue and now_s - self._turn_began_s > TURN_S_MAX:
-            self._end_turn(self._queue[0])
+        """Call regularly. Finds out which followers have caught up after a start or a dump."""
+        in_sync = self._known().in_sync
+        if self._dumper and self._dumper not in in_sync:
+            self._end_turn(self._dumper)
+        for node, (_, deadline_s) in self._behind.items():
+            if node in in_sync:
+                if now_s > deadline_s:
+                    self._behind[node] = self._state.applied - 1, now_s + self._quick_s
+                self._followers[node].send(ApplyQuery(self._behind[node][0]))
+
+    def caught_up(self, node: str) -> None:
+        """The follower has responded to an ApplyQuery, so it has reached that record."""
+        self._behind.pop(node, None)
 
     # --- this replica
 
@@ -109,26 +106,41 @@ class SnapshotTurns:
             self._state.take_turn(SnapshotTurn(end + 1, 0))
             return
         self._passed = end
-        if not self._queue and (self._state.dump_s < self._quick_s or not self.substitutes()):
-            self._state.take_turn(SnapshotTurn(0, end))
-            return
-        if not self._queue:
-            self._round, self._turn_began_s = end, asyncio.get_running_loop().time()
-            self._queue = sorted(self._followers, key=lambda node: node not in self._in_sync())
-            keep_recent(self._digests, end, {})
+        if not self._dumper:
+            substitutes = self.substitutes()
+            if self._state.dump_s < self._quick_s or not substitutes:
+                self._state.take_turn(SnapshotTurn(0, end))
+                return
+            first, *others = (node for node in self._followers if node in substitutes)
+            if any(node not in self._behind for node in others):
+                self._dumper, self._dumper_at = first, end
         self._skip_below = end + 1
         self._state.take_turn(SnapshotTurn(self._skip_below, 0))
         self._announce()
 
-    def dumped(self, end: int) -> None:
-        """This replica has finished a dump of its own."""
-        self._dumped, self._is_disputed = end, False
+    def _own_dump_ended(self, end: int, crc: int) -> None:
+        self._dumped = end
+        if self._state.compares_dumps:
+            for stream in self._independent.values():  # they don't report their checksums
+                stream.send(ReplicaDigest(end, crc))
+            keep_recent(self._digests, end, (crc, set()))
+            self._publish_digest(end)
         self._announce()
         if self._state.dump_s > DUMP_S_LONG:
             logger.warning(
                 "dump() of the state machine took %.0f ms, and delayed responses for that long",
                 self._state.dump_s * 1000,
             )
+
+    def _publish_digest(self, end: int) -> None:
+        """The checksum stops followers that differ, so it is held back until writes can do without them.
+
+        If there are several followers, one must agree. Otherwise the dump may just not be reproducible.
+        """
+        crc, agreeing = self._digests[end]
+        if 1 + len(agreeing) >= max(self._known().minimum, min(2, len(self._followers))):
+            for stream in self._followers.values():
+                stream.send(ReplicaDigest(end, crc))
 
     # --- followers
 
@@ -142,50 +154,39 @@ class SnapshotTurns:
         self._parts[node].append(frame.data)
         if frame.last:
             parts, self._parts[node] = self._parts[node], []
-            if self._is_confirmed(frame.end):
-                self._state.keep_snapshot(frame.end, b"".join(parts))
+            self._state.keep_snapshot(frame.end, b"".join(parts))
 
     def _reported(self, node: str, report: SnapshotReport) -> None:
         self._state.dump_s = report.dump_s
-        if (digests := self._digests.get(report.end)) is not None:
-            digests[node] = report.crc
-            self._source = (node, report.end)
-            if len(set(digests.values())) > 1:
-                self._is_disputed = True
+        if report.end in self._digests:
+            crc, agreeing = self._digests[report.end]
+            if report.crc == crc:
+                agreeing.add(node)
+                self._publish_digest(report.end)
+            else:
                 logger.warning(
-                    "the followers' states differ after %d records; the active replica will take the next "
-                    "snapshot itself to find out which is wrong", report.end,
+                    "after %d records, dump() on %s differs from the leader's. Either their states differ or "
+                    "dump() is not reproducible: test it with check_state_machine", report.end, node,
                 )  # fmt: skip
-        if report.end >= self._round:
+        if node == self._dumper and report.end >= self._dumper_at:
+            if report.dump_s >= self._quick_s:  # else this replica takes the next snapshot itself
+                self._parts.setdefault(node, [])
+                self._followers[node].send(SnapshotQuery(report.end))
             self._end_turn(node)
-        self._fetch()
-
-    def _is_confirmed(self, end: int) -> bool:
-        crcs = self._digests.get(end, {}).values()
-        return len(crcs) >= AGREEING_MIN and len(set(crcs)) == 1
 
     def _end_turn(self, node: str) -> None:
-        if node in self._queue:
-            if node == self._queue[0]:
-                self._turn_began_s = asyncio.get_running_loop().time()
-            self._queue.remove(node)
-            self._fetch()
+        if node == self._dumper:
+            self._dumper = ""
+            if node in self._followers:
+                self._followers[node] = self._followers.pop(node)
+                self._behind[node] = (0, -math.inf)
             self._announce()
-
-    def _fetch(self) -> None:
-        """Request a follower's snapshot once its round is over, unless this replica's own dumps are quick."""
-        if self._source is None or (self._queue and self._source[1] == self._round):
-            return
-        (node, end), self._source = self._source, None
-        if node in self._followers and self._state.dump_s >= self._quick_s and self._is_confirmed(end):
-            self._parts.setdefault(node, [])
-            self._followers[node].send(SnapshotQuery(end))
 
     def _announce(self) -> None:
         for node, stream in self._followers.items():
             stream.send(self._turn_of(node))
 
     def _turn_of(self, node: str) -> SnapshotTurn:
-        if node in self._queue:
-            return SnapshotTurn(self._round, self._round if node == self._queue[0] else 0)
+        if node == self._dumper:
+            return SnapshotTurn(self._dumper_at, self._dumper_at)
         return SnapshotTurn(self._skip_below, self._dumped)
