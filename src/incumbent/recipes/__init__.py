@@ -10,6 +10,7 @@ Import them from this package, as in ``from incumbent.recipes import Lock``.
 - `Partitions`: elects a leader for each partition of data that you replicate.
 - `PartitionLogs`: also replicates the records; its client is `PartitionClient`.
 - `Standby`: a state machine with hot standbys; its clients are `StandbyClient` and `BlockingStandbyClient`.
+- `ShardedStandby`: such a state machine for each key; its clients are `ShardedClient` and `BlockingShardedClient`.
 
 `incumbent.recipes.blocking` has `Lock`, `Semaphore`, `Membership`, `Schedule`, `Sequence`, `LeaderValue` and
 `Ring` for threads.
@@ -51,7 +52,11 @@ if TYPE_CHECKING:
     from incumbent.recipes.semaphore import Semaphore, Slot
     from incumbent.recipes.sequence import Sequence
     from incumbent.recipes.standby import (
+        BlockingShardedClient,
         BlockingStandbyClient,
+        ShardedClient,
+        ShardedStandby,
+        ShardedStatus,
         Standby,
         StandbyClient,
         StandbyOutput,
@@ -65,6 +70,7 @@ if TYPE_CHECKING:
     from incumbent.recipes.view import View
 
 __all__ = [
+    "BlockingShardedClient",
     "BlockingStandbyClient",
     "CacheRing",
     "CommittedRecords",
@@ -94,6 +100,9 @@ __all__ = [
     "Semaphore",
     "Sequence",
     "ServedSlot",
+    "ShardedClient",
+    "ShardedStandby",
+    "ShardedStatus",
     "Slot",
     "SlotNode",
     "SlotOwner",
@@ -116,6 +125,7 @@ __all__ = [
 
 # Each name is imported on first use, so a program that takes a lock does not load the replicated systems.
 _HOMES = {
+    "BlockingShardedClient": "standby",
     "BlockingStandbyClient": "standby",
     "CacheRing": "cache_ring",
     "CommittedRecords": "partition_logs",
@@ -145,6 +155,9 @@ _HOMES = {
     "Semaphore": "semaphore",
     "Sequence": "sequence",
     "ServedSlot": "cache_ring",
+    "ShardedClient": "standby",
+    "ShardedStandby": "standby",
+    "ShardedStatus": "standby",
     "Slot": "semaphore",
     "SlotNode": "cache_ring.slots",
     "SlotOwner": "cache_ring.slots",

@@ -28,8 +28,8 @@ class HasStatus(Protocol):
 
 
 def pages(node: HasStatus) -> Pages:
-    """Return the endpoints of a `Standby` or `PartitionLogs` for `StatusServer`. Call this on the node's
-    event loop.
+    """Return the endpoints of a `Standby`, `ShardedStandby` or `PartitionLogs` for `StatusServer`. Call this
+    on the node's event loop.
     """
     loop = asyncio.get_running_loop()
 

@@ -12,6 +12,8 @@ TOLD: Final = (suite("tests/recipes/log/test_leader.py"),)
 OF_RECOVERY: Final = "tests/recipes/standby/test_recovery.py::"
 OF_REJECTIONS: Final = "tests/recipes/standby/test_rejections.py::"
 OF_STALLS: Final = "tests/recipes/standby/test_stalls.py::"
+OF_OPERATION: Final = "tests/recipes/standby/test_operation.py::"
+OF_SHARDS: Final = "tests/recipes/standby/test_sharded.py::"
 OF_TURNS: Final = "tests/recipes/standby/test_snapshot_turns.py::"
 
 REPLICATION: Final[tuple[Mutant, ...]] = (
@@ -80,28 +82,68 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
         promises=("P69",),
     ),
     Mutant(
-        "snapshot turns: the followers' dumps are not compared",
+        "standby: a follower whose dump differs keeps running",
         "recipes/standby/turns.py",
-        "self._is_disputed = True",
+        "agreeing.add(node)",
         "pass",
-        (suite(OF_TURNS + "test_active_replica_decides_between_followers_whose_dumps_differ"),),
-        promises=("P69",),
+        (suite(OF_OPERATION + "test_follower_stops_if_only_its_dump_differs"),),
+    ),
+    Mutant(
+        "standby: unreproducible dumps stop all followers",
+        "recipes/standby/turns.py",
+        "1 + len(agreeing) >=",
+        "9 >=",
+        (suite(OF_OPERATION + "test_unreproducible_dumps_warn_and_stop_nobody"),),
+    ),
+    Mutant(
+        "standby: a replica is ready before it has replayed its log",
+        "recipes/standby/backlog.py",
+        "state.applied >= min(end, state.log.end)",
+        "True",
+        (suite(OF_OPERATION + "test_restarted_follower_is_not_ready_until_it_has_replayed_its_log"),),
+    ),
+    Mutant(
+        "standby: the minimum rises above the in-sync set",
+        "recipes/standby/cell.py",
+        " or len(self.in_sync.keys() & self.members.keys()) < minimum",
+        "",
+        (suite(OF_OPERATION + "test_higher_minimum_warns_and_applies_once_enough_replicas_are_in_sync"),),
+    ),
+    Mutant(
+        "standby: a stale replica stays eligible under a lower minimum",
+        "recipes/standby/cell.py",
+        "minimum=minimum, eligible={}",
+        "minimum=minimum",
+        (suite(OF_OPERATION + "test_lower_minimum_warns_and_applies_only_on_request"),),
+    ),
+    Mutant(
+        "standby: a node with another number of shards starts",
+        "recipes/standby/sharded.py",
+        "if stored != count:",
+        "if False:",
+        (suite(OF_SHARDS + "test_node_or_client_with_another_mapping_is_rejected"),),
+    ),
+    Mutant(
+        "standby: a rollback keeps keys that the snapshot lacks",
+        "recipes/standby/keys.py",
+        "        self.machines = {}\n",
+        "",
+        (suite(OF_SHARDS + "test_command_that_raises_leaves_no_trace_in_a_new_key"),),
     ),
     Mutant(
         "snapshot turns: a single follower dumps for the active replica",
         "recipes/standby/turns.py",
-        "len(followers) >= AGREEING_MIN",
+        "len(followers) > 1",
         "followers",
         (suite(OF_TURNS + "test_only_follower_is_compared_with_the_active_replica_although_dumps_are_slow"),),
         promises=("P69",),
     ),
     Mutant(
-        "snapshot turns: an unconfirmed snapshot is copied",
+        "standby: a follower dumps while the other one is behind",
         "recipes/standby/turns.py",
-        "len(crcs) >= AGREEING_MIN and ",
-        "",
-        (suite(OF_TURNS + "test_next_follower_dumps_if_one_hangs_but_its_snapshot_is_not_copied"),),
-        promises=("P69",),
+        "any(node not in self._behind for node in others)",
+        "others",
+        (suite(OF_TURNS + "test_next_follower_does_not_dump_until_the_previous_one_has_caught_up"),),
     ),
     Mutant(
         "snapshot turns: a follower's snapshot is stored during a replay",

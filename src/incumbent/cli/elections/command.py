@@ -30,7 +30,7 @@ from incumbent.errors import (
     OutcomeUnknown,
     Unsupported,
 )
-from incumbent.leadership.connect import connect
+from incumbent.leadership.connect import Cluster, connect, context_of
 from incumbent.leadership.election import Election
 from incumbent.leadership.reports.explanation import Statement, StatementCode, describe_end
 from incumbent.leadership.reports.leader import UNKNOWN, Candidate, Leader, Sighting
@@ -282,7 +282,7 @@ async def _ask(url: str, said: argparse.Namespace) -> CommandOutput:
         engine = await open_engine(url, said.timeout, read_only=said.verb in LOOKS)
         try:
             async with connect(engine=engine, ttl=said.timeout) as cluster:
-                output = await VERBS[said.verb](cluster.election(said.election), said)
+                output = await _run_verb(cluster, said)
                 if output.code == EXIT_UNKNOWN and (last_error := cluster.last_error) is not None:
                     output.data["last_error"] = in_words(last_error)
                     output.lines.append(f"last error: {in_words(last_error)}")
@@ -297,6 +297,29 @@ async def _ask(url: str, said: argparse.Namespace) -> CommandOutput:
         )
         more = [one for one in await engine_faults(url) if str(error) not in one.text]
         return _statements([answered, *more], EXIT_UNKNOWN)
+
+
+async def _run_verb(cluster: Cluster, said: argparse.Namespace) -> CommandOutput:
+    """For a sharded standby, run it on every shard. The exit code is the highest one."""
+    shards = []
+    if said.election.startswith("standby/"):
+        from incumbent.recipes.standby.keys import read_shards  # loads the storage code
+
+        try:
+            async with asyncio.timeout(said.timeout):
+                shards = await context_of(cluster).ask(lambda: read_shards(cluster.engine, said.election))
+        except TimeoutError:
+            if said.verb in ("status", "leader"):
+                return _leader(UNKNOWN)
+            raise EngineUnavailable(f"the engine did not respond within {said.timeout:g} s") from None
+    if not shards:
+        return await VERBS[said.verb](cluster.election(said.election), said)
+    each = {name: await VERBS[said.verb](cluster.election(name), said) for name in shards}
+    return CommandOutput(
+        {"shards": [{"election": name} | one.data for name, one in each.items()]},
+        [line for name, one in each.items() for line in (name, *(f"  {line}" for line in one.lines))],
+        max(one.code for one in each.values()),
+    )
 
 
 async def open_engine(url: str, timeout_s: float, *, read_only: bool) -> Engine:

@@ -134,8 +134,8 @@ class ActiveFinder:
         if isinstance(frame, ReplicaLeads):
             self._failures.accepted(address)
             self._heard(address, stream, frame)
-        elif isinstance(frame, JoinRefused):
-            self._failures.rejected(address, "name", frame.problem)
+        elif isinstance(frame, JoinRefused) and not frame.retry:
+            self._failures.rejected(address, frame.field, frame.problem)
         elif stream is self.stream:
             self._on_frame(frame)
 
@@ -338,7 +338,7 @@ class StandbyClient:
 
     def _on_error(self, error: InvalidInput) -> None:
         # Nothing is sent before the session opens. For a wrong name, callers expect OutcomeUnknown.
-        if error.field == "tls" and not self._opened:
+        if error.field != "name" and not self._opened:
             for _, waiting in self._waiting.values():
                 if not waiting.done():
                     waiting.set_exception(error)

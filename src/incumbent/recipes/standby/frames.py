@@ -48,6 +48,7 @@ class JoinRefused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
 
     problem: str
     retry: bool  # whether the same may be accepted later
+    field: str = "name"  # the client's argument that is wrong
 
 
 class SnapshotPart(msgspec.Struct, frozen=True, array_like=True, tag="part"):

@@ -32,6 +32,16 @@ class ReplicaStatus:
     """The number of records that it has received but not yet applied."""
 
 
+@dataclass(frozen=True, kw_only=True)
+class ShardedStatus(ReplicaStatus):
+    """A `ReplicaStatus` for a whole node, with the lowest `in_sync` and `minimum` of its shards."""
+
+    active_shards: int = field(default=0, metadata={"help": "Shards that this node leads"})
+    """The number of shards that this node leads."""
+    active_keys: int = field(default=0, metadata={"help": "Keys in the shards that this node leads"})
+    """The number of keys in those shards."""
+
+
 class StandbyStatus(NamedTuple):
     in_sync: list[str]
     minimum: int

@@ -24,6 +24,10 @@ class FrameStream(MessageStream[StandbyFrame]):
         super().__init__(CODEC, on_frame, on_closed=on_closed, on_drained=on_drained)
         self.follower = ""  # which replica the other side is, if it follows this one
 
+    def use_callbacks_of(self, other: FrameStream) -> None:
+        self._on_frame, self._on_closed = other._on_frame, other._on_closed
+        self._on_drained = other._on_drained
+
     async def send_snapshot(self, end: int, epoch: int, state: bytes) -> None:
         """Send it in parts, as fast as the other side reads them."""
         for at in range(0, max(len(state), 1), PART_BYTES):
