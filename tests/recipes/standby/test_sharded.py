@@ -14,6 +14,7 @@ from incumbent.recipes import BlockingShardedClient, ShardedClient, ShardedStand
 from incumbent.recipes.standby.keys import KeyedMachines, locate, shard_names
 from incumbent.recipes.standby.sharded import priority_of
 from incumbent.server.recipes import pages
+from tests.net.certificates import Authority
 from tests.recipes.standby.replicas import Steady, Total, steady
 from tests.recipes.standby.test_operation import Pickled
 
@@ -55,7 +56,10 @@ async def add_to_all(client, times):
 @pytest.mark.timeout(180)
 async def test_rolling_restart_applies_each_command_once_and_spreads_the_keys_again(tmp_path):
     """P70 P71."""
-    async with steady(tmp_path, kind=Nodes, minimum=2, snapshot_every=200) as nodes, nodes.client() as client:
+    async with (
+        steady(tmp_path, kind=Nodes, minimum=2, snapshot_every=200, patience=2) as nodes,
+        nodes.client() as client,
+    ):
         await nodes.leading(a=2, b=2, c=2)
         for times, name in enumerate("abc", 1):
             await asyncio.gather(add_to_all(client, times), nodes.stop(name))
@@ -230,3 +234,14 @@ def test_priorities_give_equal_shares_also_without_any_one_node(names, shards):
             max((priority_of(node, list(names), shard), node) for node in alive)[1] for shard in range(shards)
         )
         assert leaders == dict.fromkeys(alive, shards // len(alive))
+
+
+@pytest.mark.slow
+async def test_shared_port_requires_tls_if_it_is_configured(tmp_path):
+    options = {"tls": Authority(tmp_path / "ca").issue("total"), "shards": 2}
+    async with steady(tmp_path, "ab", kind=Nodes, minimum=2, **options) as nodes:
+        async with nodes.client(**options) as client:
+            assert await client.send("x", b"1") == (b"1",)
+        async with nodes.client(shards=2) as client:
+            with pytest.raises(InvalidInput, match="tls"):
+                await client.send("x", b"1")

@@ -6,6 +6,7 @@ The hash, the names and the encodings are stored data.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Final
 
@@ -13,13 +14,14 @@ import msgspec
 
 from incumbent.engines.api import Engine
 from incumbent.errors import InvalidInput
-from incumbent.recipes.standby.sequencer import StateMachine, outputs_of, rules_known_to, use_rules
+from incumbent.recipes.standby.sequencer import StateMachine, rules_known_to, use_rules
 from incumbent.system import callbacks
 
 SHARDS: Final = 6
 SHARDS_MAX: Final = 64
 SHARDS_CELL: Final = "shards"
 KEY_BYTES_MAX: Final = 255
+KEYS_CACHED_MAX: Final = 16_384
 
 
 def shard_names(name: str, shards: int) -> list[str]:
@@ -35,6 +37,7 @@ async def read_shards(engine: Engine, election: str) -> list[str]:
     return shard_names(election, int(value)) if value and value.isdigit() else []
 
 
+@lru_cache(maxsize=KEYS_CACHED_MAX)
 def locate(key: str, shards: int) -> tuple[int, bytes]:
     """The key's shard, and the prefix of its commands and outputs."""
     encoded = key.encode() if isinstance(key, str) and key.isprintable() else b""
@@ -65,7 +68,11 @@ class KeyedMachines:
         prefix = order[: order[0] + 1]
         if (machine := self.machines.get(prefix)) is None:
             machine = self.machines[prefix] = self.new()
-        return [prefix + output for output in outputs_of(machine, order[len(prefix) :], at_ms)]
+        outputs = machine.apply(order[len(prefix) :], at_ms)
+        return [
+            prefix + one
+            for one in (outputs if type(outputs) is list else callbacks.finished("apply", outputs))
+        ]
 
     def dump(self) -> bytes:
         return msgspec.msgpack.encode(

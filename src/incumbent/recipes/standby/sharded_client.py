@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Iterable
 from contextlib import AsyncExitStack, aclosing
 from typing import Self
 
@@ -11,7 +11,7 @@ from incumbent.net.tls import TlsFiles
 from incumbent.recipes.standby.client import StandbyClient, StandbyResponse
 from incumbent.recipes.standby.host import StandbyHost
 from incumbent.recipes.standby.keys import SHARDS, locate, shard_names
-from incumbent.recipes.standby.sequencer import StandbyOutput
+from incumbent.recipes.standby.sequencer import OrderAnswer, StandbyOutput
 
 
 class ShardedClient:
@@ -54,15 +54,23 @@ class ShardedClient:
 
         One client's commands for one key are applied in the order of the calls.
         """
-        return (await self.request(key, order)).outputs
+        start, answer = self._submit(key, order)
+        return tuple([output[start:] for output in (await answer).outputs])
 
     async def request(self, key: str, order: bytes) -> StandbyResponse:
         """Like `send`, but also return the position in the shard's outputs that follows this command."""
+        start, pending = self._submit(key, order)
+        answer = await pending
+        return StandbyResponse(
+            tuple(one[start:] for one in answer.outputs), answer.first + len(answer.outputs)
+        )
+
+    def _submit(self, key: str, order: bytes) -> tuple[int, Awaitable[OrderAnswer]]:
+        """Also returns the length of the outputs' prefix."""
         shard, prefix = locate(key, self.shards)
-        if not isinstance(order, bytes | bytearray | memoryview):
+        if not isinstance(order, (bytes, bytearray, memoryview)):
             raise InvalidInput("order", f"is of type {type(order).__name__}", "pass bytes")
-        outputs, end = await self._clients[shard].request(prefix + order)
-        return StandbyResponse(tuple([output[len(prefix) :] for output in outputs]), end)
+        return len(prefix), self._clients[shard]._submit(prefix + order)  # noqa: SLF001  - a hot path
 
     async def outputs(self, shard: int, first: int = 0) -> AsyncGenerator[tuple[str, StandbyOutput], None]:
         """Yield ``(key, output)`` for each of a shard's outputs from number `first` on, exactly once."""
