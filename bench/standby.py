@@ -23,10 +23,11 @@ from bench.nodes import running
 from bench.report import case, parser, show
 from bench.rivals.sentinel import sentinels
 from bench.standby_replica import DUMP_S, TTL_S
+from tests.recipes.standby.one_book import Replicas, run
 from tests.releases.trees import ROOT, env_of, released_tree, releases
 
 import incumbent
-from incumbent.demo.matching_engine.__main__ import Replicas, any_order, run
+from incumbent.demo.matching_engine.__main__ import any_order
 from incumbent.demo.matching_engine.judge import judge
 from incumbent.recipes.standby import StandbyClient
 
@@ -45,7 +46,8 @@ class ReplicasOfTree(Replicas):
 
     async def start(self, name: str, *arguments: object) -> None:
         demos = "incumbent.demo" if (self.tree / "src/incumbent/demo").is_dir() else "incumbent.examples"
-        program = self.program or f"{demos}.matching_engine.replica"
+        is_sharded = (self.tree / "src/incumbent/recipes/standby/sharded.py").exists()  # and so is its demo
+        program = self.program or (self._module if is_sharded else f"{demos}.matching_engine.replica")
         command = sys.executable, "-m", f"{demos}.processes", os.getpid(), program
         self._running[name] = await asyncio.create_subprocess_exec(
             *map(str, (*command, *arguments)), env=env_of(self.tree)

@@ -5,15 +5,22 @@ from pathlib import Path
 
 import incumbent
 from book import Book
-from incumbent.recipes.standby import Standby
+from incumbent.recipes import ShardedStandby
 
 name, port = sys.argv[1:]
 
 
 async def main():
     async with incumbent.connect(f"local://{Path.cwd()}/election", ttl=2.0) as cluster:
-        await Standby(
-            cluster, "AAPL", node=name, listen=f"127.0.0.1:{port}", directory=name, machine=Book(), minimum=2
+        await ShardedStandby(
+            cluster,
+            "books",
+            node=name,
+            nodes=["a", "b", "c"],
+            listen=f"127.0.0.1:{port}",
+            directory=name,
+            machine=Book,
+            minimum=2,
         ).serve()
 
 

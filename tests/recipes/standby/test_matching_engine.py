@@ -7,11 +7,20 @@ from random import Random
 
 import pytest
 
-from incumbent.demo.matching_engine.__main__ import any_order, run
+from incumbent.demo.matching_engine.__main__ import any_order, main
 from incumbent.demo.matching_engine.book import Book
 from incumbent.demo.matching_engine.feed import MarketData
 from incumbent.demo.matching_engine.judge import Market, judge
 from incumbent.recipes.standby import StandbyOutput
+from tests.recipes.standby.one_book import run
+
+
+@pytest.mark.slow
+def test_demo_checks_every_book_after_a_kill_and_a_pause(capsys):
+    """P70 P71."""
+    assert main(["--rounds=1", "--seconds=3", "--symbols=30"]) == 0
+    printed = capsys.readouterr().out
+    assert all(text in printed for text in ("is killed", "is paused", "30 symbols", "checked: "))
 
 
 @pytest.mark.slow

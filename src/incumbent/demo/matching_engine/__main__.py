@@ -1,9 +1,7 @@
-"""Three replicas of one order book, clients that trade, and an active replica that dies again and again.
+"""Clients trade many symbols on three nodes, which are killed and paused in turn.
 
-    python -m incumbent.demo.matching_engine --kills 10 --seconds 20
-
-At the end you see the book as a subscriber of the market data knows it, and a judge replays all orders on one book that was never interrupted. Trades, outputs and their order have to be the same, and each
-client's answers too.
+At the end, each symbol's trades, responses and market data are compared with those of a book that was never
+interrupted.
 """
 
 from __future__ import annotations
@@ -12,48 +10,22 @@ import argparse
 import asyncio
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, aclosing
+import time
+from collections.abc import Sequence
+from contextlib import aclosing
 from pathlib import Path
 from random import Random
 
 from incumbent.demo.matching_engine.judge import Market, judge
 from incumbent.demo.processes import POLL_S, ExampleProcesses
-from incumbent.recipes.standby import StandbyClient
+from incumbent.recipes.standby import ShardedClient
 from incumbent.system.interrupt import run_interruptibly
 
 REPLICAS = "abc"
 TRADERS = "stuv"
-BAR_MS = 10
-
-
-class Replicas(ExampleProcesses):
-    """The replicas of one symbol's book, each with a directory that it keeps."""
-
-    def __init__(
-        self,
-        url: str,
-        directory: Path,
-        names: str = REPLICAS,
-        symbol: str = "AAPL",
-        hosts: Mapping[str, str] | None = None,
-        module: str = "incumbent.demo.matching_engine.replica",
-    ) -> None:
-        super().__init__(module, names, hosts)
-        self._url, self._directory = url, directory
-        self._more = ("insecure",) if hosts else ()  # without TLS beyond this host
-        self.symbol = symbol
-
-    async def begin(self, name: str) -> None:
-        await self.start(
-            name, self._url, name, self.addresses[name], self._directory / name, self.symbol, *self._more
-        )
-
-    def client(self) -> StandbyClient:
-        return StandbyClient(self.symbol, self.addresses.values())
-
-
-Fault = Callable[[Replicas, StandbyClient, Market], Awaitable[None]]
+BAR_MS = 50
+PAUSE_S = 2.5
+"""Longer than the nodes' TTL."""
 
 
 def any_order(name: str, number: int, rng: Random) -> str:
@@ -70,98 +42,101 @@ def any_order(name: str, number: int, rng: Random) -> str:
     )[0]
 
 
-async def trade(client: StandbyClient, name: str, market: Market, rng: Random) -> None:
-    number = 0
-    while not market.closing:
-        number += 1
-        order = any_order(name, number, rng).encode()
-        market.answered(order, await client.send(order))
+class Exchange:
+    """The nodes, their client, and what it has seen of each symbol."""
 
+    def __init__(self, url: str, directory: Path, symbols: int) -> None:
+        self.nodes = ExampleProcesses("incumbent.demo.matching_engine.replica", REPLICAS)
+        self.client = ShardedClient("books", self.nodes.addresses.values())
+        self.markets = {f"S{number}": Market() for number in range(symbols)}
+        self._url, self._directory, self._is_closing = url, directory, False
+        self._probes = {self.client.shard_of(symbol): symbol for symbol in self.markets}
 
-async def listen(client: StandbyClient, market: Market) -> None:
-    """The feed: all outputs, each once."""
-    async with aclosing(client.outputs()) as outputs:
-        async for output in outputs:
-            market.feed.append(output)
+    async def start(self, name: str) -> None:
+        await self.nodes.start(name, self._url, name, self.nodes.addresses[name], self._directory / name)
+        await self.nodes.until_up(name)
 
+    async def send(self, symbol: str, order: bytes) -> None:
+        self.markets[symbol].answered(order, await self.client.send(symbol, order))
 
-async def kill_active(replicas: Replicas, client: StandbyClient, market: Market) -> None:
-    """Kill it, show how long no order was answered, and start it again. Two of the three have to run, so the next kill waits for it."""
-    name = await active_of(replicas, client)
-    await replicas.kill(name)
-    await market.next_answer()
-    pause_ms = market.pauses_ms[-1]
-    print(
-        f"{name} is killed{pause_ms:>12,.0f} ms{len(market.answers):>12,}  {'█' * round(pause_ms / BAR_MS)}"
-    )
-    await replicas.begin(name)
-    await replicas.until_up(name)
+    async def trade(self, name: str, rng: Random) -> None:
+        symbols = list(self.markets)
+        while not self._is_closing:
+            symbol = rng.choice(symbols)
+            await self.send(symbol, any_order(name, len(self.markets[symbol].answers) + 1, rng).encode())
 
+    async def listen(self, shard: int) -> None:
+        async with aclosing(self.client.outputs(shard)) as outputs:
+            async for symbol, output in outputs:
+                feed = self.markets[symbol].feed
+                feed.append(output._replace(number=len(feed)))
 
-async def active_of(replicas: Replicas, client: StandbyClient) -> str:
-    while (active := client.active) is None:
-        await asyncio.sleep(POLL_S)
-    return next(name for name, address in replicas.addresses.items() if address == active)
+    async def report(self, event: str) -> None:
+        """Print how long it takes until every shard responds."""
+        began = time.monotonic()
+        await asyncio.gather(*(self.send(symbol, b"cancel nothing") for symbol in self._probes.values()))
+        pause_ms = (time.monotonic() - began) * 1000
+        orders = sum(len(market.answers) for market in self.markets.values())
+        print(f"{event}{pause_ms:>12,.0f} ms{orders:>12,}  {'█' * round(pause_ms / BAR_MS)}")
 
-
-async def run(
-    url: str,
-    directory: Path,
-    kills: int,
-    seconds: float,
-    seed: int,
-    *,
-    replicas: Replicas | None = None,
-    fault: Fault = kill_active,
-) -> Market:
-    """`fault` happens `kills` times."""
-    rng, market, replicas = Random(seed), Market(), replicas or Replicas(url, directory)
-    try:
-        for name in REPLICAS:
-            await replicas.begin(name)
-        async with AsyncExitStack() as stack:
-            clients = [await stack.enter_async_context(replicas.client()) for _ in TRADERS]
-            feed = asyncio.create_task(listen(clients[0], market))
-            traders = [
-                asyncio.create_task(trade(client, name, market, Random(rng.random())))
-                for name, client in zip(TRADERS, clients, strict=True)
-            ]
-            for name in REPLICAS:
-                await replicas.until_up(name)
-            for _ in range(kills):
-                await asyncio.sleep(seconds / (kills + 1))
-                await fault(replicas, clients[0], market)
-            await asyncio.sleep(seconds / (kills + 1))
-            market.closing = True
-            await asyncio.gather(*traders)
-            while len(market.feed) < sum(len(outputs) for _, outputs in market.answers):
-                await asyncio.sleep(0.01)
-            feed.cancel()
-    finally:
-        await replicas.end()
-    return market
+    async def run(self, rounds: int, seconds: float, rng: Random) -> None:
+        """Each round kills one node and pauses another. `seconds` is the total time between the faults."""
+        calm_s = seconds / (2 * rounds + 1)
+        try:
+            await asyncio.gather(*map(self.start, REPLICAS))
+            async with self.client, asyncio.TaskGroup() as tasks:
+                feeds = [tasks.create_task(self.listen(shard)) for shard in self._probes]
+                traders = [tasks.create_task(self.trade(name, Random(rng.random()))) for name in TRADERS]
+                for killed, paused in (rng.sample(REPLICAS, 2) for _ in range(rounds)):
+                    await asyncio.sleep(calm_s)
+                    await self.nodes.kill(killed)
+                    await self.report(f"{killed} is killed")
+                    await self.start(killed)
+                    await asyncio.sleep(calm_s)
+                    self.nodes.stop(paused)
+                    reporting = tasks.create_task(self.report(f"{paused} is paused"))
+                    await asyncio.sleep(PAUSE_S)
+                    self.nodes.resume(paused)
+                    await reporting
+                await asyncio.sleep(calm_s)
+                self._is_closing = True
+                await asyncio.gather(*traders)
+                for market in self.markets.values():
+                    while len(market.feed) < sum(len(outputs) for _, outputs in market.answers):
+                        await asyncio.sleep(POLL_S)
+                for feed in feeds:
+                    feed.cancel()
+        finally:
+            await self.nodes.end()
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m incumbent.demo.matching_engine", description=__doc__)
+    parser.add_argument("--url", help="the engine that elects the leaders (default: a temporary directory)")
     parser.add_argument(
-        "--url", help="the engine that elects the active replica (default: a temporary directory)"
-    )
-    parser.add_argument(
-        "--kills", "--rounds", type=int, default=5, help="how often to kill the active replica (default: 5)"
+        "--kills", "--rounds", type=int, default=5, help="how often to kill and pause a node (default: 5)"
     )
     parser.add_argument("--seconds", type=float, default=10.0)
     parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--symbols", type=int, default=100)
     options = parser.parse_args(arguments)
+    if options.symbols < 1:
+        parser.error("--symbols: use 1 or more")
     print(f"{'':<11}{'no answer for':>15}{'orders':>12}")
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
         url = options.url or f"local://{directory}/engine"
-        market = run_interruptibly(run(url, Path(directory), options.kills, options.seconds, options.seed))
-    wrong = judge(market)
-    print(f"\n{market.data().picture()}\n\n{len(market.answers):,} orders, {len(market.feed):,} outputs")
+        exchange = Exchange(url, Path(directory), options.symbols)
+        run_interruptibly(exchange.run(options.kills, options.seconds, Random(options.seed)))
+    markets = exchange.markets
+    wrong = [f"{symbol}: {problem}" for symbol, market in markets.items() for problem in judge(market)]
+    orders = sum(len(market.answers) for market in markets.values())
+    outputs = sum(len(market.feed) for market in markets.values())
+    print(
+        f"\nS0\n{markets['S0'].data().picture()}\n\n{orders:,} orders, {outputs:,} outputs, {len(markets):,} symbols"
+    )
     print(
         "\n".join(wrong)
-        or "checked: book, trades and answers equal those of one book that was never interrupted"
+        or "checked: book, trades and answers equal those of one book that was never interrupted, for each symbol"
     )
     return 1 if wrong else 0
 

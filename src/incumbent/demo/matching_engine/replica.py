@@ -1,7 +1,4 @@
-"""One replica: ``python -m incumbent.demo.matching_engine.replica URL NODE HOST:PORT DIRECTORY [SYMBOL [insecure]]``.
-
-This is all that a user writes.
-"""
+"""One node: ``python -m incumbent.demo.matching_engine.replica URL NODE HOST:PORT DIRECTORY``."""
 
 from __future__ import annotations
 
@@ -10,23 +7,15 @@ import sys
 
 import incumbent
 from incumbent.demo.matching_engine.book import Book
-from incumbent.recipes.standby import Standby
+from incumbent.recipes.standby import ShardedStandby
 
 
-async def main(
-    url: str, node: str, listen: str, directory: str, symbol: str = "AAPL", insecure: str = ""
-) -> None:
+async def main(url: str, node: str, listen: str, directory: str) -> None:
     async with incumbent.connect(url, ttl=2) as cluster:
-        await Standby(
-            cluster,
-            symbol,
-            node=node,
-            listen=listen,
-            directory=directory,
-            machine=Book(),
-            minimum=2,
-            insecure=bool(insecure),
-        ).serve()
+        await ShardedStandby(
+            cluster, "books", node=node, nodes=["a", "b", "c"], listen=listen, directory=directory,
+            machine=Book, minimum=2,
+        ).serve()  # fmt: skip
 
 
 if __name__ == "__main__":
