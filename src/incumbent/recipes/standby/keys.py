@@ -26,7 +26,7 @@ KEYS_CACHED_MAX: Final = 16_384
 
 def shard_names(name: str, shards: int) -> list[str]:
     """They include the count, so no handshake, election or journal is shared between two mappings."""
-    if not isinstance(shards, int) or not 1 <= shards <= SHARDS_MAX:
+    if shards not in range(1, SHARDS_MAX + 1):
         raise InvalidInput("shards", f"is {shards!r}", f"pass a whole number from 1 to {SHARDS_MAX}")
     return [f"{name}/{shard}-of-{shards}" for shard in range(shards)]
 
@@ -38,7 +38,7 @@ async def read_shards(engine: Engine, election: str) -> list[str]:
 
 
 @lru_cache(maxsize=KEYS_CACHED_MAX)
-def locate(key: str, shards: int) -> tuple[int, bytes]:
+def locate(key: object, shards: int) -> tuple[int, bytes]:
     """The key's shard, and the prefix of its commands and outputs."""
     encoded = key.encode() if isinstance(key, str) and key.isprintable() else b""
     if not 0 < len(encoded) <= KEY_BYTES_MAX:

@@ -73,9 +73,9 @@ class ShardedStandby:
         names, nodes = shard_names(name, shards), sorted(set(nodes))
         if node not in nodes or len(nodes) > REPLICAS_MAX:
             raise InvalidInput("nodes", f"is {nodes}", f"list up to {REPLICAS_MAX} names, including {node!r}")
-        if not callable(machine) or callbacks.call("machine", machine) is machine():
+        if not callable(machine) or callbacks.call("machine", machine) is machine():  # type: ignore[redundant-expr]
             raise InvalidInput("machine", "does not create a new state machine", "pass the class itself")
-        if not isinstance(force, Collection) or not set(force) <= set(range(shards)):
+        if not isinstance(force, Collection) or not set(force) <= set(range(shards)):  # type: ignore[redundant-expr]
             raise InvalidInput("force", f"is {force!r}", "list the numbers of the shards, as in force=[0]")
         self._context, self._group, self._directory = context_of(cluster), f"standby/{name}", Path(directory)
         self._port = SharedPort(name, StandbyHost(tls, node_names, is_node=True))
