@@ -48,7 +48,10 @@ OUTPUTS_SENT_MAX: Final = 1024
 
 
 class ActiveReplica:
-    """One term. `write_set` writes the cell and returns what it is known to hold then."""
+    """One term. `write_set` writes the cell and returns what it is known to hold then.
+
+    Fewer than `batch_records` commands wait for the commit in progress, so that they share the next disk write.
+    """
 
     def __init__(
         self,
@@ -58,13 +61,16 @@ class ActiveReplica:
         write_set: Callable[[StandbyCell], Awaitable[StandbyCell]],
         patience_s: float,
         ttl_s: float,
+        *,
+        batch_records: int = 1,
     ) -> None:
         self.epoch = known.epoch
         self._state = state
         self._node = node
         self._known = known
         self._write_set = write_set
-        self._patience_s = patience_s
+        self._patience_s, self._batch_records = patience_s, batch_records
+        self._batch: list[bytes] = []
         opening = encode_record(RecordKind.LEADER_BEGAN, wall_ms())
         self._leader = LogLeader(
             node, state.log, known, opening, stored=state.journal.stored, committed=state.committed
@@ -294,12 +300,12 @@ class ActiveReplica:
     def orders(self, stream: FrameStream, orders: Orders) -> None:
         self._owners[orders.session] = stream
         at_ms = wall_ms()
-        self._append(
-            [
-                encode_record(RecordKind.ORDER, at_ms, orders.session, number, order)
-                for number, order in enumerate(orders.orders, orders.first)
-            ]
-        )
+        self._batch += [
+            encode_record(RecordKind.ORDER, at_ms, orders.session, number, order)
+            for number, order in enumerate(orders.orders, orders.first)
+        ]
+        if len(self._batch) >= self._batch_records or self._leader.committed == self._state.log.end:
+            self._append([])
         if self._state.log.end - self._state.applied > BACKLOG_RECORDS_MAX:
             self._paused.add(stream)
             stream.pause(reading=False)
@@ -323,7 +329,8 @@ class ActiveReplica:
             del self._owners[session]
 
     def _append(self, records: list[bytes]) -> None:
-        self._leader.append(records)
+        batch, self._batch = self._batch, []
+        self._leader.append(batch + records)
         self._appended()
 
     def _appended(self) -> None:
@@ -346,6 +353,8 @@ class ActiveReplica:
 
     def _commit(self) -> None:
         if self._leader.committed > self._state.committed:
+            if self._batch:
+                self._append([])
             self._state.commit(self._leader.committed)
             if not self._noticing:
                 self._noticing = True

@@ -139,6 +139,8 @@ def priority_of(node: str, nodes: list[str], shard: int) -> int:
 
 
 class _Shard(Standby):
+    _batch_records = 256  # a shard gets only a part of the traffic, which would make many small writes
+
     def __init__(self, cluster: Cluster, name: str, keyed: KeyedMachines, priority: int, **rest: Any) -> None:
         super().__init__(cluster, name, machine=keyed, **rest)
         self.keyed, self._preference = keyed, Preference(priority=priority, preempt_delay=PREEMPT_S)

@@ -109,6 +109,8 @@ class Standby:
         InvalidInput: An argument is invalid.
     """
 
+    _batch_records = 1  # see ActiveReplica
+
     def __init__(
         self,
         cluster: Cluster,
@@ -477,8 +479,9 @@ class Standby:
                 logger.info("standby %s: %s is active, token %d", self.name, self.node, term.token)
                 change = partial(self._change_set, term)
                 active = ActiveReplica(
-                    self._state, self.node, known, change, self._patience_s, self._context.ttl
-                )
+                    self._state, self.node, known, change, self._patience_s, self._context.ttl,
+                    batch_records=self._batch_records,
+                )  # fmt: skip
                 self._last_written = known
                 self._server.begin_term(active)
                 await first_end(
