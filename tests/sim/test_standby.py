@@ -11,6 +11,7 @@ from incumbent.recipes.log.follower import LogFollower
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.lineage import Lineage
 from incumbent.recipes.log.messages import LogAcknowledged
+from incumbent.recipes.standby import Standby
 from incumbent.recipes.standby.frames import StandbyFrame
 from incumbent.recipes.standby.passive import PassiveReplica
 from incumbent.sim.run import run
@@ -58,6 +59,8 @@ def trust_any_cell(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def trust_torn_journals(monkeypatch: pytest.MonkeyPatch) -> None:
+    # A restarted replica has a low priority, so it would seldom lead with its torn journal.
+    monkeypatch.setattr(Standby, "_priority", lambda _: 0)
     monkeypatch.setattr(JournalStorage, "torn_bytes", property(lambda _: 0, lambda *_: None), raising=False)
 
 
