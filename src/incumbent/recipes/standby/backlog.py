@@ -8,6 +8,8 @@ from incumbent.recipes.standby.replica import ReplicaState
 
 BACKLOG_TTLS_MAX: Final = 0.2
 """A follower that needs longer than this to apply its records, or to finish a dump, is behind."""
+UNCOMMITTED_MAX: Final = 8
+"""Ignored, so that the first records of a new group don't cost a follower its place in the queue."""
 
 
 class BacklogWatch:
@@ -23,7 +25,8 @@ class BacklogWatch:
         if self._goal is None or not follows_in_sync:
             self._keeps_up &= follows_in_sync
             # A replica that has just joined may not know the commit point yet.
-            self._goal = state.committed if self._keeps_up else state.log.end, now_s + self._limit_s
+            assumed = 0 if self._keeps_up else state.log.end - UNCOMMITTED_MAX
+            self._goal = max(state.committed, assumed), now_s + self._limit_s
         end, deadline_s = self._goal
         is_reached = state.applied >= min(end, state.log.end) and state.dumping_since_s is None
         if is_reached or now_s > deadline_s or not follows_in_sync:
