@@ -27,7 +27,6 @@ import incumbent
 from incumbent.check.progress import progress_bound_ns
 from incumbent.demo.cache import __main__ as cache
 from incumbent.demo.cache.client import CacheClient
-from incumbent.demo.matching_engine import __main__ as exchange
 from incumbent.demo.matching_engine.judge import Market
 from incumbent.demo.matching_engine.judge import judge as judge_market
 from incumbent.demo.processes import ExampleProcesses
@@ -37,6 +36,7 @@ from incumbent.leadership.connect import context_of
 from incumbent.recipes.cache_ring.node import SLOTS_CELL
 from incumbent.recipes.standby import StandbyClient
 from incumbent.recipes.standby.cell import CELL, decode_cell
+from tests.recipes.standby import one_book as exchange
 from tests.servers.spaces import Spaces, apart
 from tests.torture import standby_replica
 from tests.torture.engines import ensembles

@@ -150,6 +150,9 @@ CORRECTED = {
         "run patched threading.Thread.start for the whole process, to leave other threads out of a warning": (
             "leadership/test_work.py::test_warning_names_only_what_the_work_has_left",
         ),
+        "both followers of a standby stopped applying to compare their slow dumps, so neither could take over": (
+            "recipes/standby/test_snapshot_turns.py::test_active_replica_decides_between_followers_whose_dumps_differ",
+        ),
         "drain failed although the drain was stored": (
             "cli/test_elections.py::test_a_leader_of_another_library_is_named",
         ),
