@@ -26,6 +26,8 @@ from incumbent.leadership.state.history import HISTORY_CELL, Record
 
 SLOTS_CELL: Final = "slots"
 """In a semaphore's queue: its number of slots. See `recipes/semaphore.py`."""
+SHARDS_CELL: Final = "shards"
+"""The same for a sharded standby. See `recipes/standby/keys.py`."""
 SLOTS_DIGITS_MAX: Final = 3
 SEQUENCE_CELLS: Final = "incumbent-sequence/"
 """The prefix of cells that are never pruned, because a `Sequence` would then repeat its numbers."""
@@ -116,6 +118,9 @@ def _groups_using_data(group: str, cells: dict[str, Cell]) -> list[str]:
     slots = cells.get(SLOTS_CELL, _ABSENT).value or b""
     if kind_of(group, ()) is ElectionKind.SEMAPHORE and slots.isdigit() and len(slots) <= SLOTS_DIGITS_MAX:
         return [f"{group.removesuffix('/queue')}/{number}" for number in range(int(slots))]
+    shards = cells.get(SHARDS_CELL, _ABSENT).value or b""
+    if group.startswith("standby/") and shards.isdigit() and len(shards) <= SLOTS_DIGITS_MAX:
+        return [f"{group}/{number}-of-{int(shards)}" for number in range(int(shards))]
     return [f"membership/{group}"]  # the nodes of partitions and caches
 
 

@@ -91,3 +91,19 @@ async def test_a_service_that_noted_a_rejected_append_does_not_acknowledge_it(tm
         await until_full(nodes, "")
         await append(client, 0, "second")
         assert await read(client, 0, 2) == ["first", "second"]
+
+
+async def test_a_reader_of_a_replaced_service_still_waits_for_records(tmp_path, free):
+    async with running(tmp_path, "a", replicas=1, minimum=1) as nodes, nodes.client() as client:
+        await append(client, 0, "first")
+        led = nodes.logs["a"]._led.led[0]
+        await led.read(led.end, wait=0.01)
+        free["a"] = 0.9
+        await until_full(nodes, "a")
+        with pytest.raises(DiskFull):
+            await append(client, 0, "second")
+        free.clear()
+        await until_full(nodes, "")
+        await append(client, 0, "second")
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(led.read(led.end, wait=10), 0.2)

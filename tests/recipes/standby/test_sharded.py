@@ -9,9 +9,11 @@ from contextlib import aclosing, closing
 import pytest
 
 from incumbent.cli import main
+from incumbent.engines.api import CellWrite
 from incumbent.errors import InvalidInput, OutcomeUnknown
 from incumbent.recipes import BlockingShardedClient, ShardedClient, ShardedStandby
-from incumbent.recipes.standby.keys import KeyedMachines, locate, shard_names
+from incumbent.recipes.standby.cell import CELL
+from incumbent.recipes.standby.keys import KeyedMachines, locate, read_shards, shard_names
 from incumbent.recipes.standby.sharded import priority_of
 from incumbent.server.recipes import pages
 from tests.net.certificates import Authority
@@ -245,3 +247,34 @@ async def test_shared_port_requires_tls_if_it_is_configured(tmp_path):
         async with nodes.client(shards=2) as client:
             with pytest.raises(InvalidInput, match="tls"):
                 await client.send("x", b"1")
+
+
+class Unreproducible(Total):
+    def dump(self):
+        return super().dump() + b" "
+
+
+@pytest.mark.slow
+async def test_node_whose_dumps_differ_but_whose_outputs_agree_keeps_running(tmp_path, caplog):
+    async with (
+        steady(tmp_path, "ab", kind=Nodes, shards=1, minimum=2, snapshot_every=20) as nodes,
+        nodes.client(shards=1) as client,
+    ):
+        nodes.start("c", machine=Unreproducible)
+        await nodes.leading(a=1, b=0, c=0)
+        async with asyncio.timeout(30):
+            while caplog.text.count("dump() on c differs") < 3:
+                await client.send("x", b"1")
+        assert not nodes.tasks["c"].done()
+
+
+@pytest.mark.slow
+async def test_mapping_of_a_running_group_survives_a_prune_and_a_plain_standby(tmp_path):
+    async with steady(tmp_path, "a", kind=Nodes, shards=2) as nodes, nodes.connect("operator") as cluster:
+        await nodes.leading(a=2)
+        options = ["--include-data", "--prefix", "standby/", "--older-than", "0"]
+        await asyncio.to_thread(main, ["prune", f"local://{tmp_path}/engine", *options])
+        assert len(await read_shards(cluster.engine, "standby/total")) == 2
+        await cluster.engine.write_cells("standby/total", [CellWrite(CELL, b"plain", None)], None)
+        nodes.start("b")
+        await nodes.leading(a=1, b=1)

@@ -190,6 +190,7 @@ class LedPartition:
 
     def _replace(self) -> LedPartition:
         """Return the object for a new service in this epoch. This one can only finish the appends it began."""
+        self._wake_readers()  # or both would share a future that only the successor replaces
         successor = copy(self)
         successor.service, self._over = None, True
         return successor

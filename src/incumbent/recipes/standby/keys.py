@@ -14,12 +14,12 @@ import msgspec
 
 from incumbent.engines.api import Engine
 from incumbent.errors import InvalidInput
+from incumbent.leadership.pruning import SHARDS_CELL
 from incumbent.recipes.standby.sequencer import StateMachine, rules_known_to, use_rules
 from incumbent.system import callbacks
 
 SHARDS: Final = 6
 SHARDS_MAX: Final = 64
-SHARDS_CELL: Final = "shards"
 KEY_BYTES_MAX: Final = 255
 KEYS_CACHED_MAX: Final = 16_384
 

@@ -59,7 +59,7 @@ class ReplicaState:
         self.on_position: Callable[[OutputsDigest], None] = lambda _: None
         self.on_saved: Callable[[SnapshotReport], None] = lambda _: None
         self.snapshot_every = snapshot_every
-        self.compares_dumps = True
+        self.compares_dumps = self.dumps_can_stop = True
         self.skipped = SkippedSnapshots()
         self.is_waiting = False  # at a snapshot position, for its turn
         self.dumping_since_s: float | None = None

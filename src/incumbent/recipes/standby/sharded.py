@@ -12,12 +12,13 @@ from incumbent.engines.api import CellWrite
 from incumbent.errors import InvalidInput, VersionConflict
 from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.pruning import SHARDS_CELL
 from incumbent.net.tls import TlsFiles
 from incumbent.recipes.log.insync import REPLICAS_MAX
 from incumbent.recipes.standby.cell import CELL
 from incumbent.recipes.standby.digests import is_pickle
 from incumbent.recipes.standby.host import StandbyHost
-from incumbent.recipes.standby.keys import SHARDS, SHARDS_CELL, KeyedMachines, read_shards, shard_names
+from incumbent.recipes.standby.keys import SHARDS, KeyedMachines, read_shards, shard_names
 from incumbent.recipes.standby.sequencer import StateMachine
 from incumbent.recipes.standby.shared_port import ShardHost, SharedPort
 from incumbent.recipes.standby.standby import Standby
@@ -118,11 +119,12 @@ class ShardedStandby:
     async def _check_mapping(self) -> None:
         """The directory comes first, so that a wrong count is not stored in an engine that was emptied."""
         engine, count = self._context.engine, str(len(self._shards))
-        if (await engine.read_cell(self._group, CELL)).value is not None:
+        cell = await engine.read_cell(self._group, SHARDS_CELL)
+        if cell.value is None and (await engine.read_cell(self._group, CELL)).value is not None:
             raise InvalidInput("name", "belongs to a Standby without shards", "use another name")
         stored = next((path.name.removeprefix("0-of-") for path in self._directory.glob("0-of-*")), count)
         if stored == count:
-            if (cell := await engine.read_cell(self._group, SHARDS_CELL)).value is None:
+            if cell.value is None:
                 write = CellWrite(SHARDS_CELL, count.encode(), cell.version)
                 with suppress(VersionConflict):
                     await engine.write_cells(self._group, [write], None)
@@ -140,6 +142,7 @@ def priority_of(node: str, nodes: list[str], shard: int) -> int:
 
 class _Shard(Standby):
     _batch_records = 256  # a shard gets only a part of the traffic, which would make many small writes
+    _dumps_can_stop = False  # with a dump that isn't reproducible, each shard could stop a different node
 
     def __init__(self, cluster: Cluster, name: str, keyed: KeyedMachines, priority: int, **rest: Any) -> None:
         super().__init__(cluster, name, machine=keyed, **rest)

@@ -110,6 +110,7 @@ class Standby:
     """
 
     _batch_records = 1  # see ActiveReplica
+    _dumps_can_stop = True  # whether a differing dump stops a follower, or only logs a warning
 
     def __init__(
         self,
@@ -225,6 +226,7 @@ class Standby:
                 journal = await self._host.open_journal(self._directory, self.name, self.node)
                 self._state = await ReplicaState.open(journal, self._machine, self._snapshot_every)
                 stack.callback(self._state.journal.close)
+                self._state.dumps_can_stop = self._dumps_can_stop
                 if self._dumps_with_pickle():
                     self._state.compares_dumps = False
                     logger.warning(

@@ -121,8 +121,8 @@ class SnapshotTurns:
     def _own_dump_ended(self, end: int, crc: int) -> None:
         self._dumped = end
         if self._state.compares_dumps:
-            for stream in self._independent.values():  # they don't report their checksums
-                stream.send(ReplicaDigest(end, crc))
+            for stream in self._independent.values() if self._state.dumps_can_stop else ():
+                stream.send(ReplicaDigest(end, crc))  # they don't report their checksums
             keep_recent(self._digests, end, (crc, set()))
             self._publish_digest(end)
         self._announce()
@@ -138,7 +138,8 @@ class SnapshotTurns:
         If there are several followers, one must agree. Otherwise the dump may just not be reproducible.
         """
         crc, agreeing = self._digests[end]
-        if 1 + len(agreeing) >= max(self._known().minimum, min(2, len(self._followers))):
+        needed = max(self._known().minimum, min(2, len(self._followers)))
+        if self._state.dumps_can_stop and 1 + len(agreeing) >= needed:
             for stream in self._followers.values():
                 stream.send(ReplicaDigest(end, crc))
 
