@@ -280,6 +280,17 @@ def test_a_loss_logs_one_warning_with_the_name_cause_and_remedy(fault, text, cap
     assert re.search(text, line)
 
 
+def test_a_loss_that_only_the_release_notices_logs_a_warning(caplog):
+    async def scenario(_, cluster, other):
+        with suppress(LeadershipLost):
+            async with Lock(cluster, "mail").hold() as term:
+                member = term.claimed.member
+                await other.engine.remove(member.group, member.id, member.revision)
+
+    play(scenario)
+    assert caplog.text.count("lock/mail: noticed at the release") == 1
+
+
 def test_an_elections_term_is_in_the_history_before_its_work_begins():
     async def scenario(_, cluster, other):
         cluster.engine.on_request = lambda _: asyncio.sleep(0.05)
