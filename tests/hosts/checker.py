@@ -33,6 +33,8 @@ def find_problems(host, requests, *, interruptions=(), balance=None, patience_s=
             problems["total"] = f"{outcomes.count(DONE)} deposits left a balance of {total}"
         if _handovers(depositors) < HANDOVERS_MIN:
             problems["processes"] = f"the processes did not take turns: {dict(Counter(depositors))}"
+        if any("/stream?" in str(each) for each in interruptions):
+            host.send(requests[:1])  # a dropped generator's lock is released once somebody asks for it
         if remaining := _remaining_locks(host.url, patience_s):
             problems["locks"] = f"locks remain: {remaining}"
         if dead := set(depositors) - host.pids():  # their locks would have ended with them

@@ -216,7 +216,7 @@ async def trouble(engine: StrangerEngine, sim: Simulation) -> None:
             engine.fail_next("write_cells", OutcomeUnknown("lost"), after_effect=True, times=2)
         case _:
             engine.fail_next("write_cells", OutcomeUnknown("lost"), times=2)
-    await asyncio.sleep(sim.rng.uniform(1, 2 * TTL_S))
+    await asyncio.sleep(sim.rng.uniform(1, 3 * TTL_S))
     mend(engine)
 
 

@@ -76,7 +76,7 @@ def test_a_hundred_candidates_get_a_leader_after_an_outage() -> None:
 def test_many_sessions_do_not_renew_in_step() -> None:
     """P23: sessions that began together spread their renewals over a quarter of the interval, and more with each
     renewal."""
-    hosts, tick_s = 300, 0.02
+    hosts, tick_s = 300, 0.01
 
     async def story(sim: Simulation) -> None:
         lab = Lab(sim)
@@ -128,7 +128,7 @@ def test_many_elections_of_one_session_are_one_renewal() -> None:
             renewals = engine.calls.count("renew")
             await asyncio.sleep(10 * TTL_S)
             assert all(term.is_valid for term in terms)
-            assert engine.calls.count("renew") - renewals <= 41  # 10 TTLs, an interval of at least a quarter
+            assert engine.calls.count("renew") - renewals <= 81  # 10 TTLs, an interval of at least an eighth
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
