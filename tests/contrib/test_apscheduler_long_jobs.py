@@ -54,7 +54,9 @@ def export(new):
 
 @pytest.mark.parametrize("cause", ["resign", "handover", "drain", "pause", "shutdown"])
 def test_next_leader_skips_a_job_until_its_run_has_ended(new, export, election_engine, caplog, cause):
-    one = leading(export.on(new(handover_timeout=0), "one"))
+    one = export.on(new(handover_timeout=0), "one")
+    one.remove_job("short")  # a term that ends just after a run cannot record that it finished
+    leading(one)
     until(lambda: export.began)
     export.on(new(), "two").start()
     with incumbent.blocking.connect(election_engine.url) as operator:
