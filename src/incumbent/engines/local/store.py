@@ -156,9 +156,19 @@ class LocalStore:
         return Session(LocalReference(uuid, secret, str(self.directory)).to_bytes(), ttl)
 
     def renew(self, secret: bytes) -> None:
-        with self._write(durable=False) as now_ns:
-            self._check_session(secret)
-            self._extend(secret, now_ns)
+        """One statement, so that a process that waits for the GIL doesn't hold the write lock.
+
+        It can read the clock before taking the lock, because whoever acts on an expiry deletes the session first.
+        """
+        self._connection.execute("PRAGMA synchronous = NORMAL")
+        renewed = self._connection.execute(
+            "UPDATE session SET ends_ns = max(ends_ns, :now + ttl_ns + release_delay_ns)"
+            " WHERE secret = :secret AND NOT dead AND ends_ns > :now",
+            {"now": self._now_ns(), "secret": secret},
+        )
+        if not renewed.rowcount:
+            raise SessionGone("the session has ended")
+        self.revision_seen = max(self.revision_seen, self._revision())
 
     def end_session(self, reference: LocalReference) -> bool:
         with self._write(durable=False):
