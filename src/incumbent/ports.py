@@ -66,6 +66,8 @@ class Transport(Protocol):
 
 retry_listener: ContextVar[Callable[[Exception], None] | None] = ContextVar("incumbent_retries", default=None)
 """Set by the caller of an engine, for `report_retry`."""
+reserves_connection: ContextVar[bool] = ContextVar("incumbent_reserves_connection", default=False)
+"""Set by the caller of an engine, so that other requests don't take its HTTP connection and make it open a new one."""
 
 
 def report_retry(error: Exception) -> None:

@@ -12,6 +12,7 @@ import pytest
 from incumbent.errors import OutcomeUnknown
 from incumbent.net import http
 from incumbent.net.http import HttpClient
+from incumbent.ports import reserves_connection
 
 FORGETS_S = 0.2
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -90,6 +91,37 @@ async def test_the_request_after_a_timeout_uses_a_new_connection(*, cancelled: b
         with pytest.raises(TimeoutError if cancelled else OutcomeUnknown):
             await asyncio.wait_for(ask(client), 0.05 if cancelled else None)
         assert await ask(client) == b"ok"
+
+
+async def renew(client):
+    token = reserves_connection.set(True)
+    try:
+        return await ask(client)
+    finally:
+        reserves_connection.reset(token)
+
+
+async def test_other_requests_neither_take_nor_close_a_reserved_connection(monkeypatch):
+    monkeypatch.setitem(globals(), "FORGETS_S", 60)
+    async with forgetful() as (client, open_ones):
+        await ask(client)
+        await renew(client)
+        assert len(open_ones) == 1
+        await ask(client)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(ask(client), 0.001)
+        monkeypatch.setattr(client, "_connect", None)
+        assert await renew(client) == b"ok"
+
+
+@pytest.mark.slow
+async def test_a_timeout_on_a_reserved_connection_closes_all_idle_ones():
+    async with forgetful() as (client, _):
+        await asyncio.gather(renew(client), renew(client), ask(client))
+        await asyncio.sleep(1.5 * FORGETS_S)
+        with pytest.raises(OutcomeUnknown):
+            await renew(client)
+        assert await renew(client) == b"ok"
 
 
 async def test_the_kernel_watches_over_connections() -> None:

@@ -17,6 +17,7 @@ from incumbent.errors import EngineUnavailable, OutcomeUnknown
 from incumbent.net.dialing import open_streams
 from incumbent.net.pool import IDLE_S_MAX, ConnectionPool
 from incumbent.net.sockets import configure_socket, limit_reads
+from incumbent.ports import reserves_connection
 from incumbent.system.response_timeout import ResponseTimeout
 
 LINE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -159,19 +160,22 @@ class HttpClient:
         self._port = port
         self._tls = tls
         self._server_name = server_name or host
-        self._pool = ConnectionPool[HttpConnection](
-            self._connect,
-            is_usable=lambda connection: not connection.is_stale,
-            close=HttpConnection.close,
-            idle_max=idle_max,
-            idle_s=IDLE_S_MAX,
+        self._pool, self._reserved = (
+            ConnectionPool[HttpConnection](
+                self._connect,
+                is_usable=lambda connection: not connection.is_stale,
+                close=HttpConnection.close,
+                idle_max=idle_max,
+                idle_s=IDLE_S_MAX,
+            )
+            for _ in range(2)
         )
         bracketed = f"[{host}]" if ":" in host else host
         self.authority = f"{bracketed}:{port}"
 
     async def warm_up(self) -> None:
         """Open a connection now, for the first request. Raises EngineUnavailable."""
-        self._give_back(await self._connect())
+        self._pool.give_back(await self._connect())
 
     async def request(
         self, method: str, target: str, headers: Mapping[str, str], body: bytes, *, timeout: float
@@ -179,7 +183,8 @@ class HttpClient:
         """Send one request, once. Raises EngineUnavailable, OutcomeUnknown."""
         now_s = asyncio.get_running_loop().time
         deadline_s = now_s() + timeout
-        connection = self._pool.take_idle()
+        pool = self._reserved if reserves_connection.get() else self._pool
+        connection = pool.take_idle() or self._pool.take_idle()
         if connection is None:
             try:
                 async with ResponseTimeout(deadline_s - now_s()):
@@ -193,13 +198,18 @@ class HttpClient:
                 reply = HttpResponse(head.status, head.headers, await connection.body(head))
         except LOST as error:
             self._pool.discard(connection)
+            pool.clear()
             raise OutcomeUnknown(
                 f"{method} was sent to {self.authority}, but no response arrived: {error!r}"
             ) from error
         except BaseException:  # a cancellation is often the caller's own timeout
             self._pool.discard(connection)
+            pool.clear()
             raise
-        self._give_back(connection)
+        if connection.is_stale:
+            connection.close()
+        else:
+            pool.give_back(connection)
         return reply
 
     async def lines(
@@ -232,9 +242,11 @@ class HttpClient:
     def close_idle(self) -> None:
         """Make the next request use a new connection."""
         self._pool.clear()
+        self._reserved.clear()
 
     async def close(self) -> None:
         self._pool.close()
+        self._reserved.close()
 
     async def _connect(self) -> HttpConnection:
         if self._pool.closed:
@@ -256,12 +268,6 @@ class HttpClient:
             raise EngineUnavailable(f"{self.authority} cannot be reached: {why}") from error
         configure_socket(writer.transport)
         return HttpConnection(reader, writer)
-
-    def _give_back(self, connection: HttpConnection) -> None:
-        if connection.is_stale:
-            connection.close()
-        else:
-            self._pool.give_back(connection)
 
 
 def _chunk_size(line: str) -> int:

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 
 from incumbent.engines.api import Engine, Session
 from incumbent.errors import IncarnationChanged, SessionGone, Unsupported
-from incumbent.leadership.core.lease import NS_PER_S, SessionLease
+from incumbent.leadership.core.lease import LONG_TTL_S, NS_PER_S, SessionLease
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
@@ -28,7 +28,7 @@ from incumbent.leadership.support.environment import (
     log_aside,
 )
 from incumbent.leadership.support.lapse import LapseCause
-from incumbent.ports import retry_listener
+from incumbent.ports import reserves_connection, retry_listener
 from incumbent.system.response_timeout import ResponseTimeout
 
 OVERDUE_SLACK_S: Final = 0.001
@@ -168,6 +168,7 @@ class SessionKeepalive:
 
     async def _renew_until_over(self) -> None:
         retry_listener.set(self._attempts.note)  # an engine that retries by itself ends with a bare timeout
+        reserves_connection.set(self.session.ttl >= LONG_TTL_S)
         with self._attempts:
             while self.over is None and os.getpid() == self._pid:  # a forked child renews nothing (P75)
                 if await self._pause():

@@ -24,6 +24,8 @@ RATE_SLOW: Final = 999
 RATE_FAST: Final = 1001
 """(1 - r) and (1 + r) in thousandths, with r = 0.001: twice the 500 ppm by which NTP may slew a clock."""
 
+LONG_TTL_S: Final = 20.0
+"""From this TTL on, renewals are prepared for a process that is too busy to open a connection."""
 FRESH_PARTS: Final = 3
 """A term starts only on a renewal and a claim that are younger than TTL/3. The next renewal is sent before that age, and its
 reply is awaited for at most TTL/3."""
