@@ -40,3 +40,16 @@ def test_a_timeout_on_a_busy_loop_allows_a_bounded_number_of_turns():
             await request(3 * TICKS)
 
     simulate(main)
+
+
+def test_a_request_whose_time_a_stall_has_used_up_still_gets_a_prompt_response():
+    async def main(_):
+        async def request(response_s):
+            async with ResponseTimeout(-1):
+                await asyncio.sleep(response_s)
+
+        await request(0.02)
+        with pytest.raises(TimeoutError):
+            await request(0.2)
+
+    simulate(main)

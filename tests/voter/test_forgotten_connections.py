@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,7 +11,7 @@ import msgspec
 import pytest
 
 from incumbent.consensus.api import Envelope, Membership
-from incumbent.errors import OutcomeUnknown
+from incumbent.errors import OutcomeUnknown, WatchLost
 from incumbent.ids import LeaseId
 from incumbent.kv.api import LeaseGrant, PutKey
 from incumbent.voter.client import client as client_module
@@ -101,3 +102,18 @@ async def test_a_command_on_a_replaced_connection_still_gets_its_answer(
         assert await client._caller("a") is not old
         old._connection._transport.resume_reading()
         assert (await command).succeeded
+
+
+async def test_a_client_with_a_busy_loop_keeps_a_watch_until_the_voter_is_silent(tmp_path, monkeypatch):
+    monkeypatch.setattr(voter_connection, "PING_INTERVAL_S", 0.01)
+    async with cluster(tmp_path, "a", timing=STEADY) as voters, voters.client() as client:
+        result = await client.submit(PutKey(b"k", b"v"), timeout=20)
+        caller = await client._caller("a")
+        watch = asyncio.ensure_future(anext(caller.watch(b"k", None, result.revision)))
+        for _ in range(40):
+            time.sleep(0.02)
+            await asyncio.sleep(0)
+        assert caller.is_open
+        forget(caller._connection)
+        with pytest.raises(WatchLost):
+            await watch

@@ -13,6 +13,8 @@ from contextvars import Context
 from typing import Final, Self
 
 TICKS: Final = 12
+LATE_S: Final = 0.1
+"""For a request whose time is already up, as after a stall. It is sent anyway, and giving up closes its connection."""
 
 
 class ResponseTimer:
@@ -22,7 +24,8 @@ class ResponseTimer:
 
     def __init__(self, delay_s: float, callback: Callable[[], object]) -> None:
         self._loop = asyncio.get_running_loop()
-        self._callback, self._tick_s = callback, max(delay_s, 0.0) / TICKS
+        delay_s = delay_s if delay_s > 0 else LATE_S
+        self._callback, self._tick_s = callback, delay_s / TICKS
         self._left, self._end_s = TICKS, self._loop.time() + delay_s
         self._tick()
 

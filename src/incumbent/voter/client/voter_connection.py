@@ -20,6 +20,7 @@ from incumbent.ids import Revision
 from incumbent.net.address import Address
 from incumbent.net.tls import Tls
 from incumbent.node.api import RefusedReason
+from incumbent.system.response_timeout import ResponseTimer
 from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import FrameConnection, NetworkLimits
 from incumbent.voter.transport.frames import (
@@ -77,8 +78,7 @@ class VoterConnection:
         self._on_hello = on_hello
         self._on_led = on_led
         self._watches: dict[int, _Watching] = {}
-        self._pinger: asyncio.TimerHandle | None = None
-        self._asked = False  # a Ping was sent, and nothing has arrived since
+        self._pinger: asyncio.TimerHandle | ResponseTimer | None = None  # the latter awaits a Pong
         self._probed_s: float | None = None  # when `probe` sent a Ping; None: something has arrived since
         self._owed_s: float | None = None  # when the first call or probe was sent since anything arrived
         self._heard_s = 0.0
@@ -160,23 +160,22 @@ class VoterConnection:
 
     def _keep_asking(self) -> None:
         if self._pinger is None:
-            self._asked = False
             loop = asyncio.get_running_loop()
             self._pinger = loop.call_later(PING_INTERVAL_S, self._ask_for_life, context=Context())
 
-    def _ask_for_life(self) -> None:
+    def _ask_for_life(self, *, asked: bool = False) -> None:
         self._pinger = None
         heard, self._connection.heard = self._connection.heard, False
         if self._retired and not (self._watches or self._waiting):
             self._connection.bye()
         if not (self._watches or self._retired) or not self._connection.is_open:
             return
-        if not heard and self._asked:
+        if heard:
+            self._keep_asking()
+        elif asked:
             self.abort()
-            return
-        self._keep_asking()
-        if not heard:
-            self._asked = True
+        else:
+            self._pinger = ResponseTimer(PING_INTERVAL_S, partial(self._ask_for_life, asked=True))
             self._connection.send(Ping())
 
     def probe(self) -> None:
@@ -223,6 +222,10 @@ class VoterConnection:
     def _on_frame(self, connection: FrameConnection, frame: Frame) -> None:
         self._owed_s, self._heard_s = None, asyncio.get_running_loop().time()
         self._probed_s = None
+        if isinstance(self._pinger, ResponseTimer):  # its ticks would keep waking an idle process
+            self._pinger.cancel()
+            self._pinger = None
+            self._keep_asking()
         match frame:
             case Hello():
                 # a voter sends a new hello when its cluster is formed or its members change
