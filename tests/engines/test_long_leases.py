@@ -21,7 +21,7 @@ import asyncio, ctypes, sys, time, incumbent
 from incumbent.recipes import Lock
 url, mode, step_s = sys.argv[1], sys.argv[2], float(sys.argv[3])
 steps = range(round(30 / step_s))
-library = ctypes.CDLL(None) if mode == "async" else ctypes.PyDLL(None)  # which keeps the GIL
+library = ctypes.PyDLL(None) if mode.endswith("gil") else ctypes.CDLL(None)  # PyDLL keeps the GIL
 
 async def main():
     async with incumbent.connect(url) as cluster, Lock(cluster, mode, ttl=20).hold():
@@ -29,13 +29,19 @@ async def main():
             library.usleep(round(step_s * 1e6))
             await asyncio.sleep(0)
 
-if mode == "blocking-gil":
+if mode.startswith("blocking"):
     with Lock(incumbent.blocking.connect(url), mode, ttl=20).hold():
         for _ in steps:
             library.usleep(round(step_s * 1e6))
 else:
     asyncio.run(main())
 """
+# The limits in docs/failover.md that are below a second, for async and for blocking code.
+GIL_STEPS_S = {
+    **dict.fromkeys(("etcd", "kubernetes", "postgresql"), ("1", "0.25")),
+    **dict.fromkeys(("mysql", "zookeeper"), ("0.25", "0.25")),
+    "local": ("0.1", "0.1"),
+}
 KILLED = """
 import os, sys, incumbent
 from incumbent.recipes import Lock
@@ -63,12 +69,12 @@ def url(request, tmp_path_factory):
 
 
 def test_a_holder_that_is_busy_in_steps_from_its_first_line_keeps_its_lock(url):
-    # Each system call waits for the GIL, and a renewal on these two engines makes the most.
-    gil_s = "0.25" if url.startswith(("mysql", "zookeeper")) else "1"
+    async_s, blocking_s = GIL_STEPS_S.get(url.partition(":")[0], ("1", "1"))
+    steps_s = {"async": "1", "blocking": "1", "async-gil": async_s, "blocking-gil": blocking_s}
     with ExitStack() as stack:
         holders = {
             mode: stack.enter_context(subprocess.Popen([sys.executable, "-c", BUSY, url, mode, step_s]))
-            for mode, step_s in {"async": "1", "async-gil": gil_s, "blocking-gil": gil_s}.items()
+            for mode, step_s in steps_s.items()
         }
     assert {mode: holder.returncode for mode, holder in holders.items()} == dict.fromkeys(holders, 0)
 
