@@ -82,8 +82,8 @@ REQUESTS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a leader that answers probes is not waited for",
         "voter/client/voter_connection.py",
-        "        self._probed_s = None\n        match frame:",
-        "        match frame:",
+        "        self._probed_s = None\n        if isinstance(",
+        "        if isinstance(",
         (suite("tests/voter/test_remote.py::test_who_did_not_answer_a_probe_is_not_waited_for"),),
     ),
 )
