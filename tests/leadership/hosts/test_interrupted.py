@@ -152,8 +152,9 @@ def test_real_signals_leave_nothing_held(clusters):
     ours, theirs = clusters
     rng = random.Random(0)
 
-    def on_alarm(*_):
-        raise TimeLimit
+    def on_alarm(_, frame):
+        if "weakref" not in frame.f_code.co_filename:  # as in `raising_at`
+            raise TimeLimit
 
     def job(hold):
         signal.setitimer(signal.ITIMER_REAL, rng.uniform(0.00001, 0.002))
