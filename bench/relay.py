@@ -1,4 +1,4 @@
-"""Relays that make the benchmarks' servers appear further away."""
+"""Relays that make the benchmarks' servers appear further away, and count their traffic."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import socket
 import statistics
 import threading
 import time
+from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import Future
 from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager, suppress
@@ -20,23 +21,29 @@ from unittest.mock import patch
 from incumbent.voter.client.voter_connection import VoterConnection
 
 PINGS: Final = 300
+BACKLOG: Final = 1024
 LOOPBACK_PORT: Final = re.compile(r"(?<=127\.0\.0\.1:)\d+")
 _relays: Final = set[asyncio.Task[None]]()
 """asyncio does not keep the task of a closed connection alive."""
 
 
 @asynccontextmanager
-async def delayed(url: str, delay_s: float) -> AsyncIterator[str]:
-    """The URL of relays that delay every response of the servers in `url`, or in its kubeconfig."""
-    if not delay_s:
+async def delayed(url: str, delay_s: float, traffic: Counter[str] | None = None) -> AsyncIterator[str]:
+    """The URL of relays that delay every response of the servers in `url`, or in its kubeconfig.
+
+    `traffic` counts the open "connections", the "requests" that arrive separately, and the "bytes" in both directions.
+    """
+    if not delay_s and traffic is None:
         yield url
         return
+    traffic = Counter() if traffic is None else traffic
     start, _, kubeconfig = url.partition("kubeconfig=")
     text = await asyncio.to_thread(Path(kubeconfig).read_text) if kubeconfig else url
     async with AsyncExitStack() as stack:
         ports = dict[str, str]()
         for port in set(LOOPBACK_PORT.findall(text)):
-            server = await asyncio.start_server(partial(relay, int(port), delay_s), "127.0.0.1", 0)
+            serve = partial(relay, int(port), delay_s, traffic)
+            server = await asyncio.start_server(serve, "127.0.0.1", 0, backlog=BACKLOG)
             stack.callback(server.close)
             ports[port] = str(server.sockets[0].getsockname()[1])
         # A client of the built-in cluster learns the voters' own addresses, which would bypass the relays.
@@ -54,12 +61,17 @@ async def delayed(url: str, delay_s: float) -> AsyncIterator[str]:
 
 
 async def relay(
-    port: int, delay_s: float, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    port: int,
+    delay_s: float,
+    traffic: Counter[str],
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
 ) -> None:
     async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter, delay_s: float) -> None:
         loop = asyncio.get_running_loop()
         with suppress(OSError):
             while data := await source.read(1 << 16):
+                traffic.update(requests=source is reader, bytes=len(data))
                 loop.call_later(delay_s, sink.write, data)  # without waiting: latency, not bandwidth
         loop.call_later(delay_s, sink.close)
 
@@ -67,6 +79,8 @@ async def relay(
     assert task is not None
     _relays.add(task)
     task.add_done_callback(_relays.discard)
+    traffic["connections"] += 1
+    task.add_done_callback(lambda _: traffic.subtract(connections=1))
     with suppress(OSError, asyncio.CancelledError), closing(writer):
         far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
         with closing(far_writer):
