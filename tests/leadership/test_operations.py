@@ -11,7 +11,6 @@ import pytest
 from incumbent.engines.api import CellWrite
 from incumbent.errors import EngineError, InvalidInput, LeadershipLost, OutcomeUnknown, Overloaded
 from incumbent.leadership.campaign.candidate import GROUP
-from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX
 from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.operations import Operations
 from incumbent.leadership.reasons import Reason
@@ -511,8 +510,7 @@ def test_many_who_wait_are_not_all_woken() -> None:
         campaigns = [next(iter(election._campaigns)) for election in t.elections.values()]
         watched = [campaign._queued_candidate._watched for campaign in campaigns]
         ids = [member.id for member in t.lab.store.groups["e"].members]
-        assert watched[1 : ATTENTIVE_MAX + 1] == [GROUP] * ATTENTIVE_MAX
-        assert watched[ATTENTIVE_MAX + 1 :] == ids[ATTENTIVE_MAX:-1]
+        assert watched[1:] == [GROUP, *ids[1:-1]]
 
     play(story)
 

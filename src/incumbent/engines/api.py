@@ -120,6 +120,9 @@ class Waiting:
     is_polled: bool = field(default=False, compare=False)
     """Whether watches compare the group's state regularly, and so can't lose a wake-up. The candidate then makes
     fewer routine claims."""
+    is_distant: bool = field(default=False, compare=False)
+    """Whether at least two members are in front, and a watch from `cursor` wakes by the time that only one is. The
+    candidate then doesn't read the queue until `behind` or this flag changes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,7 +310,8 @@ class Engine(Protocol):
 
         With the cursor of a `Roster`, at least one wake-up follows any later change to the group's members or
         cells. With the cursor of a `Waiting`, at least one follows when the member in front, or the waiting
-        member itself, is gone. One departure therefore doesn't have to wake the whole queue.
+        member itself, is gone. One departure therefore doesn't have to wake the whole queue. For a distant
+        member, that wake-up may be some seconds late while two or more are still in front.
 
         Raises:
             WatchLost: The watch ended. Read the group again, and watch from there.

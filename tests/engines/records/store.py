@@ -75,9 +75,11 @@ class SimStore:
         is_torn = self._chance()
         for key in keys:
             if (found := server.records.get(key)) is not None:
-                records[key] = (
-                    VersionedRecord(b"", found.version) if known.get(key) == found.version else found
+                wanted = known.get(key, b"")
+                is_known = wanted == found.version or (
+                    isinstance(wanted, frozenset) and all(mark in found.content for mark in wanted)
                 )
+                records[key] = VersionedRecord(b"", found.version) if is_known else found
             if is_torn:
                 await self._delay()
         return await self._respond(

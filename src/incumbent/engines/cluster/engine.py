@@ -41,6 +41,7 @@ from incumbent.engines.cluster.reference import Address, ClusterReference
 from incumbent.engines.cluster.unanswered import UnansweredRequests
 from incumbent.engines.transactions import cells
 from incumbent.engines.transactions.cells import WRITER_BYTES, CellStep
+from incumbent.engines.transactions.distant import DistantMembers
 from incumbent.engines.transactions.incarnation import raise_incarnation
 from incumbent.engines.transactions.lost_answers import settle, until_known
 from incumbent.engines.transactions.members import WaitCursor, member_gone, updated
@@ -108,6 +109,7 @@ class ClusterEngine:
         self._owner = OwningProcess()
         self._closed = False
         self._unanswered = UnansweredRequests()
+        self._distant = DistantMembers(INCARNATION_KEY, self._read)
         self._resent_leaves = 0
         self._revision = (
             0  # the newest revision in an answer; every leave that this engine knows of is not newer
@@ -172,7 +174,9 @@ class ClusterEngine:
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
         lease = _lease_of(member)
-        return members.claimed(member, await self._read(members.claim(member, cell), lease))
+        return await self._distant.confirm(member) or self._distant.remember(
+            member, members.claimed(member, await self._read(members.claim(member, cell), lease))
+        )
 
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None

@@ -129,7 +129,8 @@ def _behind(member: Member, queue: Sequence[KeyValue], result: Result) -> Waitin
     ahead = [kv for kv in queue if kv.create_revision < member.revision]
     invariant(ahead, "a live member that is not first has a predecessor", member=member)
     mine = member_key(member.group, member.id)
-    return Waiting(_id(member.group, ahead[-1]), WaitCursor(result.revision, (ahead[-1].key, mine)), None)
+    cursor = WaitCursor(result.revision, (*(kv.key for kv in ahead[-2:]), mine))
+    return Waiting(_id(member.group, ahead[-1]), cursor, None, is_distant=len(ahead) > 1)
 
 
 def beside(group: str, cell: str | None) -> tuple[Range, ...]:

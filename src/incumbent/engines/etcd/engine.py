@@ -41,6 +41,7 @@ from incumbent.engines.etcd.store import EtcdStore
 from incumbent.engines.etcd.watches import EtcdWatches
 from incumbent.engines.etcd.wire import ANY_KEY
 from incumbent.engines.transactions.cells import WRITER_BYTES, CellStep, as_cell
+from incumbent.engines.transactions.distant import DistantMembers
 from incumbent.engines.transactions.lost_answers import settle, until_known
 from incumbent.engines.transactions.members import WaitCursor, member_gone, updated
 from incumbent.engines.trips import claim_joined
@@ -92,6 +93,7 @@ class EtcdEngine:
         self._layout = layout
         self._leases = SessionLeases(self._store, layout, call_timeout_s)
         self._groups = Groups(layout)
+        self._distant = DistantMembers(layout.incarnation_key, self._read)
         self._watches = EtcdWatches(gateway, Range(layout.incarnation_key), Range(*layout.everything))
         self._calls = CallQueue(CALLS_MAX)  # calls for sessions bypass it
         self._marks = LeftMarks()
@@ -248,11 +250,14 @@ class EtcdEngine:
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
         _lease_of(member)
+        if (answer := await self._distant.confirm(member)) is not None:
+            self._check_since(member)
+            return answer
         mark = self._history.mark()
         result = await self._read(self._groups.claim(member, cell))
         self._see_incarnation(mark, result.results[-1])  # the last one, whichever branch was taken
         self._check_since(member)
-        return self._groups.claimed(member, result)
+        return self._distant.remember(member, self._groups.claimed(member, result))
 
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None

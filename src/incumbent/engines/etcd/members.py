@@ -189,11 +189,8 @@ class Groups:
             return _first(member, incarnation, cell)
         ahead = [kv for kv in queue if kv.create_revision < member.revision]
         invariant(ahead, "a live member that is not first has a predecessor", member=member)
-        return Waiting(
-            self._id(member.group, ahead[-1]),
-            WaitCursor(result.revision, (ahead[-1].key, mine)),
-            LOOK_AGAIN_S,
-        )
+        cursor = WaitCursor(result.revision, (*(kv.key for kv in ahead[-2:]), mine))
+        return Waiting(self._id(member.group, ahead[-1]), cursor, LOOK_AGAIN_S, is_distant=len(ahead) > 1)
 
     def roster(self, group: str) -> Txn:
         return Txn(then=self.look(group))

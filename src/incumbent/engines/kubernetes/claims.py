@@ -50,7 +50,7 @@ RETRY_AFTER_S_MIN: Final = 0.001
 
 @dataclass(frozen=True, slots=True)
 class LeaseCursor:
-    """Watching from this revision wakes for these Leases: that of the member ahead, and its own."""
+    """Watching from this revision wakes for these Leases: those of up to two members right in front, and its own."""
 
     revision: int
     keys: tuple[str, ...]
@@ -104,12 +104,12 @@ class Claims:
         me = _still_there(snapshot, member)
         if not has_joined(me.lease):
             await leases.update(written_down(me.lease, me.revision))
-        ahead = snapshot.members[snapshot.members.index(me) - 1] if snapshot.members[0] is not me else None
-        if ahead is not None:
-            keys = (ahead.name, name_of(ahead.session), me.name, name_of(me.session))
+        if at := snapshot.members.index(me):
+            ahead, near = snapshot.members[at - 1], snapshot.members[: at + 1][-3:]
+            keys = tuple(key for each in near for key in (each.name, name_of(each.session)))
             cursor = LeaseCursor(snapshot.revision, keys)
-            left_s = self._observed.left_ns(ahead.session) / NS if ahead is snapshot.members[0] else None
-            return Waiting(ahead.name, cursor, self._retry_after(ahead.session), left_s)
+            left_s = self._observed.left_ns(ahead.session) / NS if at == 1 else None
+            return Waiting(ahead.name, cursor, self._retry_after(ahead.session), left_s, is_distant=at > 1)
         election = snapshot.election or await leases.find(election_name(member.group))
         if election is None:
             election = await leases.create(new_election(member.group))

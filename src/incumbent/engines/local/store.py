@@ -233,7 +233,8 @@ class LocalStore:
                 return Claimed(member, Token(member.revision), beside)
             # Check the first member, which blocks the lead, and the one right in front, which this member would wait for.
             if not self._mark_dead({ahead[0], ahead[-1]}):
-                return Waiting(_member(member.group, ahead[-1].revision).id, cursor, None)
+                behind = _member(member.group, ahead[-1].revision).id
+                return Waiting(behind, cursor, None, is_distant=ahead[0] != ahead[-1])
 
     def stand(
         self, secret: bytes, group: str, value: bytes, cell: str | None

@@ -17,7 +17,13 @@ from incumbent.engines.mysql.guarantees import STATEMENT_BYTES_MAX, MysqlServer
 from incumbent.engines.mysql.pool import MysqlPool, read_only
 from incumbent.engines.mysql.settings import MysqlSettings
 from incumbent.engines.records.model import META
-from incumbent.engines.records.store import KEY_BYTES_MAX, VERSION_BYTES, StoreResponse, VersionedRecord
+from incumbent.engines.records.store import (
+    KEY_BYTES_MAX,
+    VERSION_BYTES,
+    KnownRecords,
+    StoreResponse,
+    VersionedRecord,
+)
 from incumbent.errors import (
     EngineUnavailable,
     IncarnationChanged,
@@ -99,12 +105,11 @@ class MysqlStore:
             )
 
     async def read(
-        self, keys: Sequence[bytes], known: Mapping[bytes, bytes], *, urgent: bool = False
+        self, keys: Sequence[bytes], known: KnownRecords, *, urgent: bool = False
     ) -> StoreResponse:
         records, servers = dict[bytes, VersionedRecord](), dict[str, StoreResponse]()
         for part in self._parts(keys):
-            versions = [known[key] for key in part if key in known]
-            content = f"IF(version IN ({_hex(versions)}), '', content)" if versions else "content"
+            content = _unless_known({key: known[key] for key in part if key in known})
             select = partial(self._select, content, f"record_key IN ({_hex(part)})", urgent=urgent)
             try:
                 response = await select()
@@ -270,6 +275,16 @@ def _with_server(rest: str, server: MysqlServer) -> str:
     """UUID_SHORT is a counter that begins with the server's start time, shifted by 24 bits."""
     state = "@@global.read_only, @@global.innodb_read_only, UUID_SHORT() >> 24"
     return f"SELECT CONCAT_WS(',', {state}, {server.identity_sql}){rest}"
+
+
+def _unless_known(known: KnownRecords) -> str:
+    versions = [each for each in known.values() if isinstance(each, bytes)]
+    cases = [f"version IN ({_hex(versions)})"] if versions else []
+    for key, marks in known.items():
+        if not isinstance(marks, bytes):
+            found = (f"LOCATE(X'{mark.hex()}', content)" for mark in marks)
+            cases.append(f"record_key = X'{key.hex()}' AND {' AND '.join(found)}")
+    return f"IF({' OR '.join(cases)}, '', content)" if cases else "content"
 
 
 def _hex(values: Iterable[bytes]) -> str:

@@ -39,6 +39,7 @@ from incumbent.engines.postgres.standbys import Standbys
 from incumbent.engines.postgres.sweeper import PostgresSweeper
 from incumbent.engines.postgres.wakeups import GroupAnnouncer, wakeups
 from incumbent.engines.reference import Reference, check_url, session_id
+from incumbent.engines.wakeups import PlaceCursor
 from incumbent.errors import (
     EngineUnavailable,
     IncarnationChanged,
@@ -196,12 +197,12 @@ class PostgresEngine:
             min(self._observed.ends_ns(beat.session, now_ns) - now_ns, beat.lasts_ns // looks)
             for beat in found.ahead
         )
-        expired_after = None
+        last, again_s = found.ahead[-1], max(again_ns, 1_000_000) / NS
+        left_ns = self._observed.ends_ns(last.session, now_ns) - now_ns - last.lasts_ns // looks
         if len(found.ahead) == 1:  # another client may have seen the last renewal one look earlier
-            first = found.ahead[0]
-            left_ns = self._observed.ends_ns(first.session, now_ns) - now_ns
-            expired_after = (left_ns - first.lasts_ns // looks) / NS
-        return Waiting(found.behind, found.changes, max(again_ns, 1_000_000) / NS, expired_after)
+            return Waiting(found.behind, found.cursor, again_s, left_ns / NS)
+        # If the member in front has missed a renewal, many may have died. Reading the queue starts the time for them all.
+        return Waiting(found.behind, found.cursor, again_s, is_distant=left_ns > 0)
 
     async def update(self, member: Member, value: bytes) -> None:
         if not queries.is_named(member):
@@ -281,8 +282,13 @@ class PostgresEngine:
 
     # --- watching -------------------------------------------------------------------------------------------------
 
-    async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
-        """Woken by notifications. Behind a connection pool it looks every `poll` seconds instead."""
+    def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
+        """Woken by notifications. Behind a connection pool it polls instead."""
+        if isinstance(after, PlaceCursor):
+            return self._wakeups.watch_place(group, lambda: self._call(queries.place(group, after)))
+        return self._watch_group(group, after)
+
+    async def _watch_group(self, group: str, after: object) -> AsyncGenerator[None, None]:
         if not isinstance(after, int):
             raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
         seen, losses = after, self._wakeups.losses

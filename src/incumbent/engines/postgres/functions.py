@@ -406,6 +406,12 @@ _READS: Final = {
         f"LEFT JOIN session s ON s.id = {_PROMOTION_ID}",
     ),
     "peek": (("team",), "changes", "LEFT JOIN team ON name = %(team)s"),
+    "place": (
+        ("team", "behind", "own"),
+        """(SELECT count(*) - 1 FROM member WHERE team = %(team)s AND revision <= %(own)s
+            HAVING count(*) FILTER (WHERE revision >= %(behind)s) = 2)""",
+        "",
+    ),
     "roster": (
         ("team",),
         f"""changes, (SELECT string_agg(

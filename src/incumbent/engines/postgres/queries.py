@@ -24,6 +24,7 @@ from incumbent.engines.postgres.pool import (
     RenewalCount,
     RowLocks,
 )
+from incumbent.engines.wakeups import PlaceCursor
 from incumbent.errors import (
     EngineError,
     IncarnationChanged,
@@ -39,17 +40,17 @@ from incumbent.ids import TOKEN_INCARNATION_MAX, make_token
 
 COUNTER_BITS: Final = 40
 TIMELINE_MAX: Final = (1 << 16) - 1
-AHEAD_MAX: Final = 32
+AHEAD_MAX: Final = 8
 """Of the members in front, a claim reads this many at the head of the queue, and this many right before its own."""
 
 
 @dataclass(frozen=True, slots=True)
 class QueuedBehind:
-    """Not first. `behind`: the member right before it. `ahead`: the members in front that were read. `changes`: the cursor."""
+    """Not first. `behind`: the member right before it. `ahead`: the members in front that were read."""
 
     behind: str
     ahead: tuple[RenewalCount, ...]
-    changes: int
+    cursor: int | PlaceCursor  # the number of changes, for the next in line
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,7 +204,8 @@ def _claimed(reply: PostgresReply, member: Member, cell: str | None) -> Claimed 
         return Claimed(member, _token(reply.head, member.revision), beside)
     reply.seen.extend(beat for _, beat in beats)
     behind, _ = beats[-1]
-    return QueuedBehind(_member(member.group, behind).id, tuple(beat for _, beat in beats), _number(changes))
+    cursor = PlaceCursor(behind, member.revision) if len(beats) > 1 else _number(changes)
+    return QueuedBehind(_member(member.group, behind).id, tuple(beat for _, beat in beats), cursor)
 
 
 def update(member: Member, value: bytes) -> PostgresQuery[None]:
@@ -255,6 +257,13 @@ def peek(group: str) -> PostgresQuery[int]:
         return reply.changes[group]
 
     return PostgresQuery("peek", (group,), read, writes=False, locks=RowLocks())
+
+
+def place(group: str, cursor: PlaceCursor) -> PostgresQuery[int]:
+    """See `Wakeups.watch_place`."""
+    return PostgresQuery(
+        "place", (group, *cursor), lambda reply: _number(reply.found[0]), writes=False, locks=RowLocks()
+    )
 
 
 # --- cells ------------------------------------------------------------------------------------------------------------

@@ -139,7 +139,8 @@ class RecordEngine:
             token = make_token(seen.view.meta.incarnation, mine.revision)
             return Claimed(member, token, None if cell is None else group.cell(cell))
         near = group.near(member.revision)
-        return Waiting(near[-2].id, self._poller.cursor(stored, near, member.revision), None, is_polled=True)
+        cursor = self._poller.cursor(stored, near, member.revision)
+        return Waiting(near[-2].id, cursor, None, is_polled=True, is_distant=len(near) > 2)
 
     async def update(self, member: Member, value: bytes) -> None:
         await self.claim(member)

@@ -28,6 +28,7 @@ COUNTER_BITS: Final = 42
 """A revision is an epoch followed by a counter."""
 EPOCH_MAX: Final = (1 << TOKEN_NATIVE_BITS - COUNTER_BITS) - 1
 ANCESTORS_MAX: Final = 32
+WATCHED_MAX: Final = 8
 CELLS_SHARE: Final = 0.75
 """How much of a record cells may fill. The rest is kept for members, so that large cells don't stop an election."""
 
@@ -72,6 +73,11 @@ class QueuePlace(Struct, frozen=True, array_like=True):
     def id(self) -> str:
         return f"{self.revision:x}"
 
+    @property
+    def mark(self) -> bytes:
+        """Bytes that the group's encoded record contains for as long as it has this place."""
+        return msgpack.encode(self.session) + msgpack.encode(self.revision)
+
 
 class GroupRecord(Struct, frozen=True):
     """Members and cells are in one record, so that one swap decides a guarded write.
@@ -93,9 +99,8 @@ class GroupRecord(Struct, frozen=True):
         return next((p for p in self.places if p.revision == member.revision and p.id == member.id), None)
 
     def near(self, revision: int) -> tuple[QueuePlace, ...]:
-        """The first place, and the last two up to this revision: those on which that member's claim depends."""
-        ahead = [place for place in self.places if place.revision <= revision]
-        return (*ahead[:-2][:1], *ahead[-2:])
+        """The last places up to this revision. That member watches their sessions, and ends those that expire."""
+        return tuple(place for place in self.places if place.revision <= revision)[-WATCHED_MAX - 1 :]
 
     def cell(self, name: str) -> Cell:
         return Cell(*self.cells.get(name, (None, 0)))

@@ -1,6 +1,7 @@
 """Serves all watches of an engine with one read per interval.
 
-A member near the front of a queue polls quickly after a change, because the next one often follows soon.
+A member near the front of a queue polls quickly after a change, because the next one often follows soon. One that is far
+back polls rarely, and receives the group's record only when it has advanced.
 """
 
 from __future__ import annotations
@@ -14,13 +15,16 @@ from incumbent.engines.records.groups import GroupVersion, RecordGroups
 from incumbent.engines.records.model import QueuePlace, group_key, session_key
 from incumbent.engines.records.restores import VerifiedStore
 from incumbent.engines.records.sessions import RecordSessions
+from incumbent.engines.wakeups import poll_interval_s
 from incumbent.errors import WatchLost
 from incumbent.system.tasks import start_task
 
 PAUSE_S_MIN: Final = 0.001
-"""The shortest pause between polls, for each member in front."""
 PAUSE_PARTS: Final = 32
-"""A waiting member pauses for this fraction of the time since the last change, up to the poll interval."""
+"""For each member in front, a waiting one pauses for this fraction of the time since the last change, but at least
+PAUSE_S_MIN. The poll interval is the upper limit."""
+DISTANCE_MAX: Final = 64
+"""A waiting member reads its place again when it has advanced by half, or when this many are left in front."""
 
 
 class PollCursor(NamedTuple):
@@ -30,6 +34,7 @@ class PollCursor(NamedTuple):
     members: tuple[tuple[int, bytes], ...]  # the revisions and sessions of those that are watched
     in_front: int  # how many members are in front of this client's own; 0 if it has none
     waiter: int | None  # the revision of a member that only watches those near it
+    marks: frozenset[bytes]  # of the places whose end matters to that member
 
 
 class GroupPoller:
@@ -48,12 +53,15 @@ class GroupPoller:
     def cursor(
         self, stored: GroupVersion, places: Sequence[QueuePlace], waiter: int | None = None
     ) -> PollCursor:
-        own = self._sessions.own
-        in_front = next(
-            (at for at, place in enumerate(stored.group.places) if at and place.session in own), 0
-        )
+        own, queue = self._sessions.own, stored.group.places
+        in_front = next((at for at, place in enumerate(queue) if at and place.session in own), 0)
+        ahead = [] if waiter is None else [place for place in queue if place.revision <= waiter]
+        halfway = ahead[-1 - min(DISTANCE_MAX, len(ahead) // 2) :][:1]
+        marks = frozenset(place.mark for place in (*halfway, *ahead[-3:]))
         members = tuple((place.revision, place.session) for place in places)
-        return PollCursor(stored.group.name, stored.version, stored.view.place, members, in_front, waiter)
+        return PollCursor(
+            stored.group.name, stored.version, stored.view.place, members, in_front, waiter, marks
+        )
 
     async def changed(self, cursor: PollCursor) -> PollCursor:
         """Wait until the group changes or a watched session ends, and return the new cursor. Raises WatchLost."""
@@ -64,7 +72,9 @@ class GroupPoller:
         watch: asyncio.Future[PollCursor] = loop.create_future()
         if cursor.in_front:
             self._quick[watch] = loop.time()
-        if cursor.in_front or not self._watches:
+        due_s = loop.time() + poll_interval_s(self._interval_s, cursor.in_front)
+        if cursor.in_front or not self._watches or due_s < self._due_s:
+            self._due_s = min(self._due_s, due_s)
             self._added.set()
         self._watches[watch] = cursor
         try:
@@ -84,12 +94,14 @@ class GroupPoller:
         now_s = asyncio.get_running_loop().time
         while True:
             await self._pause()
-            if now_s() >= self._due_s:
-                self._due_s, watches = now_s() + self._interval_s, dict(self._watches)
-            else:
-                watches = {watch: self._watches[watch] for watch in self._quick}
+            is_quick = now_s() < self._due_s
+            chosen = self._quick if is_quick else self._watches
+            watches = {watch: self._watches[watch] for watch in chosen if not watch.done()}
+            if not is_quick:
+                in_front = min((cursor.in_front for cursor in watches.values()), default=0)
+                self._due_s = now_s() + poll_interval_s(self._interval_s, in_front)
             try:
-                await self._poll({watch: cursor for watch, cursor in watches.items() if not watch.done()})
+                await self._poll(watches, is_quick=is_quick)
             except Exception as error:
                 _lose(watches, f"the watch cannot continue: {error}")
 
@@ -109,32 +121,40 @@ class GroupPoller:
     def _pause_s(self, now_s: float) -> float:
         pause_s = max(PAUSE_S_MIN, self._due_s - now_s)
         for watch, since_s in tuple(self._quick.items()):
-            wanted_s = max(PAUSE_S_MIN * self._watches[watch].in_front, (now_s - since_s) / PAUSE_PARTS)
-            if wanted_s >= self._interval_s:
+            in_front = self._watches[watch].in_front
+            wanted_s = in_front * max(PAUSE_S_MIN, (now_s - since_s) / PAUSE_PARTS)
+            if wanted_s >= poll_interval_s(self._interval_s, in_front):
                 del self._quick[watch]
             pause_s = min(pause_s, wanted_s)
         return pause_s
 
-    async def _poll(self, watches: Mapping[asyncio.Future[PollCursor], PollCursor]) -> None:
+    async def _poll(
+        self, watches: Mapping[asyncio.Future[PollCursor], PollCursor], *, is_quick: bool
+    ) -> None:
+        """A quick poll reads only the sessions in front."""
         if not watches:
             return
-        versions: dict[bytes, set[bytes | None]] = {}
+        versions: dict[bytes, set[bytes | frozenset[bytes] | None]] = {}
+        sessions = dict[bytes, None]()
         for cursor in watches.values():
-            versions.setdefault(group_key(cursor.group), set()).add(cursor.version)
+            sessions |= {
+                session: None for _, session in cursor.members[: cursor.in_front if is_quick else None]
+            }
+            versions.setdefault(group_key(cursor.group), set()).add(cursor.marks or cursor.version)
         known = {key: one for key, (one, *others) in versions.items() if one and not others}
-        sessions = dict.fromkeys(session for cursor in watches.values() for _, session in cursor.members)
         reading = await self._store.read([*versions, *map(session_key, sessions)], known)
         live = await self._sessions.live(sessions, reading)
         if left_s := min(map(self._sessions.left_s, live.values()), default=0):
             self._due_s = min(self._due_s, asyncio.get_running_loop().time() + left_s)
         for watch, cursor in watches.items():
             found = reading.records.get(group_key(cursor.group))
-            if (None if found is None else found.version) != cursor.version:
+            is_unchanged = found is not None and not found.content
+            if not is_unchanged and (None if found is None else found.version) != cursor.version:
                 stored = self._groups.found_in(reading, cursor.group)
                 places = stored.group.places if cursor.waiter is None else stored.group.near(cursor.waiter)
                 after = self.cursor(stored, places, cursor.waiter)
             else:
-                members = tuple(member for member in cursor.members if member[1] in live)
+                members = tuple(each for each in cursor.members if each[1] in live or each[1] not in sessions)
                 after = cursor._replace(members=members, place=reading.view.place)
             if after != cursor and not watch.done():
                 watch.set_result(after)

@@ -27,7 +27,13 @@ from incumbent.engines.records.model import (
     SessionRecord,
     decoded,
 )
-from incumbent.engines.records.store import VERSION_BYTES, RecordStore, StoreResponse, VersionedRecord
+from incumbent.engines.records.store import (
+    VERSION_BYTES,
+    KnownRecords,
+    RecordStore,
+    StoreResponse,
+    VersionedRecord,
+)
 from incumbent.errors import EngineError, EngineUnavailable, IncarnationChanged, Unsupported
 from incumbent.ids import TOKEN_INCARNATION_MAX
 from incumbent.ports import Clock
@@ -135,7 +141,7 @@ class VerifiedStore:
     async def read(
         self,
         keys: Sequence[bytes] = (),
-        known: Mapping[bytes, bytes] | None = None,
+        known: KnownRecords | None = None,
         *,
         to_write: bool = False,
         urgent: bool = False,

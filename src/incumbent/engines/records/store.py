@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from incumbent.engines.api import Guarantees
 
 VERSION_BYTES: Final = 8
 KEY_BYTES_MAX: Final = 255
+KnownRecords: TypeAlias = Mapping[bytes, bytes | frozenset[bytes]]
+"""By key, when the reader doesn't need a record's content: if it has this version, or contains all of these bytes."""
 
 
 class VersionedRecord(NamedTuple):
-    content: bytes  # empty if the reader already knows this version, or has set a lower limit
+    content: bytes  # empty if the reader already knows it, or has set a lower limit
     version: bytes
 
 
@@ -46,9 +48,9 @@ class RecordStore(Protocol):
         ...
 
     async def read(
-        self, keys: Sequence[bytes], known: Mapping[bytes, bytes], *, urgent: bool = False
+        self, keys: Sequence[bytes], known: KnownRecords, *, urgent: bool = False
     ) -> StoreResponse:
-        """Return the records that exist. Each is read no earlier than those before it. `known` has versions by key."""
+        """Return the records that exist. Each is read no earlier than those before it."""
         ...
 
     async def write(

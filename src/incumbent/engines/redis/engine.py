@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final, NoReturn
 
 from incumbent.engines.api import (
@@ -35,6 +35,7 @@ from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wakeups import next_change, subscribe, wakeups
 from incumbent.engines.redis.wire import Word
 from incumbent.engines.reference import Reference, check_url, session_id
+from incumbent.engines.wakeups import PlaceCursor
 from incumbent.errors import (
     EngineError,
     EngineUnavailable,
@@ -256,7 +257,16 @@ class RedisEngine:
 
     # --- watching -------------------------------------------------------------------------------------------------
 
-    async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
+    def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
+        if isinstance(after, PlaceCursor):
+            return self._wakeups.watch_place(group, partial(self._count_in_front, group, after))
+        return self._watch_group(group, after)
+
+    async def _count_in_front(self, group: str, cursor: PlaceCursor) -> int:
+        _, (count,) = await self._run(scripts.PLACE, group, *cursor, reads=True)
+        return int(count)
+
+    async def _watch_group(self, group: str, after: object) -> AsyncGenerator[None, None]:
         """Woken by messages. Also looks when the first member's session would end, since Redis does not announce that."""
         if not isinstance(after, int):
             raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
@@ -365,11 +375,11 @@ class RedisEngine:
                 self._recovery.check_token(token)
                 self._recovery.saw_token(token)
                 return Claimed(member, token, _cell(*beside) if beside else None)
-            case [b"waiting", behind, changes, left_ms]:
+            case [b"waiting", behind, changes, left_ms, is_distant]:
                 self._recovery.saw_token(token)  # it is above the tokens of all members in front
-                return Waiting(
-                    _member(member.group, int(behind)).id, int(changes), left_ms / 1000 + EXPIRED_S
-                )
+                cursor = PlaceCursor(int(behind), member.revision) if is_distant else int(changes)
+                in_front = _member(member.group, int(behind)).id
+                return Waiting(in_front, cursor, left_ms / 1000 + EXPIRED_S, is_distant=bool(is_distant))
             case [b"failover", left_ms]:
                 raise self._waits(left_ms)
             case _:

@@ -314,7 +314,7 @@ local function claim(group, mine, cell)
         if lives(group, before) then break end
         drop(group, before)
     end
-    return 'waiting', string.sub(before, 1, 19), changes(group), math.min(left(front), left(before))
+    return 'waiting', string.sub(before, 1, 19), changes(group), math.min(left(front), left(before)), front ~= before
 end
 """
 
@@ -465,9 +465,10 @@ if said ~= 'ok' then return answer(said) end
 if revision then return answer('ok', revision, claim(group, pad(revision) .. ':' .. ARGV[2], ARGV[6])) end
 local before, changes = living(group, -1)
 if before then
-    local retry = math.min(left(first(group)), left(before))
+    local front = first(group)
+    local retry = math.min(left(front), left(before))
     revision, changes = join(ARGV[2], group, ARGV[4])
-    return answer('ok', revision, 'waiting', string.sub(before, 1, 19), changes, retry)
+    return answer('ok', revision, 'waiting', string.sub(before, 1, 19), changes, retry, front ~= before)
 end
 local wait = waits(ARGV[2])
 if wait then return answer('failover', wait) end
@@ -526,6 +527,15 @@ local front = first(ARGV[2])
 return answer(changes(ARGV[2]), front and left(front) or -1)
 """,
     "gm",
+)
+
+# group, and the revisions of two members. The number in front of the second, or 0 if one of them is gone
+PLACE: Final = _script(
+    """
+local mine = find(ARGV[2], ARGV[3]) and first(ARGV[2]) and find(ARGV[2], ARGV[4])
+return answer(mine and call('ZRANK', P .. 'm:' .. ARGV[2], mine) or 0)
+""",
+    "gmv",
 )
 
 # group, name

@@ -27,7 +27,7 @@ class WaitCursor(NamedTuple):
     """The cursor of a candidate that waits: which keys to watch, from which revision on."""
 
     revision: Revision
-    keys: tuple[bytes, ...]  # of the member ahead, and its own
+    keys: tuple[bytes, ...]  # of up to two members right in front, and its own
 
 
 def updated(member: Member, result: Result) -> None:

@@ -66,10 +66,8 @@ def decide(
         raise gone(member)
     if at == 0:
         return Claimed(member, _token(current, member.revision))
-    paths, behind = store.paths, queue[at - 1].name
-    return Waiting(
-        behind, QueueCursor((paths.member(member.group, behind), paths.member(member.group, member.id))), None
-    )
+    paths = tuple(store.paths.member(member.group, queued.name) for queued in queue[: at + 1][-3:])
+    return Waiting(queue[at - 1].name, QueueCursor(paths), None, is_distant=at > 1)
 
 
 async def check_first(store: ZooKeeperStore, claimed: Claimed, deadline_s: float) -> int:

@@ -39,9 +39,9 @@ class GroupCursor:
 
 @dataclass(frozen=True, slots=True)
 class QueueCursor:
-    """The cursor of a candidate that waits: the nodes of the member ahead, and its own."""
+    """The cursor of a candidate that waits: the nodes of up to two members right in front, and its own."""
 
-    paths: tuple[str, str]
+    paths: tuple[str, ...]
 
 
 async def watch_group(store: ZooKeeperStore, group: str, after: GroupCursor) -> AsyncIterator[None]:
@@ -67,7 +67,7 @@ async def watch_group(store: ZooKeeperStore, group: str, after: GroupCursor) -> 
 
 
 async def watch_turn(store: ZooKeeperStore, turn: QueueCursor) -> AsyncIterator[None]:
-    """Wakes when the member ahead or the own one is gone, and then raises WatchLost: the candidate has to claim again."""
+    """Wakes when one of the cursor's members is gone, and then raises WatchLost: the candidate has to claim again."""
     watcher = store.kazoo.watcher(*turn.paths)
     try:
         while True:
