@@ -165,25 +165,43 @@ class SessionEnder:
             task.add_done_callback(self._dropping.discard)
 
     async def _prepare(self, watch: WatchSession, one: Ender) -> None:
-        """Connect to the engine now, so that the session can be ended quickly later. If that fails, `end` connects again."""
         try:
-            await one.prepare(watch.ref)
+            await prepare(one, watch.scheme, watch.ref, watch.release_delay_s)
         except Exception as error:
             text = f"could not prepare to end a session of {watch.scheme}://: {type(error).__name__}: {error}"
             self._replies.write(GuardianLogLine(logging.WARNING, text))
 
     async def _end(self, watched: _Watched) -> bool:
-        await asyncio.sleep(watched.watch.release_delay_s)
+        watch = watched.watch
         watched.preparing.cancel()
         await asyncio.gather(watched.preparing, return_exceptions=True)
         try:
-            return not await end_session(watched.ender, watched.watch.ref, self._end_timeout_s)
+            return not await end_session(watched.ender, watch.ref, watch.release_delay_s, self._end_timeout_s)
         finally:
             await watched.drop()
 
 
-async def end_session(one: Ender, ref: bytes, timeout_s: float) -> str:
-    """End a dead process's session. Returns "" once it has ended, or else the reason for giving up."""
+async def prepare(one: Ender, scheme: str, ref: bytes, release_delay_s: float) -> None:
+    """Connect now, so that the session can be ended quickly later. If that fails, `end` connects again.
+
+    A release delay leaves time to connect after the death. Then this only tests the connection, and keeps none open.
+    """
+    if not release_delay_s:
+        await one.prepare(ref)
+        return
+    trial = ender(scheme)
+    try:
+        await trial.prepare(ref)
+    finally:
+        async with asyncio.timeout(CLOSE_TIMEOUT_S):
+            await trial.close()
+
+
+async def end_session(one: Ender, ref: bytes, release_delay_s: float, timeout_s: float) -> str:
+    """End a dead process's session after its release delay. Returns "" once it has ended, or else why it hasn't."""
+    if release_delay_s:
+        connecting = asyncio.wait_for(one.prepare(ref), release_delay_s)
+        await asyncio.gather(asyncio.sleep(release_delay_s), connecting, return_exceptions=True)
     backoff = Backoff(min_s=RETRY_MIN_S, max_s=RETRY_MAX_S)
     problem = f"the engine did not respond within {timeout_s:g} s"
     with suppress(TimeoutError):

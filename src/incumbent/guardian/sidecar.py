@@ -36,7 +36,7 @@ from incumbent.guardian.saved_sessions import (
     read_page,
     remove_if_temporary,
 )
-from incumbent.guardian.session_ender import CLOSE_TIMEOUT_S, end_session
+from incumbent.guardian.session_ender import CLOSE_TIMEOUT_S, end_session, prepare
 from incumbent.system.capabilities import why_no_resume
 from incumbent.system.clock import boot_id
 from incumbent.system.linux import fcntl, os
@@ -221,14 +221,14 @@ class Sidecar:
     async def _guard(self, holder: _Holder, scheme: str, session: SavedSession) -> None:
         try:
             async with self._enders.use(scheme, session.ref) as one:
-                preparing = self._spawn(_prepare(one, session.ref, holder.path, scheme))
+                preparing = self._spawn(_prepare(one, session, holder.path, scheme))
                 try:
                     if session.ref not in await asyncio.shield(holder.death):
                         return
                 finally:
                     preparing.cancel()
-                await asyncio.sleep(session.release_delay)
-                problem = await end_session(one, session.ref, session.ttl + session.release_delay)
+                delay_s = session.release_delay
+                problem = await end_session(one, session.ref, delay_s, session.ttl + delay_s)
         except Exception as error:  # importing an engine can raise anything
             problem = f"{type(error).__name__}: {error}"
         if problem:
@@ -269,9 +269,9 @@ class _SharedEnders:
                         await shared.ender.close()
 
 
-async def _prepare(one: Ender, ref: Ref, path: Path, scheme: str) -> None:
+async def _prepare(one: Ender, session: SavedSession, path: Path, scheme: str) -> None:
     try:
-        await one.prepare(ref)
+        await prepare(one, scheme, session.ref, session.release_delay)
     except Exception as error:
         logger.warning(
             "cannot reach the engine of %s, and will try again when its process dies: %s: %s. "

@@ -64,8 +64,8 @@ class ConnectionPool(Generic[C]):
             self._close(connection)
         return None
 
-    def give_back(self, connection: C) -> None:
-        if self.closed or len(self._idle) >= self._idle_max:
+    def give_back(self, connection: C, *, keep: bool = True) -> None:
+        if self.closed or not keep or len(self._idle) >= self._idle_max:
             self._close(connection)
             return
         self._idle.append((self._now_ns() / 1e9 + self._idle_s, connection))

@@ -30,6 +30,7 @@ from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput
 from incumbent.net.address import is_loopback
 from incumbent.net.pool import IDLE_S_MAX, ConnectionPool
 from incumbent.net.resolver import resolve
+from incumbent.net.shared_connections import SharedConnections
 from incumbent.system.fork import OwningProcess
 from incumbent.system.recent import Recent
 from incumbent.system.response_timeout import ResponseTimeout, ResponseTimer
@@ -39,7 +40,7 @@ from incumbent.text import get_logger
 logger = get_logger(__name__)
 
 CONNECTIONS_MAX: Final = 4
-"""For ordinary calls. Renewals have one more, so that neither a burst nor the server's limit delays them."""
+"""For ordinary calls in a burst. Renewals have one more."""
 ABANDONED_MAX: Final = 4
 """Statements of cancelled calls that may finish, so that their connections can be used again."""
 FAILED_ADDRESSES_MAX: Final = 64
@@ -57,11 +58,12 @@ class MysqlPool:
         self._hosts = list(self.settings.hosts)  # in the order in which they are tried
         self._failed_s = Recent[str, float](FAILED_ADDRESSES_MAX)  # the latest to fail is tried last
         self._queues = {False: CallQueue(CONNECTIONS_MAX), True: CallQueue(1)}  # by urgency
-        self._idle = {
-            False: self._new_pool(CONNECTIONS_MAX, math.inf if keeps_connections else IDLE_S_MAX),
-            True: self._new_pool(1, math.inf),
-        }
-        self._busy: dict[MysqlConnection, bool] = {}  # whether each is urgent
+        self._connections = SharedConnections(
+            self._new_pool(CONNECTIONS_MAX, math.inf if keeps_connections else IDLE_S_MAX),
+            self._new_pool(1, math.inf),
+        )
+        self._idle = self._connections.idle
+        self._busy: dict[MysqlConnection, bool] = {}  # whether each is the one for renewals
         self._retired: set[MysqlConnection] = set()  # busy ones that must not be used again
         self._abandoned: set[MysqlConnection] = set()  # busy ones whose caller was cancelled
         self._last_host, self._last_ip = self._hosts[0], ""  # of the latest response
@@ -80,8 +82,9 @@ class MysqlPool:
         """`writes_on` is the identity of the server that may run this write, or "" for any. A conflict changes no row."""
         self._owner.check()
         async with self._queues[urgent].turn():
-            connection = await self._idle[urgent].take()
+            connection = await self._connections.take(urgent=urgent)
             if self._idle[urgent].closed or (writes_on and writes_on != connection.identity):
+                self._connections.drop(connection)
                 connection.close()
                 self._drop_connections()
                 raise EngineUnavailable(f"{self.settings.shown} is closed, or now leads to another server")
@@ -146,7 +149,7 @@ class MysqlPool:
             if timer.cancelled():
                 return
             timer.cancel()
-            self._release(connection, result if isinstance(result, Exception) else None, urgent=urgent)
+            self._release(connection, result if isinstance(result, Exception) else None)
             if outcome.cancelled():
                 return
             if isinstance(result, Exception):
@@ -154,16 +157,15 @@ class MysqlPool:
             else:
                 outcome.set_result(result)
 
-        self._busy[connection] = urgent
+        self._busy[connection] = self._connections.is_reserved(connection)
         if urgent and connection is not self._renewing:
             self._renewing, self._checked_s = connection, loop.time()
         timer = ResponseTimer(self.settings.timeout_s, lambda: finish(TimeoutError()))
         connection.send(text, finish)
         return outcome
 
-    def _release(self, connection: MysqlConnection, error: Exception | None, *, urgent: bool) -> None:
-        is_retired = connection in self._retired
-        del self._busy[connection]
+    def _release(self, connection: MysqlConnection, error: Exception | None) -> None:
+        is_retired, urgent = connection in self._retired, self._busy.pop(connection)
         self._retired.discard(connection)
         self._abandoned.discard(connection)
         if error is not None and error_code(error) not in _STATEMENT_ERRORS:
@@ -175,7 +177,9 @@ class MysqlPool:
             connection.close()
         else:
             self._last_host, self._last_ip = connection.host, connection.ip
-            self._idle[urgent].give_back(connection)
+            self._connections.give_back(connection)
+            return
+        self._connections.drop(connection)
 
     def _abandon(self, connection: MysqlConnection) -> None:
         self._abandoned.add(connection)

@@ -81,8 +81,8 @@ class PostgresEngine:
         self._unused = False  # this engine created the schema, and has not read it yet
         self._clock = clock
         self._calls = BatchingPool(hosts, CONNECTIONS_MAX)
-        # Renewals have a connection of their own, so no lock, batch or connection limit delays them.
-        self._renewals = PostgresPool(hosts, 1, idle_s=math.inf)
+        # Renewals have a connection of their own, so no lock or batch delays them.
+        self._renewals = PostgresPool(hosts, 1, beside=self._calls)
         self._announcer = GroupAnnouncer()
         self._wakeups = wakeups(hosts, self._announcer)
         self._sweeper = PostgresSweeper(self._call)

@@ -42,6 +42,7 @@ class RedisConnection:
         self._settings = settings
         self.address = (host, port)
         self.needs_login = False  # whether the server refused the first command for lack of one
+        self.is_shared = False  # by two pools, so the other may be awaiting a response
         self._wire = Wire()
 
     async def open(self) -> None:
@@ -111,8 +112,8 @@ class RedisConnection:
 
     @property
     def is_idle(self) -> bool:
-        """Whether the connection is open and no answer is outstanding."""
-        return self._wire.is_idle
+        """Whether the connection is open and no answer is outstanding, unless it is shared."""
+        return self._wire.is_open if self.is_shared else self._wire.is_idle
 
     @property
     def is_open(self) -> bool:

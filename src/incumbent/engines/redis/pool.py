@@ -19,8 +19,11 @@ from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply, Word
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
 from incumbent.net.pool import ConnectionPool
+from incumbent.net.shared_connections import SHARING
 from incumbent.system.fork import OwningProcess
+from incumbent.text import get_logger
 
+logger: Final = get_logger(__name__)
 IN_FLIGHT_MAX: Final = MARKS_MAX
 """Calls that are sent and not answered yet. With more, a join could be overtaken by more leaves than a session remembers."""
 REDIRECTIONS_MAX: Final = 3
@@ -61,6 +64,7 @@ class RedisPool:
         self._idle = ConnectionPool[RedisConnection](
             self._connect, is_usable=lambda link: link.is_idle, close=RedisConnection.close, idle_max=1
         )
+        self.other: RedisPool | None = None  # its connection is used while none can be opened
         self._lent = WeakSet[RedisConnection]()  # opened by `connect`
         self._failures = 0  # how often the server could not be reached
         self._last_failure = ""
@@ -106,6 +110,14 @@ class RedisPool:
         """Open a connection for another purpose, to the host in the URL or its primary. The caller closes it."""
         link = await self._open(self._named)
         self._lent.add(link)
+        return link
+
+    def share(self, refusal: EngineUnavailable) -> RedisConnection | None:
+        """Return the open connection for one call of another pool, which could not open its own."""
+        link = next((each for each in (self._link, *self._idle) if each is not None and each.is_open), None)
+        if link is not None and not link.is_shared:
+            link.is_shared = True
+            logger.warning(SHARING, refusal)
         return link
 
     async def reconnect(self, timeout_s: float) -> bool:
@@ -172,7 +184,11 @@ class RedisPool:
             elif link is not None and (not link.is_open or self.closed):
                 link = None
             if link is None:
-                link = await self._open_link(failures)
+                try:
+                    link = await self._open_link(failures)
+                except EngineUnavailable as error:
+                    if self.other is None or (link := self.other.share(error)) is None:
+                        raise
             try:
                 answer = await self._evaluated(link, script, arguments)
             except ErrorReply as error:

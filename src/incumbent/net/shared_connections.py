@@ -1,0 +1,132 @@
+"""Shares few connections between an engine's renewals and its other calls, for servers on which connections are scarce.
+
+Renewals have a reserved connection. Other calls take turns on one, and open more only if that keeps them waiting. While the
+server accepts no further connection, both use the one that is open, and a renewal goes first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from contextlib import suppress
+from typing import Final, Generic, TypeVar
+
+from incumbent.errors import EngineUnavailable
+from incumbent.net.pool import ConnectionPool
+from incumbent.text import get_logger
+
+logger = get_logger(__name__)
+
+C = TypeVar("C")
+
+WAIT_S_MAX: Final = 0.25
+"""How long calls wait for a busy connection within one second, in total, before they open another."""
+SPARE_S: Final = 5.0
+"""How long such a connection is kept although another one is idle."""
+FULL_S: Final = 3.0
+"""How long calls use the reserved connection before they try again to open one."""
+SHARING: Final = "no further connection can be opened, so renewals share one with other calls: %s"
+
+
+class SharedConnections(Generic[C]):
+    """`urgent` stands for renewals. Pass each connection from `take` to `give_back` or `drop`."""
+
+    def __init__(self, calls: ConnectionPool[C], reserved: ConnectionPool[C]) -> None:
+        self.idle = {False: calls, True: reserved}
+        self._busy: dict[C, bool] = {}  # whether each is the reserved one
+        self._opening, self._waiting = Counter[bool](), Counter[bool]()  # by urgency
+        self._changed = asyncio.Event()
+        self._second_s = self._waited_s = self._spare_until_s = self._full_until_s = 0.0
+        self._refusal, self._has_warned = "", False
+
+    def is_reserved(self, connection: C) -> bool:
+        return self._busy[connection]
+
+    async def take(self, *, urgent: bool) -> C:
+        """Raises what connecting raises."""
+        try:
+            return self._take_idle(urgent) or await self._wait(urgent) or await self._open(urgent)
+        except EngineUnavailable:
+            if connection := self._take_idle(urgent) or await self._wait(urgent, was_refused=True):
+                return connection
+            raise
+
+    def give_back(self, connection: C) -> None:
+        is_reserved = self._busy[connection]
+        self.drop(connection)
+        is_spare = not is_reserved and any(self.idle[False]) and _now_s() > self._spare_until_s
+        self.idle[is_reserved].give_back(connection, keep=not is_spare)
+
+    def drop(self, connection: C) -> None:
+        """The caller closes it."""
+        del self._busy[connection]
+        self._notify()
+
+    def _take_idle(self, urgent: bool) -> C | None:  # noqa: FBT001
+        if self._waiting[True] and not urgent:
+            return None
+        if connection := self.idle[urgent].take_idle():
+            self._busy[connection] = urgent
+        elif self._may_borrow(urgent) and (connection := self.idle[not urgent].take_idle()):
+            self._busy[connection] = True
+            if not self._has_warned:
+                self._has_warned = True
+                logger.warning(SHARING, self._refusal)
+        return connection
+
+    def _may_borrow(self, urgent: bool) -> bool:  # noqa: FBT001
+        return _now_s() < self._full_until_s and (urgent or all(self._busy.values()))
+
+    async def _wait(self, urgent: bool, *, was_refused: bool = False) -> C | None:  # noqa: FBT001
+        """Wait for a busy connection. A renewal does so only briefly, because that one may be dead."""
+        connection, began_s = None, _now_s()
+        if began_s > self._second_s + 1:
+            self._second_s, self._waited_s = began_s, 0.0
+        is_full = began_s < self._full_until_s
+        patience_s = WAIT_S_MAX if urgent else FULL_S if is_full else WAIT_S_MAX - self._waited_s
+
+        def is_expected() -> bool:
+            if self._waiting[True] and not urgent:
+                return True
+            if was_refused or (is_full and not urgent):
+                return bool(self._busy)
+            return bool(self._opening[urgent]) or urgent in self._busy.values()
+
+        self._waiting[urgent] += 1
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(patience_s):
+                    while not connection and is_expected():
+                        await self._changed.wait()
+                        connection = self._take_idle(urgent)
+        finally:
+            self._waiting[urgent] -= 1
+            self._waited_s += _now_s() - began_s
+            if urgent:
+                self._notify()
+        return connection
+
+    async def _open(self, urgent: bool) -> C:  # noqa: FBT001
+        self._opening[urgent] += 1
+        try:
+            connection = await self.idle[urgent].take()
+        except EngineUnavailable as error:
+            self._refusal, self._full_until_s = str(error), _now_s() + FULL_S
+            raise
+        finally:
+            self._opening[urgent] -= 1
+            self._notify()
+        self._full_until_s, self._has_warned = 0.0, False
+        if not urgent and not all(self._busy.values()):
+            self._spare_until_s = _now_s() + SPARE_S
+        self._busy[connection] = urgent
+        return connection
+
+    def _notify(self) -> None:
+        if self._waiting.total():
+            self._changed.set()
+            self._changed = asyncio.Event()
+
+
+def _now_s() -> float:
+    return asyncio.get_running_loop().time()
