@@ -4,8 +4,8 @@ Each worker has a cluster object of its own, without a guardian. They share one 
 traffic. A request is what a client sends at once, and bytes count in both directions.
 
 *idle*: each second of the first half minute after the last worker has joined. "At first" is the first three seconds.
-*handover*: the holder releases the lock and joins again. *newcomer*: another worker connects and joins. The idle traffic
-is subtracted from both, so small figures are imprecise. The times are those of a handover.
+*handover*: a second in which the holder releases the lock and joins again, or longer if the reads that follow take longer.
+*newcomer*: the same when another worker connects and joins. Both include the idle traffic. The times are those of handovers.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, Final
@@ -31,37 +31,16 @@ from bench.engines import RIVALS
 from bench.relay import delayed
 from bench.report import case, parser, show
 from bench.rivals.contenders import BLOCKING, WAITING
-from tests.engines.fleet import Fleet, fleet
+from tests.engines.fleet import Fleet, fleet, roomy_server
 from tests.servers.every import EVERY
-from tests.servers.mysql import mysql
-from tests.servers.postgres import postgres
-from tests.servers.zookeeper import zookeeper
 
 ENGINES: Final = tuple(engine for engine in EVERY if engine != "local")
 OURS: Final = "incumbent"
-CONNECTIONS_MAX: Final = 2000
 TTL_S: Final = {"kubernetes": 300.0}
 """Instead of the default. Every client receives every renewal there, which one process can't simulate more often."""
 AT_FIRST_S: Final = 3.0
 NEWCOMERS: Final = 4
 COUNTED: Final = ("requests", "bytes", "entries")
-
-
-@contextmanager
-def server(engine: str, directory: Path) -> Iterator[str]:
-    """Like `EVERY`, with room for the fleet."""
-    if engine == "postgresql":
-        with postgres(max_connections=str(CONNECTIONS_MAX)) as one:
-            yield one.url()
-    elif engine == "mysql":
-        with mysql(max_connections=CONNECTIONS_MAX) as one:
-            yield one.url()
-    elif engine == "zookeeper":
-        with zookeeper(directory, 3, "maxSessionTimeout=3601000") as ensemble:
-            yield f"zookeeper://{ensemble.hosts}"
-    else:
-        with EVERY[engine](directory) as url:
-            yield url
 
 
 async def add_recipe(workers: Fleet, recipe: str, url: str, ttl_s: float, name: str) -> None:
@@ -107,11 +86,12 @@ async def measure(workers: Fleet, traffic: Counter[str], url: str, run: dict[str
     async def cost(label: str, act: Callable[[], Awaitable[None]], times: int) -> dict[str, int]:
         before = totals()
         for _ in range(times):
+            second = asyncio.create_task(asyncio.sleep(1))
             await act()
             await workers.settle()
+            await second
         spent = since(before)
-        share = spent["seconds"] / idle["seconds"]
-        return {f"{label}_{key}": round((spent[key] - share * idle[key]) / times) for key in COUNTED}
+        return {f"{label}_{key}": round(spent[key] / times) for key in COUNTED}
 
     for _ in range(run["size"]):
         await add()
@@ -156,7 +136,7 @@ def one_fleet(run: dict[str, Any]) -> dict[str, Any]:
     reading, writing = spawning.Pipe(duplex=False)
     with (
         tempfile.TemporaryDirectory(prefix="incumbent-bench-") as directory,
-        server(run["engine"], Path(directory)) as url,
+        roomy_server(run["engine"], Path(directory)) as url,
     ):
         child = spawning.Process(target=in_child, args=(url, run, writing))
         child.start()
@@ -173,7 +153,7 @@ def main() -> None:
     )
     arguments.add_argument("--ttl", type=float, help="in seconds (5, and 300 on Kubernetes)")
     arguments.add_argument("--idle", type=float, default=30, help="seconds of idle traffic to count (30)")
-    arguments.add_argument("--handovers", type=int, default=20, help="for each fleet (20)")
+    arguments.add_argument("--handovers", type=int, default=10, help="for each fleet (10)")
     arguments.add_argument("--election", action="store_true", help="campaign instead of taking a lock")
     arguments.add_argument("--no-recipes", action="store_true", help="measure only this library")
     options, rows = arguments.parse_args(), []

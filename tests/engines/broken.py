@@ -397,6 +397,13 @@ class LooksThenStands(StrangerEngine):
         return member, Claimed(member, member.revision) if alone else answer
 
 
+@breaks("check_a_distant_member_wakes_when_it_is_second")
+class AlwaysDistant(StrangerEngine):
+    async def claim(self, member, cell=None):
+        answer = await super().claim(member, cell)
+        return replace(answer, is_distant=True) if isinstance(answer, Waiting) else answer
+
+
 @breaks("check_waiting_leaves_no_gap", "check_a_rosters_cursor_leaves_no_gap")
 class WatchesFromNow(StrangerEngine):
     async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:

@@ -3,12 +3,34 @@
 import asyncio
 import resource
 from collections import Counter
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 
 import incumbent
 from incumbent.recipes import Lock
+from tests.servers.every import EVERY
+from tests.servers.mysql import mysql
+from tests.servers.postgres import postgres
+from tests.servers.zookeeper import zookeeper
 
 QUIET_S = 0.3
+CONNECTIONS_MAX = 2000
+
+
+@contextmanager
+def roomy_server(engine, directory):
+    """Like `EVERY`, with room for 300 workers and for any TTL."""
+    if engine == "postgresql":
+        with postgres(max_connections=str(CONNECTIONS_MAX)) as server:
+            yield server.url()
+    elif engine == "mysql":
+        with mysql(max_connections=CONNECTIONS_MAX) as server:
+            yield server.url()
+    elif engine == "zookeeper":
+        with zookeeper(directory, 3, "maxSessionTimeout=3601000") as server:
+            yield f"zookeeper://{server.hosts}"
+    else:
+        with EVERY[engine](directory) as url:
+            yield url
 
 
 class Fleet:

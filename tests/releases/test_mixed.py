@@ -10,8 +10,9 @@ from functools import partial
 
 import pytest
 
-from incumbent import LeadershipLost
+from incumbent import LeadershipLost, Preference
 from incumbent.recipes.standby import StandbyClient
+from tests.engines.fleet import fleet
 from tests.releases import formats, systems, workloads
 from tests.releases.outputs import TIMEOUT, command
 from tests.releases.processes import WAIT_S, free_address, until, voter, worker
@@ -41,6 +42,45 @@ async def test_all_releases_share_an_election_a_lock_and_a_semaphore(store, tmp_
         for kind, queue in (("lock", "lock/shared"), ("semaphore", "semaphore/shared/queue")):
             tokens = await take_turns(url, calls, versions, kind, queue)
             assert tokens == sorted(set(tokens))
+
+
+@pytest.mark.parametrize("store", ["postgresql", "mysql", "redis", "etcd"])
+async def test_preferences_work_from_the_back_of_a_long_queue_of_all_releases(store, tmp_path):
+    """Every fourth candidate is of an earlier release. The preferred ones have to pass them all."""
+    async with STORES[store](tmp_path) as url, AsyncExitStack() as stack, fleet() as workers:
+        election = (await workers.connect(url)).election(workloads.ELECTION)
+
+        async def queue():
+            return [each.candidate for each in await election.candidates()]
+
+        async def add(name, **options):
+            cluster = await workers.connect(url, ttl=30)
+            workers.start(cluster.election(workloads.ELECTION, candidate=name, **options).campaign)
+            await until(lambda: has(name))
+
+        async def has(name):
+            return name in await queue()
+
+        async def leads(name):
+            return getattr(await election.leader(), "candidate", None) == name
+
+        earlier = releases(first_release(store))
+        for number, version in enumerate((earlier * 4)[-4:]):
+            for place in range(3):
+                await add(f"new-{number}-{place}")
+            call = await stack.enter_async_context(worker(released_env(version)))
+            await call(workloads.keep_campaigning, url, f"old-{number}")
+            await until(partial(has, f"old-{number}"))
+        for successor in ("old-3", "new-0-0"):
+            assert (await election.operations.handover(to=successor, warm_s=30, drain_s=0.1)).ok
+            await until(partial(leads, successor))
+        await add("preferred", preference=Preference(priority=1))
+        await workers.hand_over()
+        assert workers.leaders == ["preferred"]
+        *others, last = await queue()
+        for name in reversed(others):
+            await election.operations.drain(name)
+        await until(partial(leads, last))
 
 
 @pytest.mark.parametrize("version", releases("0.3.0"))

@@ -400,3 +400,9 @@ async def test_a_client_that_speaks_of_other_things_is_refused(tmp_path: Path) -
         caller._connection.send(PeerMessage(b"x"))
         await caller._connection.closed.wait()
         assert isinstance(await caller.ask(Renew(LeaseId(1))), AnswerRefused)
+
+
+async def test_a_client_that_was_idle_finds_new_voters_at_the_addresses_of_its_url():
+    async with scripted(a=answer(DONE)) as (addresses, _), asking(free_addresses("replaced")) as client:
+        client.disconnect([addresses["a"]])
+        assert await client.read(Range(b"k"), timeout=5.0) == DONE.result

@@ -8,7 +8,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -28,6 +28,23 @@ class Finding:
     words: str  # one sentence, with the fix if there is one
 
 
+@dataclass(frozen=True, slots=True)
+class ConnectionLimit:
+    setting: str  # the one that allows the fewest
+    connections: int
+    per_worker: int = 3
+
+    @property
+    def workers(self) -> int:
+        return self.connections // self.per_worker
+
+
+def lowest_limit(settings: Mapping[str, int]) -> ConnectionLimit | None:
+    """A value that isn't positive means that the setting has no limit."""
+    limits = [ConnectionLimit(*each) for each in settings.items() if each[1] > 0]
+    return min(limits, key=lambda limit: limit.connections, default=None)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Examination:
     """Times are seconds. `ttl_step_s` is 0 where any TTL between the bounds is honoured exactly."""
@@ -38,6 +55,7 @@ class Examination:
     ttl_step_s: float = 0.0
     clock: str  # which clock ends sessions, and what a step of it does
     findings: tuple[Finding, ...] = ()
+    connection_limit: ConnectionLimit | None = None
 
 
 def plain_text(engine: str, hosts: Iterable[str], fix: str) -> tuple[Finding, ...]:

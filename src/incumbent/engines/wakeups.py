@@ -122,11 +122,15 @@ class Wakeups:
         if losses != self._losses:
             raise WatchLost("the connection for notifications was lost")
 
+    def disconnect(self) -> None:
+        if self._listener is not None:
+            self._listener.cancel()
+
     async def close(self) -> None:
         self._closed = True
         self._lose()
+        self.disconnect()
         if self._listener is not None:
-            self._listener.cancel()
             await asyncio.gather(self._listener, return_exceptions=True)
 
     async def _hear(self, listen: Listen, ready: asyncio.Future[None]) -> None:

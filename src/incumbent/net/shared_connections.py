@@ -44,6 +44,8 @@ class SharedConnections(Generic[C]):
 
     async def take(self, *, urgent: bool) -> C:
         """Raises what connecting raises."""
+        if self._waiting[False] and not urgent:
+            await asyncio.sleep(0)  # those that were woken go first
         try:
             return self._take_idle(urgent) or await self._wait(urgent) or await self._open(urgent)
         except EngineUnavailable:

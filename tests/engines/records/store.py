@@ -136,6 +136,9 @@ class SimStore:
     def reconnect(self):
         self.server = None
 
+    def disconnect(self):
+        pass
+
     async def close(self):
         self.is_closed = True
 

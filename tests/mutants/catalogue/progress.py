@@ -8,7 +8,56 @@ WRONG_CLOCK = CLIENTS + "test_a_wrong_timestamp_never_ends_a_session"
 
 OF_FREE_LOCK = "tests/recipes/test_free_lock.py"
 
+OF_FLEETS = "tests/engines/test_fleets.py::"
+OF_UNUSED = suite("tests/leadership/core/test_unused_sessions.py")
+
 PROGRESS = (
+    Mutant(
+        "fleet: a distant candidate leads on the queue that it saw when it joined",
+        "leadership/campaign/candidate.py",
+        "        self.policy.forget_queue()\n",
+        "",
+        (suite("tests/leadership/campaign/test_distant.py"),),
+    ),
+    Mutant(
+        "fleet: a candidate on etcd doesn't notice that it is second",
+        "engines/etcd/members.py",
+        "for kv in ahead[-2:]",
+        "for kv in ahead[-1:]",
+        (suite(OF_FLEETS + "test_a_named_successor_at_the_back_warms_up_and_takes_over[etcd]"),),
+    ),
+    Mutant(
+        "fleet: every change wakes the whole queue",
+        "leadership/campaign/candidate.py",
+        "self.only_as_first or state.is_near(answer.behind, attentive)",
+        "True",
+        (suite(OF_FLEETS + "test_a_new_candidate_wakes_only_the_front_of_a_long_queue[redis]"),),
+    ),
+    Mutant(
+        "fleet: a session ends as unused although it has a member",
+        "leadership/core/keepalive.py",
+        "0.0 if self._observers else ",
+        "",
+        (OF_UNUSED,),
+    ),
+    Mutant(
+        "fleet: a renewal waits behind all calls on a shared connection",
+        "net/shared_connections.py",
+        "        if self._waiting[True] and not urgent:\n            return None\n",
+        "",
+        (suite("tests/net/test_shared_connections.py"),),
+    ),
+    Mutant(
+        "fleet: a cancelled call closes the only connection to PostgreSQL",
+        "engines/postgres/pool.py",
+        "if self._urgent or not self._connections.is_reserved(link):",
+        "if True:",
+        (
+            suite(
+                "tests/engines/test_connection_limits.py::test_a_holder_with_one_connection_keeps_its_lock_through_a_burst[postgresql]"
+            ),
+        ),
+    ),
     Mutant(
         "progress: a process leads but does nothing for 10 s",
         "leadership/campaign/campaign.py",

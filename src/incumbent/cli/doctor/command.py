@@ -69,12 +69,14 @@ async def _examine(url: str) -> Examination | None:
 
 def _as_json(url: str, diagnosis: Diagnosis) -> dict[str, Any]:
     examination = diagnosis.examination
+    limit = None if examination is None else examination.connection_limit
     parts = {name: getattr(diagnosis, name) for name in ("guarantees", "measured", "proposal", "long_lease")}
     return {
         "url": url,
         "fit": not diagnosis.is_faulty,
         "server": None if examination is None else examination.server,
         "clock": None if examination is None else examination.clock,
+        "connection_limit": None if limit is None else asdict(limit) | {"workers": limit.workers},
         **{name: None if part is None else asdict(part) for name, part in parts.items()},
         "findings": [asdict(finding) for finding in diagnosis.findings],
     }
@@ -86,6 +88,10 @@ def _summary(url: str, diagnosis: Diagnosis) -> str:
     if examination is not None:
         lines += [("server", examination.server), ("clock", examination.clock)]
         lines.append(("TTL range", f"{examination.ttl_min_s:g} to {examination.ttl_max_s:g} s"))
+        if (limit := examination.connection_limit) is not None:
+            allows = f"{limit.setting} allows {limit.connections} connections"
+            workers = f"{limit.workers} workers with {limit.per_worker} each, if the application needs none"
+            lines.append(("workers", f"{allows}: enough for {workers}"))
     if lacks := [name for name in registry.REQUIRABLE if not getattr(diagnosis.guarantees, name, True)]:
         lines.append(("lacks", ", ".join(lacks)))
     if diagnosis.measured is not None:

@@ -39,6 +39,7 @@ from incumbent.engines.cluster.layout import (
 from incumbent.engines.cluster.link import ClusterLink, KeyListingLink, any_of
 from incumbent.engines.cluster.reference import Address, ClusterReference
 from incumbent.engines.cluster.unanswered import UnansweredRequests
+from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.transactions import cells
 from incumbent.engines.transactions.cells import WRITER_BYTES, CellStep
 from incumbent.engines.transactions.distant import DistantMembers
@@ -84,6 +85,7 @@ NS: Final = 1_000_000_000
 
 
 @checked
+@timing_idleness
 class ClusterEngine:
     """Can be used only in the event loop and the process that made it. Closes `link`."""
 
@@ -96,6 +98,7 @@ class ClusterEngine:
         call_timeout_s: float = CALL_TIMEOUT_S,
         voter: Voter | None = None,
         tls: TlsFiles | None = None,
+        disconnect: Callable[[], None] = lambda: None,
     ) -> None:
         self.voter = voter
         """The voter that this process runs; None if there is none."""
@@ -108,6 +111,7 @@ class ClusterEngine:
         self._call_timeout_s = call_timeout_s
         self._owner = OwningProcess()
         self._closed = False
+        self.idle = IdleTimer(disconnect)
         self._unanswered = UnansweredRequests()
         self._distant = DistantMembers(INCARNATION_KEY, self._read)
         self._resent_leaves = 0
@@ -307,6 +311,7 @@ class ClusterEngine:
         if self._closed or not self._owner.is_current:
             return  # closed already, or in a forked child, which must not touch its parent's connections
         self._closed = True
+        self.idle.close()
         await self._link.close()
 
     # --- asking ---------------------------------------------------------------------------------------------------

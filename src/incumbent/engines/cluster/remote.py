@@ -55,11 +55,8 @@ async def open_remote(
                         warn_of_open_secret(
                             (host for _, (host, _) in hello.addresses), "insecure=1 in the URL"
                         )
-                    return _engine(
-                        ClusterClient(dict(hello.addresses), hello.cluster, tls=tls, secrets=secrets),
-                        hello.cluster,
-                        files,
-                    )
+                    client = ClusterClient(dict(hello.addresses), hello.cluster, tls=tls, secrets=secrets)
+                    return _engine(client, hello.cluster, files, seeds)
                 trouble = EngineUnavailable(f"{seed[0]}:{seed[1]} has not joined a cluster yet")
             if asyncio.get_running_loop().time() > deadline:
                 raise EngineUnavailable(f"could not find a voter of a running cluster: {trouble}")
@@ -70,8 +67,16 @@ async def open_remote(
         raise cancelled from trouble  # a caller with a shorter timeout can read the reason here
 
 
-def _engine(client: ClusterClient, cluster: str, files: TlsFiles | None) -> ClusterEngine:
-    return ClusterEngine(RemoteLink(client), cluster=cluster, voters=lambda: client.addresses, tls=files)
+def _engine(
+    client: ClusterClient, cluster: str, files: TlsFiles | None, seeds: Sequence[Address]
+) -> ClusterEngine:
+    return ClusterEngine(
+        RemoteLink(client),
+        cluster=cluster,
+        voters=lambda: client.addresses,
+        tls=files,
+        disconnect=lambda: client.disconnect(seeds),
+    )
 
 
 class RemoteLink:

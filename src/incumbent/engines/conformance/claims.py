@@ -209,6 +209,20 @@ async def check_waiting_leaves_no_gap(lab: Lab) -> None:
         await bob.leave(two)
 
 
+async def check_a_distant_member_wakes_when_it_is_second(lab: Lab) -> None:
+    """Its predecessor stays. Only engines that set `Waiting.is_distant` promise this."""
+    alice, bob = await lab.client(), await lab.client()
+    group = lab.name("distant")
+    *leaving, _ = [await lab.join(alice, group) for _ in range(4)]
+    mine = await lab.join(bob, group)
+    if (answer := await waiting(bob, mine)).is_distant:
+        async with lab.watching(bob, group, answer.cursor) as pump:
+            for member in leaving:
+                await alice.leave(member)
+            await pump.woken_since(0, "the departure of all but one member in front")
+        expect(not (await waiting(bob, mine)).is_distant, "the second member is not distant")
+
+
 async def check_expiry_reaches_who_waits(lab: Lab) -> None:
     """A waiting member learns of an expired session by a wake-up, or by claiming again after retry_after."""
     alice, bob = await lab.client(), await lab.client()
@@ -307,6 +321,7 @@ CHECKS = (
     check_fifo,
     check_never_two_first,
     check_waiting_leaves_no_gap,
+    check_a_distant_member_wakes_when_it_is_second,
     check_expiry_reaches_who_waits,
     check_a_claim_after_expiry_finds_nothing,
     check_tokens_rise,

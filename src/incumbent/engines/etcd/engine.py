@@ -40,6 +40,7 @@ from incumbent.engines.etcd.settings import EtcdSettings
 from incumbent.engines.etcd.store import EtcdStore
 from incumbent.engines.etcd.watches import EtcdWatches
 from incumbent.engines.etcd.wire import ANY_KEY
+from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.transactions.cells import WRITER_BYTES, CellStep, as_cell
 from incumbent.engines.transactions.distant import DistantMembers
 from incumbent.engines.transactions.lost_answers import settle, until_known
@@ -83,6 +84,7 @@ WHOLE_S: Final = 1e-6
 
 
 @checked
+@timing_idleness
 class EtcdEngine:
     """Usable in the event loop and the process that created it. Closes its gateway."""
 
@@ -100,6 +102,7 @@ class EtcdEngine:
         self._budgets = SessionBudgets()
         self._call_timeout_s = call_timeout_s
         self._owner = OwningProcess()
+        self.idle = IdleTimer(gateway.close_idle)
 
     @classmethod
     async def open(cls, settings: EtcdSettings, layout: EtcdLayout, call_timeout_s: float) -> EtcdEngine:
@@ -112,6 +115,7 @@ class EtcdEngine:
         except BaseException:
             await engine.close()
             raise
+        engine.idle.start()
         return engine
 
     @property
@@ -416,6 +420,7 @@ class EtcdEngine:
         if self._gateway.closed or not self._owner.is_current:
             return  # closed already, or in a forked child, where the connections belong to the parent
         self._gateway.closed = True
+        self.idle.close()
         await self._leases.close()
         await self._watches.close()
         await self._gateway.close()

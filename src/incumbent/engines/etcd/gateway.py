@@ -205,6 +205,10 @@ class Gateway:
         finally:
             connection.close()
 
+    def close_idle(self) -> None:
+        for client in self._clients.values():
+            client.close_idle()
+
     async def close(self) -> None:
         self.closed = True
         await self.login.close()

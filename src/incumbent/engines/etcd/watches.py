@@ -194,8 +194,10 @@ class EtcdWatches:
             )
 
     async def _pulse(self, endpoint: Address) -> None:
-        while self._streams[endpoint] and not self._gateway.closed:
+        while True:
             await asyncio.sleep(PULSE_S)
+            if not self._streams[endpoint] or self._gateway.closed:
+                return
             try:
                 await self._gateway.ask_at(
                     endpoint, TXN, self._probe, timeout_s=LOGIN_S_MAX, attempt_s=PULSE_TIMEOUT_S

@@ -88,6 +88,9 @@ class ApiServer:
         """The Lease API for one call, until that time of the event loop."""
         return Leases(self, deadline_s)
 
+    def close_idle(self) -> None:
+        self._http.close_idle()
+
     async def close(self) -> None:
         await self._http.close()
         if self._runner is not None:

@@ -24,6 +24,7 @@ from incumbent.engines.api import (
     Waiting,
 )
 from incumbent.engines.checked import checked
+from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.inputs import LimitExceeded
 from incumbent.engines.kubernetes import ending
 from incumbent.engines.kubernetes.access import open_access
@@ -98,6 +99,7 @@ Lease of the namespace, so its load grows with the square of this number."""
 
 
 @checked
+@timing_idleness
 class KubernetesEngine:
     """Usable in the event loop and the process that created it. The elections that a session holds are renewed by the engine object
     that claimed them."""
@@ -128,6 +130,7 @@ class KubernetesEngine:
         self._left: dict[str, set[str]] = {}  # for each session: members that left and have not joined again
         self._unanswered = Recent[str, None](UNANSWERED_MAX)  # members whose creation may still arrive
         self._sweeper = LeaseSweeper(self._calls, self._informer)
+        self.idle = IdleTimer(self._disconnect, self._informer.resume)
 
     @classmethod
     async def open(
@@ -143,6 +146,7 @@ class KubernetesEngine:
         except BaseException:
             await engine.close()
             raise
+        engine.idle.start()
         return engine
 
     @property
@@ -520,7 +524,12 @@ class KubernetesEngine:
         except SessionGone:
             raise NotFirst("the member's session has ended") from None
 
+    def _disconnect(self) -> None:
+        self._informer.pause()
+        self._server.close_idle()
+
     async def close(self) -> None:
+        self.idle.close()
         if await self._calls.close():
             await self._informer.close()
             await self._server.close()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import suppress
+from contextvars import Context
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -123,6 +124,17 @@ class Informer:
         await self._relist()
         self._task = start_task(self._run(), name="incumbent-kubernetes-watch")
 
+    def pause(self) -> None:
+        self._connected = False
+        if self._task is not None:
+            self._task.cancel()
+
+    def resume(self) -> None:
+        self._observed.start_again()  # there may have been an outage in the meantime
+        self._task = start_task(
+            self._run(must_read=True), name="incumbent-kubernetes-watch", context=Context()
+        )
+
     async def close(self) -> None:
         self._closed = True
         task, self._task = self._task, None
@@ -233,9 +245,9 @@ class Informer:
 
     # --- following ------------------------------------------------------------------------------------------------
 
-    async def _run(self) -> None:
+    async def _run(self, *, must_read: bool = False) -> None:
         """Pause between attempts, for servers that end each stream at once."""
-        backoff, must_read = Backoff(min_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX), False
+        backoff = Backoff(min_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX)
         while True:
             lost = False
             try:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from incumbent.engines.api import CELL_BYTES_MIN, TTL_MAX_S, TTL_MIN_S
-from incumbent.engines.examination import Examination, Finding, Severity, plain_text
+from incumbent.engines.examination import Examination, Finding, Severity, lowest_limit, plain_text
 from incumbent.engines.inputs import NeverUsed
 from incumbent.engines.mysql import check_driver
 from incumbent.engines.mysql.guarantees import MysqlServer
@@ -19,6 +19,7 @@ from incumbent.ids import TOKEN_INCARNATION_MAX
 
 OLDEST: Final = {"MySQL": (8, 0), "MariaDB": (10, 11)}
 """The oldest versions that are tested."""
+_LIMITS: Final = ("max_connections", "max_user_connections")
 _CLOCK: Final = (
     "the server's clock is not used: a client ends a session once its record has been unchanged for a whole "
     "TTL on the client's own suspend-aware clock"
@@ -50,6 +51,7 @@ async def examine(url: str) -> Examination:
         ):
             is_replicating = not await store.may_be_paired()
         cipher = (await store.pool.run("SHOW SESSION STATUS LIKE 'Ssl_cipher'")).rows
+        limits = (await store.pool.run(f"SHOW SESSION VARIABLES WHERE Variable_name IN {_LIMITS}")).rows
     finally:
         await store.close()
     server = store.pool.server
@@ -69,6 +71,7 @@ async def examine(url: str) -> Examination:
         ttl_max_s=TTL_MAX_S,
         clock=_CLOCK,
         findings=tuple(findings),
+        connection_limit=lowest_limit({name.decode(): int(value) for name, value in limits}),
     )
 
 

@@ -15,6 +15,7 @@ async def open_on_table(settings: MysqlSettings, *, may_create: bool) -> RecordE
     check_url(settings.url)
     store = MysqlStore(settings)
     engine = RecordEngine(store, settings.url, settings.poll_s)
+    engine.idle.start()
     try:
         await store.prepare(may_create=may_create)
         store.pool.rotates_without_table = len(settings.hosts) > 1

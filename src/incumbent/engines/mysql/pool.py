@@ -86,7 +86,7 @@ class MysqlPool:
             if self._idle[urgent].closed or (writes_on and writes_on != connection.identity):
                 self._connections.drop(connection)
                 connection.close()
-                self._drop_connections()
+                self.drop_connections()
                 raise EngineUnavailable(f"{self.settings.shown} is closed, or now leads to another server")
             text = statement if isinstance(statement, str) else statement(connection.server)
             response = self._send(connection, text, urgent=urgent)
@@ -107,7 +107,7 @@ class MysqlPool:
         """Drop all connections, and try the other hosts and IP addresses before the one that responded last."""
         self._try_last(self._last_host)
         self._failed_s[self._last_ip] = asyncio.get_running_loop().time()
-        self._drop_connections()
+        self.drop_connections()
 
     def check_address(self, every_s: float) -> None:
         """An open connection stays on the old server when an address moves, so only a new one shows the move."""
@@ -117,7 +117,7 @@ class MysqlPool:
                 async with ResponseTimeout(self.settings.timeout_s):
                     with closing(await self._open(current.host)) as fresh:
                         if fresh.identity != current.identity and fresh.address == current.address:
-                            self._drop_connections()
+                            self.drop_connections()
                 self._has_warned = False
             except Exception as error:  # renewals must continue while the server accepts no connections
                 cause = error if isinstance(error, IncumbentError) else translated(error, self.settings)
@@ -172,7 +172,7 @@ class MysqlPool:
             connection.abort()
             if not is_retired:  # a balancer may have forgotten the others too
                 self._try_last(connection.host)
-                self._drop_connections(also_urgent=urgent)
+                self.drop_connections(also_urgent=urgent)
         elif is_retired:
             connection.close()
         else:
@@ -187,7 +187,7 @@ class MysqlPool:
             self._retired.add(connection)
             connection.abort()
 
-    def _drop_connections(self, *, also_urgent: bool = True) -> None:
+    def drop_connections(self, *, also_urgent: bool = True) -> None:
         """A slow statement must not cost the renewals their connection, because the server may have no other."""
         self._retired |= {each for each, urgent in self._busy.items() if also_urgent or not urgent}
         for urgent in {False, also_urgent}:

@@ -59,7 +59,7 @@ class MysqlStore:
         self._table = f"`{settings.table}`"
         self._may_write = False
         self._missing_since_s: float | None = None
-        self.check_address = self.pool.check_address
+        self.check_address, self.disconnect = self.pool.check_address, self.pool.drop_connections
         self._declared: tuple[MysqlServer, Guarantees] | None = None
 
     @property

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
-from incumbent.engines.examination import Examination, Finding, Severity, plain_text
+from incumbent.engines.examination import Examination, Finding, Severity, lowest_limit, plain_text
 from incumbent.engines.postgres import cleanup_sql
 from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.hosts import SHARED_POOL, PostgresHosts, short_connection
@@ -36,6 +36,10 @@ SELECT current_setting('server_version') AS shown, current_setting('server_versi
        current_setting('fsync') = 'on' AND current_setting('full_page_writes') = 'on' AS durable,
        current_setting('synchronous_standby_names') AS names,
        (SELECT age(datfrozenxid) FROM pg_database WHERE datname = current_database()) AS age,
+       current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+           - coalesce(current_setting('reserved_connections', true)::int, 0) AS server_limit,
+       (SELECT datconnlimit FROM pg_database WHERE datname = current_database()) AS database_limit,
+       (SELECT rolconnlimit FROM pg_roles WHERE rolname = session_user) AS role_limit,
        standbys.*
 FROM (SELECT count(*) AS senders, count(*) FILTER (WHERE state = 'streaming') AS streaming,
              count(*) FILTER (WHERE sync_state IN ('sync', 'quorum')) AS synchronous,
@@ -56,8 +60,18 @@ async def examine(url: str) -> Examination:
             findings += await _counters(link, settings)
     members = 1 + answer["senders"]
     server = f"PostgreSQL {answer['shown']}, {members} server{'s' if members > 1 else ''}"
+    limits = {
+        "max_connections": answer["server_limit"],
+        "the database's CONNECTION LIMIT": answer["database_limit"],
+        "the role's CONNECTION LIMIT": answer["role_limit"],
+    }
     return Examination(
-        server=server, ttl_min_s=TTL_MIN_S, ttl_max_s=TTL_MAX_S, clock=_CLOCK, findings=tuple(findings)
+        server=server,
+        ttl_min_s=TTL_MIN_S,
+        ttl_max_s=TTL_MAX_S,
+        clock=_CLOCK,
+        findings=tuple(findings),
+        connection_limit=None if link.pooled else lowest_limit(limits),  # a pool has limits of its own
     )
 
 

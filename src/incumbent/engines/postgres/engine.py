@@ -6,6 +6,7 @@ import asyncio
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
+from contextvars import Context
 from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Final, TypeVar
@@ -25,6 +26,7 @@ from incumbent.engines.api import (
     Waiting,
 )
 from incumbent.engines.checked import checked
+from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.postgres import queries
 from incumbent.engines.postgres.batches import BatchingPool
 from incumbent.engines.postgres.guarantees import without_timeline
@@ -72,6 +74,7 @@ JOINS_MAX: Final = 4
 
 
 @checked
+@timing_idleness
 class PostgresEngine:
     """Bound to the event loop and the process that opened it."""
 
@@ -96,6 +99,7 @@ class PostgresEngine:
         )
         self._due_earlier = asyncio.Event()  # a session is due before that
         self._expiry_task: asyncio.Task[None] | None = None
+        self.idle = IdleTimer(self._disconnect, self._start_expiry)
 
     @classmethod
     async def open(
@@ -116,7 +120,8 @@ class PostgresEngine:
             except BaseException:
                 await engine.close()
                 raise
-        engine._expiry_task = start_task(engine._run_expiry(), name="incumbent-silence")
+        engine._start_expiry()
+        engine.idle.start()
         return engine
 
     @property
@@ -150,7 +155,7 @@ class PostgresEngine:
         reference = Reference.from_bytes(ref, SCHEME)
         ended = await self._call(queries.end_session(reference.session))
         self._observed.forget(reference.session)
-        self._sweeper.sessions_ended()
+        self._sweeper.sessions_ended(reference.session)
         await self._sweeper.sweep_if_due()
         return ended
 
@@ -313,7 +318,15 @@ class PostgresEngine:
                 yield
                 await self._wakeups.wait(news, losses)
 
+    def _disconnect(self) -> None:
+        if self._expiry_task is not None:
+            self._expiry_task.cancel()
+        self._wakeups.disconnect()
+        self._calls.forget()
+        self._renewals.forget()
+
     async def close(self) -> None:
+        self.idle.close()
         if self._expiry_task is not None:
             self._expiry_task.cancel()
         try:
@@ -422,6 +435,9 @@ class PostgresEngine:
                 self._observed.mark_expired(sighting)
         for sighting in due:  # ended, or renewed: then its counter is observed from the next look on
             self._observed.forget(sighting.session)
+
+    def _start_expiry(self) -> None:
+        self._expiry_task = start_task(self._run_expiry(), name="incumbent-silence", context=Context())
 
     async def _run_expiry(self) -> None:
         """Run `_end_silent_sessions` when a session is due, for waiting members and for own sessions that are not renewed any more."""

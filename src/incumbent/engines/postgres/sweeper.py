@@ -66,7 +66,8 @@ class PostgresSweeper:
         else:
             self._marks[group, mark] = None
 
-    def sessions_ended(self) -> None:
+    def sessions_ended(self, own: bytes = b"") -> None:
+        self._sessions.pop(own, None)
         self._events += 1
 
     async def sweep_if_due(self) -> None:

@@ -33,6 +33,8 @@ logger = get_logger(__name__)
 BATCH: Final = 256
 """Groups that are deleted together, and records in one page of a patrol."""
 PATROL_EVERY_S: Final = 60.0
+PATROLLERS_MAX: Final = 8
+"""With more live sessions than this, their clients patrol less often, so that together they read no more."""
 PAGES_PER_PATROL_MAX: Final = 64
 SCANNED_BYTES_MAX: Final = 32 * 1024
 """A patrol skips larger groups. They almost always have cells, and stay anyway."""
@@ -47,6 +49,8 @@ class RecordCleanup:
         self._after = {SESSIONS: b"", GROUPS: b""}  # where the next patrol continues
         self._tasks: list[asyncio.Task[None]] = []
         self._opened = asyncio.Event()
+        self._patrol_s: float | None = None  # when the next one is due
+        self._live = 0  # sessions that the last one found
 
     def session_opened(self) -> None:
         """Only clients with a session clean up in the background."""
@@ -55,6 +59,11 @@ class RecordCleanup:
             start_task(self._patrol_forever(), name="incumbent-patrol", context=Context()),
             start_task(self._expire_forever(), name="incumbent-expiry", context=Context()),
         ]
+
+    def stop(self) -> None:
+        """Do nothing in the background until the next session is opened."""
+        while self._tasks:
+            self._tasks.pop().cancel()
 
     async def note(self, stored: GroupVersion) -> None:
         """Call after a change that may have emptied the group. The caller that fills a batch waits for its deletion."""
@@ -105,8 +114,13 @@ class RecordCleanup:
                     await self._opened.wait()
 
     async def _patrol_forever(self) -> None:
+        now_s = asyncio.get_running_loop().time
         while True:
-            await asyncio.sleep(self._store.host.rng.uniform(PATROL_EVERY_S / 2, PATROL_EVERY_S))
+            if self._patrol_s is None:
+                pause_s = self._store.host.rng.uniform(PATROL_EVERY_S / 2, PATROL_EVERY_S)
+                self._patrol_s = now_s() + pause_s * max(1, self._live / PATROLLERS_MAX)
+            await asyncio.sleep(self._patrol_s - now_s())
+            self._patrol_s = None
             try:
                 await self.patrol()
             except IncumbentError as error:
@@ -123,7 +137,9 @@ class RecordCleanup:
         if unopened := {key: page[key].version for key, session in sessions.items() if not session}:
             view = (await self._store.read(to_write=True)).view
             await self._store.raw.delete(view.server, unopened)  # a client that is opening one starts again
-        return len(await self._sessions.live([*filter(None, sessions.values())], to_write=True)) < len(page)
+        live = await self._sessions.live([*filter(None, sessions.values())], to_write=True)
+        self._live = sum(self._sessions.expires_in(seen) is None for seen in live.values())
+        return len(live) < len(page)
 
     async def _clean_groups(self, page: Mapping[bytes, VersionedRecord]) -> bool:
         groups = {key: decoded(found.content, GroupRecord) for key, found in page.items() if found.content}

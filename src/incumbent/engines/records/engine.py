@@ -23,6 +23,7 @@ from incumbent.engines.api import (
     Waiting,
 )
 from incumbent.engines.checked import checked
+from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.records.cleanup import RecordCleanup
 from incumbent.engines.records.groups import GroupVersion, RecordGroups
 from incumbent.engines.records.model import (
@@ -59,6 +60,7 @@ EVERY_PLACE: Final[PlaceChoice] = attrgetter("places")
 
 
 @checked
+@timing_idleness
 class RecordEngine:
     """Bound to the event loop and the process that opened it. `url` goes into the references of sessions."""
 
@@ -69,12 +71,18 @@ class RecordEngine:
         self._poller = GroupPoller(self.store, self._sessions, self._groups, poll_s)
         self._cleanup = RecordCleanup(self.store, self._sessions)
         self._owner = OwningProcess()
+        self.idle = IdleTimer(self._disconnect)
 
     @property
     def guarantees(self) -> Guarantees:
         return self.store.raw.guarantees
 
+    def _disconnect(self) -> None:
+        self._cleanup.stop()
+        self.store.raw.disconnect()
+
     async def close(self) -> None:
+        self.idle.close()
         if not self._owner.is_current:
             return  # in a forked child, everything belongs to the parent
         try:

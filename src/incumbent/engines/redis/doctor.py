@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
-from incumbent.engines.examination import Examination, Finding, Severity, plain_text
+from incumbent.engines.examination import Examination, Finding, Severity, lowest_limit, plain_text
 from incumbent.engines.redis.connection import RedisConnection, translated
 from incumbent.engines.redis.pool import RedisPool
 from incumbent.engines.redis.rights import IN_SCRIPTS, needed
@@ -18,7 +18,7 @@ from incumbent.engines.redis.wire import ErrorReply
 from incumbent.errors import EngineError, EngineUnavailable, NotAllowed, OutcomeUnknown, Unsupported
 
 VERSION_MIN: Final = (6, 0)
-SETTINGS: Final = ("maxmemory-policy", "appendonly", "appendfsync", "min-replicas-to-write")
+SETTINGS: Final = ("maxmemory-policy", "appendonly", "appendfsync", "min-replicas-to-write", "maxclients")
 _CLOCK: Final = (
     "sessions expire by the server's wall clock. If it jumps forwards, they expire early and two processes "
     "can both believe that they lead; if it jumps backwards, failover is delayed. Configure the clock to "
@@ -50,6 +50,7 @@ async def examine(url: str) -> Examination:
         server=f"{_name(info)}, {1 + replicas} server{'s' if replicas else ''}",
         ttl_min_s=TTL_MIN_S, ttl_max_s=TTL_MAX_S, clock=_CLOCK,
         findings=(*refusal, *_judge(settings, info, config, replicas)),
+        connection_limit=lowest_limit({"maxclients": int(info.get("maxclients") or config.get("maxclients", "0"))}),
     )  # fmt: skip
 
 

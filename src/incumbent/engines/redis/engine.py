@@ -23,6 +23,7 @@ from incumbent.engines.api import (
     Waiting,
 )
 from incumbent.engines.checked import checked
+from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.known_wait import known_wait
 from incumbent.engines.redis import scripts
 from incumbent.engines.redis.guarantees import guarantees
@@ -67,6 +68,7 @@ EXPIRED_S: Final = 0.002
 
 
 @checked
+@timing_idleness
 class RedisEngine:
     """Bound to the event loop and the process that opened it."""
 
@@ -81,6 +83,7 @@ class RedisEngine:
         self._replicas = ReplicaCount()
         self._recovery = Recovery(settings.shown)
         self._session_id = lru_cache(SESSION_IDS_MAX)(lambda ref: Reference.from_bytes(ref, SCHEME).session)
+        self.idle = IdleTimer(self._disconnect)
 
     @classmethod
     async def open(cls, settings: RedisSettings) -> RedisEngine:
@@ -98,6 +101,7 @@ class RedisEngine:
         except BaseException:
             await engine.close()
             raise
+        engine.idle.start()
         return engine
 
     @property
@@ -332,7 +336,13 @@ class RedisEngine:
         _, (pruned, *_) = await self._run(scripts.PRUNE, group, *words)
         return bool(pruned)
 
+    def _disconnect(self) -> None:
+        self._wakeups.disconnect()
+        self._calls.close_idle()
+        self._renewals.close_idle()
+
     async def close(self) -> None:
+        self.idle.close()
         await self._wakeups.close()
         await self._calls.close()
         await self._renewals.close()

@@ -92,6 +92,8 @@ class Sentinels:
                     logger.warning("a failover cannot be detected at the moment: %s", error)
                 is_failing = True
             self._links = {link for link in self._links if link.is_open}
+        for pool in self._pools.values():
+            pool.clear()
 
     async def _find_primary(self) -> Address:
         asking = [start_task(self._ask(address)) for address in self._pools]

@@ -162,7 +162,7 @@ def _about_sessions(told: list[ServerReport], shortest_ms: int, longest_ms: int)
     if limits:
         words = (
             f"a server accepts {min(limits)} connections from each host (maxClientCnxns); each candidate's "
-            "process needs 2, and briefly a third"
+            f"process needs 2, and briefly a third, so that is enough for {min(limits) // 3} workers on each host"
         )
         findings.append(Finding(Severity.INFO, "connection-limit", words))
     return findings

@@ -27,6 +27,7 @@ from incumbent.engines.api import (
     Waiting,
 )
 from incumbent.engines.checked import checked
+from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.trips import claim_joined
 from incumbent.engines.zookeeper import cell_steps, layout, listing, members
 from incumbent.engines.zookeeper.cell_steps import ZooKeeperCellStep
@@ -45,6 +46,7 @@ from incumbent.errors import EngineUnavailable, InvalidInput, NotFirst, OutcomeU
 
 
 @checked
+@timing_idleness
 class ZooKeeperEngine:
     """Usable in the event loop and the process that created it. Has one connection, and one more for each session."""
 
@@ -54,6 +56,7 @@ class ZooKeeperEngine:
         )
         self._sessions = ZooKeeperSessions(self.store)
         self._members = SessionMembers(self.store, self._sessions)
+        self.idle = IdleTimer(self.store.kazoo.disconnect, self.store.kazoo.connect)
 
     @classmethod
     async def open(cls, settings: ZooKeeperSettings, *, look: bool = False) -> ZooKeeperEngine:
@@ -69,6 +72,7 @@ class ZooKeeperEngine:
         except BaseException:
             await engine.close()
             raise
+        engine.idle.start()
         return engine
 
     @property
@@ -193,6 +197,7 @@ class ZooKeeperEngine:
         if self.store.closed or not self.store.owner.is_current:
             return  # closed already, or in a forked child, where the connections belong to the parent
         self.store.closed = True
+        self.idle.close()
         await self._members.close()
         await self._sessions.close()
         await self.store.kazoo.close()

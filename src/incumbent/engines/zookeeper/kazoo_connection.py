@@ -129,9 +129,10 @@ class KazooConnection:
         self._settings = settings
         self._replacing = False
         self._login = settings.current_login()
-        self._start()
+        self._new_client()
+        self.connect()
 
-    def _start(self) -> None:
+    def _new_client(self) -> None:
         settings = self._settings
         self._client = client = KazooClient(
             hosts=",".join(
@@ -150,7 +151,18 @@ class KazooConnection:
         )
         client._connection._expand_client_hosts = partial(_resolve_all, settings.hosts)  # noqa: SLF001  - no public hook
         client.add_listener(partial(self._on_state, client))
-        client.start_async()
+
+    def connect(self) -> None:
+        self._client.start_async()
+
+    def disconnect(self) -> None:
+        """Stop the client, and prepare a new one for `connect`. All watches are lost."""
+        former, self._replacing = self._client, False
+        self._connection += 1
+        self._on_lost()
+        self._callbacks.clear()
+        self._new_client()
+        threading.Thread(target=self._stop, args=(former, asyncio.Event()), daemon=True).start()
 
     def _replace_client(self) -> None:
         """Connect again with a new client, once the requests in flight are answered. All watches are lost."""
@@ -158,14 +170,9 @@ class KazooConnection:
             return
         self._replacing = True
         self._up.clear()
-        if self._in_flight:
-            return
-        former, self._replacing = self._client, False
-        self._connection += 1
-        self._on_lost()
-        self._callbacks.clear()
-        self._start()
-        threading.Thread(target=self._stop, args=(former, asyncio.Event()), daemon=True).start()
+        if not self._in_flight:
+            self.disconnect()
+            self.connect()
 
     def _reconnect_if_silent(self) -> None:
         """kazoo pings only an idle connection, so it would keep a dead one for as long as requests keep coming.

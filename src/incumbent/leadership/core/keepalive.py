@@ -70,7 +70,7 @@ class SessionKeepalive:
         sessions: Callable[[], Iterable[SessionKeepalive]],
     ) -> None:
         self.session = session
-        self.opened_ns = sent_ns
+        self.opened_ns = self._used_ns = sent_ns
         self.over: Reason | None = None
         self.cause = ""  # why it ended, for people
         self.disturbed_ns: int | None = None  # when a renewal last failed or was overdue
@@ -105,6 +105,11 @@ class SessionKeepalive:
 
     def detach(self, observer: SessionObserver) -> None:
         self._observers.pop(observer, None)
+        self._used_ns = self._environment.clock.now_ns()
+
+    def unused_s(self) -> float:
+        """For how long nothing has held or awaited anything on this session."""
+        return 0.0 if self._observers else (self._environment.clock.now_ns() - self._used_ns) / NS_PER_S
 
     def is_in_use(self, now_ns: int) -> bool:
         return bool(self._observers) and now_ns < self.lease.deadline_ns

@@ -1,4 +1,4 @@
-"""The sessions of one cluster object: opened when first needed, shared by its elections, ended when it is closed."""
+"""The sessions of one cluster object: opened when first needed, shared by its elections, ended when they are unused."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from incumbent.leadership.support.environment import Environment, Tasks, after_k
 from incumbent.system.backoff import Backoff
 
 TTLS_MAX: Final = 16
-"""Different TTLs in one cluster object. Each has sessions of its own, which are renewed until it is closed."""
+"""Different TTLs in one cluster object. Each has sessions of its own."""
+UNUSED_S_MAX: Final = 30.0
+"""A session without members is kept this long for the next lock."""
+UNUSED_CHECKS: Final = 6
 RESET_PAUSE_S_MIN: Final = 0.25
 RESET_PAUSE_S_MAX: Final = 10.0
 """A restored engine refuses sessions until an operator has raised its incarnation. Between two sessions that end for this reason
@@ -118,7 +121,20 @@ class SessionPool:
             if former is not None and not former.cancelled() and former.exception() is None:
                 await watch.forget(former.result().session.ref)
             await watch.watch(session.ref, release_delay, ttl)
+        self._tasks.spawn(self._end_when_unused(keepalive, (ttl, release_delay)), "incumbent-unused-session")
         return keepalive
+
+    async def _end_when_unused(self, keepalive: SessionKeepalive, key: tuple[float, float]) -> None:
+        opening = self._openings.get(key)
+        while keepalive.unused_s() < UNUSED_S_MAX:  # noqa: ASYNC110 - a timer would have to move with every lock
+            await asyncio.sleep(UNUSED_S_MAX / UNUSED_CHECKS)
+        if self._openings.get(key) is opening:
+            keepalive.end(Reason.CLOSED)
+            await self._end(keepalive)
+            for watch in self._death_watches:
+                await watch.forget(keepalive.session.ref)
+            if self._openings.get(key) is opening:
+                del self._openings[key]
 
     def _all_live(self) -> list[SessionKeepalive]:
         return [each.result() for each in self._openings.values() if each.done() and _is_live(each)]

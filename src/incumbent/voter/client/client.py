@@ -29,7 +29,7 @@ from incumbent.errors import (
 )
 from incumbent.ids import LeaseId, Revision, name_of
 from incumbent.kv.api import NO_LEASE, Command, Query, Range, Result
-from incumbent.net.address import Address
+from incumbent.net.address import Address, show_address
 from incumbent.net.tls import Tls
 from incumbent.node.api import RefusedReason, RequestDone, RequestRefused, RequestUnknown
 from incumbent.ports import report_retry
@@ -169,6 +169,13 @@ class ClusterClient:
             known = {name: address for name, address in hello.addresses if name in members}
             if known:
                 self._addresses = known
+
+    def disconnect(self, seeds: Sequence[Address]) -> None:
+        """Close the connections until the next request. That also tries `seeds`, because the voters may have changed by then."""
+        self._retire("")
+        self._addresses |= {
+            show_address(seed): seed for seed in seeds if seed not in self._addresses.values()
+        }
 
     async def close(self) -> None:
         """Close the connection to each voter. Open requests end with OutcomeUnknown."""

@@ -1,0 +1,132 @@
+"""A process that holds and awaits nothing leaves its server alone, and its next lock works like any other."""
+
+import asyncio
+import logging
+from collections import Counter
+from contextlib import AsyncExitStack, ExitStack, aclosing
+
+import pytest
+from bench.relay import delayed
+
+import incumbent
+from incumbent.recipes import Lock
+from tests.engines.fleet import roomy_server
+from tests.engines.leading import opened
+from tests.engines.test_long_leases import sockets
+from tests.releases.processes import until
+from tests.servers.every import EVERY
+from tests.servers.sentinels import SENTINELS, monitored, sentinel_url
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+SERVERS = [engine for engine in EVERY if engine != "local"]
+
+
+@pytest.fixture(scope="module", params=SERVERS)
+def server_url(request, tmp_path_factory):
+    with roomy_server(request.param, tmp_path_factory.mktemp(request.param)) as url:
+        yield url
+
+
+@pytest.fixture
+def quickly_idle(monkeypatch):
+    monkeypatch.setattr("incumbent.leadership.core.pool.UNUSED_S_MAX", 0.3)
+    monkeypatch.setattr("incumbent.engines.idle.IDLE_S", 0.3)
+
+
+@pytest.fixture
+async def relayed(server_url, quickly_idle):
+    """The URL of a relay, and its counts."""
+    traffic = Counter()
+    async with delayed(server_url, 0.0, traffic) as url:
+        yield url, traffic
+        await until(lambda: not traffic["connections"])
+
+
+async def becomes_silent(traffic, for_s=1.5):
+    await until(lambda: not traffic["connections"])
+    before = traffic.copy()
+    await asyncio.sleep(for_s)
+    assert traffic == before
+
+
+async def hold_watched(cluster, **options):
+    """Long enough for the holder to watch its lock, and to renew."""
+    async with Lock(cluster, "order", **options).try_hold(0, raise_on_outage=True) as term:
+        await asyncio.sleep(1)
+        assert term.is_valid
+        return term.token
+
+
+@pytest.mark.parametrize("ttl", [5, pytest.param(600, marks=pytest.mark.long)])
+async def test_an_idle_process_disconnects_and_can_lock_again(relayed, caplog, ttl):
+    url, traffic = relayed
+    async with incumbent.connect(url, ttl=ttl, guardian=False) as cluster:
+        token = await hold_watched(cluster)
+        await becomes_silent(traffic)
+        assert await hold_watched(cluster) > token
+    assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
+
+
+async def test_a_process_that_only_observes_disconnects_when_it_stops(relayed, server_url):
+    url, traffic = relayed
+    async with incumbent.connect(url) as cluster, incumbent.connect(server_url, guardian=False) as other:
+        await until(lambda: not traffic["connections"])
+        async with aclosing(cluster.election("seen").observe()) as leaders:
+            assert await anext(leaders) is None
+            next_leader = asyncio.ensure_future(anext(leaders))
+            await asyncio.sleep(1)
+            assert traffic["connections"]
+            async with other.election("seen", candidate="a").campaign():
+                assert (await next_leader).candidate == "a"
+        await becomes_silent(traffic)
+
+
+async def test_a_session_with_a_long_ttl_keeps_its_connection_between_renewals(relayed):
+    url, traffic = relayed
+    async with opened(url) as engine:
+        session = await engine.open_session(600, "a long session")
+        await engine.renew(session)
+        await asyncio.sleep(1)
+        assert traffic["connections"]
+        await engine.end_session(session.ref)
+        await becomes_silent(traffic, for_s=0)
+
+
+@pytest.mark.linux
+async def test_an_idle_process_closes_its_connections_to_the_sentinels(tmp_path, quickly_idle):
+    with monitored(tmp_path) as server:
+        before = sockets()
+        async with incumbent.connect(sentinel_url(server, *SENTINELS), guardian=False) as cluster:
+            token = await hold_watched(cluster)
+            assert sockets() > before + len(SENTINELS)
+            await until(lambda: sockets() <= before)
+            assert await hold_watched(cluster) > token
+
+
+@pytest.mark.long
+async def test_with_the_defaults_every_server_is_left_alone_after_a_minute(tmp_path_factory):
+    """The guardian of a fenced lock has a connection too. Another holder's long session is observed, but not followed."""
+
+    async def scenario(server_url):
+        traffic = Counter()
+        async with AsyncExitStack() as stack:
+            other = await stack.enter_async_context(incumbent.connect(server_url, ttl=70, guardian=False))
+            await stack.enter_async_context(Lock(other, "taken").hold())
+            url = await stack.enter_async_context(delayed(server_url, 0.0, traffic))
+            async with incumbent.connect(url, guardian=True) as cluster:
+                async with Lock(cluster, "taken").try_hold(0) as term:
+                    assert term is None
+                token = await hold_watched(cluster, fenced=True)
+                await asyncio.sleep(60)
+                assert not traffic["connections"], server_url
+                await becomes_silent(traffic, for_s=70)
+                assert await hold_watched(cluster, fenced=True) > token
+            await until(lambda: not traffic["connections"])
+
+    with ExitStack() as servers:
+        urls = [
+            await asyncio.to_thread(servers.enter_context, roomy_server(each, tmp_path_factory.mktemp(each)))
+            for each in SERVERS
+        ]
+        await asyncio.gather(*map(scenario, urls))

@@ -1,0 +1,67 @@
+"""Candidates that are far back in a long queue, in virtual time."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from incumbent import Preference
+from incumbent.engines.api import Waiting
+from incumbent.sim.loop import simulate
+from tests.engines.stranger import StrangerEngine
+from tests.leadership.lab import cut, until
+from tests.leadership.team import team
+
+pytestmark = pytest.mark.slow
+
+SIZE = 12
+
+
+class DistanceEngine(StrangerEngine):
+    """Its watches wake at every change, so it may report distant members."""
+
+    async def claim(self, member, cell=None):
+        answer = await super().claim(member, cell)
+        if isinstance(answer, Waiting):
+            return replace(answer, is_distant=answer.behind != self.store.groups["e"].members[0].id)
+        return answer
+
+
+def with_long_queue(story):
+    async def run(sim):
+        async with team(sim) as t:
+            t.lab.store.announces_expiry = False  # so that candidates have to claim regularly
+            t.lab.engine = lambda: DistanceEngine(t.lab.store)
+            for number in range(SIZE):
+                await t.add(f"n{number}", Preference(eligible=lambda: True) if number % 2 else None)
+            await asyncio.sleep(1)
+            await story(t)
+
+    simulate(run)
+
+
+def test_a_distant_candidate_reads_no_queue_after_timeouts_changes_or_a_lost_watch():
+    async def story(t):
+        for engine in t.engines.values():
+            engine.calls.clear()
+        await asyncio.sleep(100)
+        await t.elections["n0"].proclaim(b"a change")
+        t.lab.store.lose_watches()
+        await asyncio.sleep(100)
+        assert [name for name, engine in t.engines.items() if "roster" in engine.calls] == ["n0", "n1"]
+        assert all("claim" in engine.calls for engine in t.engines.values())
+
+    with_long_queue(story)
+
+
+def test_a_candidate_that_becomes_first_without_being_second_sees_a_later_priority():
+    async def story(t):
+        cut(t.engines["n1"], "claim")  # or it would yield
+        await t.add("preferred", Preference(priority=1))
+        await asyncio.sleep(1)
+        for member in t.lab.store.groups["e"].members[:2]:
+            t.lab.store.end_session(member.session)
+        await until(lambda: len(t.leaders) > 1)
+        assert t.leaders == ["n0", "preferred"]
+
+    with_long_queue(story)
