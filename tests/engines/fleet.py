@@ -1,6 +1,7 @@
 """Many workers in one process that wait for the same election, each with a cluster object of its own."""
 
 import asyncio
+import gc
 import resource
 from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
@@ -87,6 +88,12 @@ class Fleet:
                 self.counts["lost"] += 1
 
         self.tasks.append(asyncio.create_task(work()))
+
+    def freeze(self):
+        """Collecting the objects of 300 workers would stop them all at once."""
+        gc.collect()
+        gc.freeze()
+        self._stack.callback(gc.unfreeze)
 
     async def hand_over(self):
         """Return once the next term has begun."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import logging
 import subprocess
 import sys
 import time
@@ -155,19 +156,23 @@ async def test_a_full_server_gets_a_stable_leader_after_a_restart(server):
 
 @pytest.mark.long
 @pytest.mark.timing
-async def test_300_workers_return_within_the_progress_bound_after_a_restart(server):
+async def test_300_workers_return_within_the_progress_bound_after_a_restart(server, caplog):
+    """One process does the work of 300, so it is spared their logs and full garbage collections."""
+
     async def all_have_returned():
         members = await election.candidates()
         return len(members) == 300 and all(not cluster.last_error for cluster in workers.clusters)
 
+    caplog.set_level(logging.CRITICAL, "incumbent")
     async with fleet() as workers:
         for _ in range(300):
             await workers.add(server.url, "e", lock=False)
+        workers.freeze()
         election = workers.clusters[0].election("e")
-        server.stop()
+        await asyncio.to_thread(server.stop)
         await asyncio.sleep(10)
         assert not workers.leaders
-        server.start()
+        await asyncio.to_thread(server.start)
         began_s = time.monotonic()
         async with asyncio.timeout(PROGRESS_S):
             await workers.until(lambda: workers.leaders)

@@ -9,6 +9,7 @@ from contextlib import aclosing
 from contextvars import Context
 from dataclasses import replace
 from functools import lru_cache, partial
+from random import Random
 from typing import Final, TypeVar
 
 from incumbent.engines.api import (
@@ -53,6 +54,7 @@ from incumbent.errors import (
     WatchLost,
 )
 from incumbent.ports import Clock
+from incumbent.system.backoff import Backoff
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
@@ -66,7 +68,9 @@ LOOKS_PER_TTL: Final = 8
 """How often the next member in line reads the renewal counter of the first. A dead session is ended a TTL after the last change seen."""
 LOOKS_PER_TTL_BEHIND: Final = 2
 """The same for members further behind."""
-RETRY_S: Final = 0.5
+RETRY_S_MIN: Final = 0.5
+RETRY_S_MAX: Final = 30.0
+"""Between attempts to end sessions in the background. Claims and renewals don't wait for them."""
 SESSION_IDS_MAX: Final = 16
 """Sessions whose reference stays parsed."""
 JOINS_MAX: Final = 4
@@ -421,12 +425,12 @@ class PostgresEngine:
     # --- silence --------------------------------------------------------------------------------------------------
 
     async def _end_silent_sessions(self, own: bytes | None = None) -> None:
-        """End the sessions whose counter did not change for their whole time. With `own`: only if that session is among them."""
-        due = self._observed.due(self._clock.now_ns())
-        if not due or (own is not None and all(sighting.session != own for sighting in due)):
+        """End the sessions whose counter did not change for their whole time. With `own`: only that one, before its renewal."""
+        due = [each for each in self._observed.due(self._clock.now_ns()) if own in (None, each.session)]
+        if not due:
             return
         try:
-            if await self._ask(queries.end_silent(due), self._calls):
+            if await self._ask(queries.end_silent(due), self._calls if own is None else self._renewals):
                 self._sweeper.sessions_ended()
         except LoginRejected:
             raise
@@ -441,6 +445,7 @@ class PostgresEngine:
 
     async def _run_expiry(self) -> None:
         """Run `_end_silent_sessions` when a session is due, for waiting members and for own sessions that are not renewed any more."""
+        backoff = Backoff(Random(), min_s=RETRY_S_MIN, max_s=RETRY_S_MAX)
         while True:
             self._due_earlier.clear()
             self._next_expiry_ns = next_ns = self._observed.next_ns
@@ -453,9 +458,10 @@ class PostgresEngine:
                 pass
             try:
                 await self._end_silent_sessions()
+                backoff.reset()
             except IncumbentError as error:
                 logger.info("expired sessions were not ended: %s", error)
-                await asyncio.sleep(RETRY_S)
+                await backoff.pause()
 
 
 async def prepare(hosts: PostgresHosts) -> bool:

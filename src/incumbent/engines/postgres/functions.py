@@ -377,6 +377,14 @@ _LOCK_GROUP: Final = (
 )
 """Creates the row or locks it, in one step. `write_cells` takes two, and a sweep can delete the row between
 them. Like the timestamp, this is outside the functions so that their digest stays the same."""
+IF_UNCHANGED: Final = "+unchanged"
+"""A suffix for `end_sessions`."""
+_ONLY_UNCHANGED: Final = b"""
+    SELECT ended.* FROM (
+        SELECT array_agg(id) AS ids, array_agg(beats) AS counters, array_agg(server) AS servers
+        FROM unnest(%s::bytea[], %s::bigint[], %s::text[]) AS seen(id, beats, server) JOIN session USING (id, beats)
+    ) AS due, %s(ids, counters, servers) AS ended"""
+"""The function locks every session that it is given. Most were renewed since, and their next renewals must not wait."""
 WITH_WRITE_CHECK: Final = "+writable"
 """A suffix for operations that only read, but that a retired server must not confirm."""
 _CHECK_WRITABLE: Final = b"SELECT FROM meta WHERE false FOR KEY SHARE; "
@@ -448,6 +456,8 @@ def statement(operation: str, values: Sequence[bytes]) -> bytes:
         return _STAMPED % {b"call": call, b"session": values[0]}
     if operation.endswith(WITH_GROUP_LOCK):
         return _LOCK_GROUP % values[0] + statement(operation.removesuffix(WITH_GROUP_LOCK), values)
+    if operation.endswith(IF_UNCHANGED):
+        return _ONLY_UNCHANGED % (*values, function(operation.removesuffix(IF_UNCHANGED)).encode())
     if operation.endswith(WITH_WRITE_CHECK):
         return _CHECK_WRITABLE + statement(operation.removesuffix(WITH_WRITE_CHECK), values)
     if operation.endswith(WITH_PROMOTION):

@@ -10,6 +10,7 @@ from typing import Final
 from incumbent.engines.api import Cell, CellWrite, Claimed, Entry, Member, Roster, StoredGroup
 from incumbent.engines.postgres import cleanup_sql
 from incumbent.engines.postgres.functions import (
+    IF_UNCHANGED,
     WITH_GROUP_LOCK,
     WITH_PROMOTION,
     WITH_TIMESTAMP,
@@ -145,7 +146,7 @@ def end_silent(silent: Sequence[ObservedSession]) -> PostgresQuery[bool]:
     beats = [sighting.beats for sighting in silent]
     servers = [f"{seen.server.uuid} {seen.server.timeline} {seen.server.started}" for seen in silent]
     return PostgresQuery(
-        "end_sessions", (sessions, beats, servers), lambda reply: _number(reply.found[0]) > 0
+        "end_sessions" + IF_UNCHANGED, (sessions, beats, servers), lambda reply: _number(reply.found[0]) > 0
     )
 
 

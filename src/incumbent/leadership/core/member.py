@@ -5,6 +5,7 @@ The caller chooses when to try each step. This class decides whether it is allow
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from typing import Final, Protocol
 
@@ -22,6 +23,7 @@ from incumbent.leadership.reasons import Reason, State
 from incumbent.leadership.state import control
 from incumbent.leadership.state.control import CONTROL_CELL
 from incumbent.leadership.support.engine_status import RetryReport
+from incumbent.leadership.support.environment import CALL_S_MAX
 from incumbent.leadership.support.turns import LaneTurn, Turns
 from incumbent.system.backoff import Backoff
 
@@ -91,12 +93,15 @@ class OwnMember:
         self._lease.joined()
         return self._member
 
-    async def claim(self, *, changed: bool) -> Claimed | Waiting:
+    async def claim(self, *, changed: bool, retries: bool = True) -> Claimed | Waiting:
         """Find out whether this member is first. Raises TokenFell, and MemberGone if an operator has barred it."""
         self._is_first, context, member = False, self._context, self._member
         while True:
             self.keepalive.check()
-            answer, self._from_join = self._from_join or await self._send_claim(changed=changed), None
+            answer, self._from_join = (
+                self._from_join or await self._send_claim(changed=changed, retries=retries),
+                None,
+            )
             if isinstance(answer, Waiting):
                 return answer
             # If a higher token was seen while the response was in flight, it may only be late, so claim again.
@@ -109,7 +114,7 @@ class OwnMember:
         self._is_first = True
         return answer
 
-    async def _send_claim(self, *, changed: bool) -> Claimed | Waiting:
+    async def _send_claim(self, *, changed: bool, retries: bool) -> Claimed | Waiting:
         engine, tokens = self._context.engine, self._context.tokens
         if changed and isinstance(engine, SucceedingEngine):
             # The engine may already know that the member in front has left, which saves a round trip. Its proof can be as
@@ -121,6 +126,9 @@ class OwnMember:
         with await self._turns.claims.turn() as turn:
             self.queued_ns += turn.began_ns - queued_ns
             self.asked_ns, self._seen_at_claim = turn.began_ns, tokens.count
+            if not retries:
+                async with asyncio.timeout(CALL_S_MAX):
+                    return await engine.claim(self._member, CONTROL_CELL)
             return await self._context.ask(lambda: engine.claim(self._member, CONTROL_CELL), turn)
 
     def may_begin(self, now_ns: int) -> bool:
