@@ -156,6 +156,7 @@ async def test_a_full_server_gets_a_stable_leader_after_a_restart(server):
 
 @pytest.mark.long
 @pytest.mark.timing
+@pytest.mark.timeout(600)
 async def test_300_workers_return_within_the_progress_bound_after_a_restart(server, caplog):
     """One process does the work of 300, so it is spared their logs and full garbage collections."""
 
@@ -164,13 +165,16 @@ async def test_300_workers_return_within_the_progress_bound_after_a_restart(serv
         return len(members) == 300 and all(not cluster.last_error for cluster in workers.clusters)
 
     caplog.set_level(logging.CRITICAL, "incumbent")
+    ttl = (
+        15 if server.url.startswith("mysql") else 5
+    )  # with PyMySQL, one process can only renew about 200 in time
     async with fleet() as workers:
         for _ in range(300):
-            await workers.add(server.url, "e", lock=False)
+            await workers.add(server.url, "e", lock=False, ttl=ttl)
         workers.freeze()
         election = workers.clusters[0].election("e")
         await asyncio.to_thread(server.stop)
-        await asyncio.sleep(10)
+        await asyncio.sleep(ttl + 5)
         assert not workers.leaders
         await asyncio.to_thread(server.start)
         began_s = time.monotonic()

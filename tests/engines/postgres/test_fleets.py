@@ -2,6 +2,7 @@
 
 import asyncio
 
+import psycopg
 import pytest
 
 from incumbent.engines.postgres import queries
@@ -82,3 +83,19 @@ async def test_behind_a_pool_distant_waiters_poll_rarely_and_still_lead_in_order
             for _ in range(15):
                 await workers.hand_over()
     assert [term.candidate for term in workers.terms] == [str(number) for number in range(16)]
+
+
+async def test_ending_silent_sessions_does_not_wait_for_one_that_was_renewed(url, engine):
+    (_, renewed, _), members = await queue_of(engine, 3, 60)
+    waiter = await PostgresEngine.open(settings := PostgresSettings.parse(url), clock=(clock := Clock()))
+    try:
+        await waiter.claim(members[-1])
+        await engine.renew(renewed)
+        clock.seconds += 61
+        async with await psycopg.AsyncConnection.connect(url.partition("?")[0]) as other:
+            lock = f'SELECT FROM "{settings.schema}".session WHERE id = %s FOR UPDATE'
+            assert (await other.execute(lock, [engine._session_id(renewed.ref)])).rowcount == 1
+            await asyncio.wait_for(waiter.claim(members[-1]), 2)
+        assert [entry.id for entry in (await engine.roster("g")).members] == [each.id for each in members[1:]]
+    finally:
+        await waiter.close()

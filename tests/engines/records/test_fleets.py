@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import aclosing
+from functools import partial
 from itertools import pairwise
 
 import pytest
@@ -106,4 +107,27 @@ async def test_a_large_fleet_patrols_no_more_often_than_a_small_one(world, monke
         store.scan = lambda *arguments, scan=store.scan: counted(*arguments, scan=scan)
     await asyncio.sleep(16)
     assert 0 < len(scans) / 2 <= 8 * 16  # each patrol scans twice, and 8 clients patrol at most once a second
+    await asyncio.gather(*(worker.stop() for worker in workers))
+
+
+@simulated
+async def test_only_workers_near_the_front_log_in_often_to_check_the_address(world):
+    workers, intervals = await queue_of(world, 20, ttl=6), {}
+    for worker in workers:
+        store = worker.engine.store.raw
+        store.follows_promotions = False
+        store.check_address = partial(intervals.__setitem__, worker.number)
+    await asyncio.sleep(3)
+    assert [intervals[number] for number in range(20)] == [4] * 9 + [60] * 11
+
+    # One that leads elsewhere checks at once, and also after its next claim from far back.
+    last = workers[-1]
+    other = await last.engine.join(last.session, "other", "r", b"")
+    assert intervals[19] == 4
+    await last.engine.claim(last.member)
+    await asyncio.sleep(3)
+    assert intervals[19] == 4
+    await last.engine.leave(other)
+    await asyncio.sleep(3)
+    assert intervals[19] == 60
     await asyncio.gather(*(worker.stop() for worker in workers))

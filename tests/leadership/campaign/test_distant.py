@@ -2,14 +2,16 @@
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
 from incumbent import Preference
 from incumbent.engines.api import Waiting
+from incumbent.errors import EngineUnavailable
 from incumbent.sim.loop import simulate
 from tests.engines.stranger import StrangerEngine
-from tests.leadership.lab import cut, until
+from tests.leadership.lab import cut, mend, until
 from tests.leadership.team import team
 
 pytestmark = pytest.mark.slow
@@ -64,4 +66,29 @@ def test_a_candidate_that_becomes_first_without_being_second_sees_a_later_priori
         await until(lambda: len(t.leaders) > 1)
         assert t.leaders == ["n0", "preferred"]
 
+    with_long_queue(story)
+
+
+def test_distant_candidates_send_only_renewals_during_an_outage_and_then_return():
+    async def story(t):
+        async def refuse(name, method):
+            sent.append((name, method))
+            raise EngineUnavailable("cut off")
+
+        sent = []
+        for name in names[2:]:
+            t.engines[name].on_request = partial(refuse, name)
+        t.lab.store.lose_watches()
+        await asyncio.sleep(2)
+        assert sorted(name for name, method in sent if method != "renew") == sorted(
+            names[2:]
+        )  # one claim each
+        for name in names[2:]:
+            mend(t.engines[name])
+            t.engines[name].calls.clear()
+        await asyncio.sleep(2)
+        assert all(t.engines[name].calls[0] == "renew" for name in names[2:])
+        assert all("claim" in t.engines[name].calls for name in names[2:])
+
+    names = [f"n{number}" for number in range(SIZE)]
     with_long_queue(story)

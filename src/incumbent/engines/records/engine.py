@@ -42,6 +42,7 @@ from incumbent.engines.records.store import RecordStore
 from incumbent.engines.reference import Reference, session_id
 from incumbent.engines.trips import claim_joined
 from incumbent.engines.url import scheme_of
+from incumbent.engines.wakeups import FRONT_MAX
 from incumbent.errors import (
     IncarnationChanged,
     IncumbentError,
@@ -143,6 +144,7 @@ class RecordEngine:
         self._sessions.check(seen)
         if epoch_of(mine.revision) < seen.view.meta.epoch:
             raise IncarnationChanged("another server has taken over since this member joined")
+        self._sessions.claimed(member, seen, is_far_back=mine not in group.places[: FRONT_MAX + 1])
         if mine is group.places[0]:
             token = make_token(seen.view.meta.incarnation, mine.revision)
             return Claimed(member, token, None if cell is None else group.cell(cell))
@@ -155,6 +157,7 @@ class RecordEngine:
         await self._groups.change(member.group, lambda before: before.updated(member, value))
 
     async def leave(self, member: Member) -> bool | None:
+        self._sessions.near.pop(member, None)
         stored = await self._groups.change(
             member.group, lambda before: before.left(member), is_idempotent=True
         )

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from incumbent.engines.api import Member
 from incumbent.engines.records.model import REQUEST_BYTES, SessionRecord, decoded, session_key
 from incumbent.engines.records.restores import ATTEMPTS_MAX, StoreReading, StoreView, VerifiedStore, contended
 from incumbent.errors import IncarnationChanged, InvalidInput, NotAllowed, SessionGone
@@ -17,6 +18,8 @@ SIGHTINGS_MAX: Final = 16_384
 OWN_MAX: Final = 1024
 ADDRESS_CHECK_SHARE: Final = 2 / 3
 """Of a session's length. With the time to the next renewal, a holder leaves a replaced server within one length."""
+FAR_BACK_PATIENCE: Final = 15
+"""A session whose members are all far back checks this many times less often. Each check is a login."""
 
 
 class SessionSighting(NamedTuple):
@@ -30,6 +33,8 @@ class SessionSighting(NamedTuple):
 class RecordSessions:
     def __init__(self, store: VerifiedStore) -> None:
         self.own = Recent[bytes, None](OWN_MAX)
+        self.near = Recent[Member, bytes](OWN_MAX)  # own members near the front, and their sessions
+        self._was_far_back = False  # at the latest claim
         self._store = store
         self._now_ns = store.host.clock.now_ns
         self._seen = Recent[bytes, SessionSighting](SIGHTINGS_MAX)
@@ -69,8 +74,7 @@ class RecordSessions:
             if seen is None:
                 raise SessionGone("the session has ended")
             self.check(seen)
-            if not self._store.raw.follows_promotions:
-                self._store.raw.check_address(ADDRESS_CHECK_SHARE * seen.record.lasts_ns / 1e9)
+            self._check_address(seen)
             if await self._extend(seen):
                 return
         raise contended()
@@ -131,6 +135,19 @@ class RecordSessions:
         self._store.check(seen.view)
         if seen.record.era != seen.view.meta.era:
             raise IncarnationChanged("the incarnation was raised, or another server has taken over")
+
+    def claimed(self, member: Member, seen: SessionSighting, *, is_far_back: bool) -> None:
+        was_far_back, self._was_far_back = self._was_far_back, is_far_back
+        if not is_far_back:
+            self.near[member] = seen.record.id
+            if was_far_back:
+                self._check_address(seen)
+
+    def _check_address(self, seen: SessionSighting) -> None:
+        if not self._store.raw.follows_promotions:
+            is_rare = self._was_far_back and seen.record.id not in self.near.values()
+            every_s = ADDRESS_CHECK_SHARE * seen.record.lasts_ns / 1e9
+            self._store.raw.check_address(every_s * (FAR_BACK_PATIENCE if is_rare else 1))
 
     def left_s(self, seen: SessionSighting) -> float:
         return max(0, seen.ends_ns - self._now_ns()) / 1e9
