@@ -1,0 +1,18 @@
+"""The benchmark of a fleet counts traffic, beside the engine's usual recipe."""
+
+import pytest
+
+from tests.benches.scripts import printed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("engine", ["postgresql", "redis"])
+def test_the_fleet_benchmark_counts_connections_requests_and_bytes(engine):
+    report = printed("fleet.py", "--engine", engine, "--sizes", "4", "--idle", "3", "--handovers", "2")
+    ours, recipe = report["cases"]
+    for row in ours, recipe:
+        assert row["n"] == 2
+        assert 1 <= row["connections_each"] <= 4
+        assert 0 < row["handover_requests"] < row["handover_bytes"]
+    assert ours["handover_entries"] > 0
+    assert ours["idle_requests_to_recipe"] == round(ours["idle_requests"] / recipe["idle_requests"], 2)
