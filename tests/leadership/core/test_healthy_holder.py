@@ -75,16 +75,18 @@ def test_a_new_term_on_an_idle_session_survives_the_same_outage_and_the_stated_s
 
 def test_a_holder_renews_seven_times_in_a_ttl_and_a_waiter_or_former_holder_half_as_often():
     async def scenario(_, cluster, other):
-        async def rates():
+        async def rates(ttls=50):
             for each in (cluster, other):
                 each.engine.calls.clear()
-            await asyncio.sleep(50 * TTL_S)
-            return [each.engine.calls.count("renew") / 50 for each in (cluster, other)]
+            await asyncio.sleep(ttls * TTL_S)
+            return [each.engine.calls.count("renew") / ttls for each in (cluster, other)]
 
         async with Lock(cluster, "x").hold():
             waiter = asyncio.create_task(lead_until_lost(Lock(other, "x").hold(), []))
             assert await rates() == pytest.approx([6.86, 3.43], rel=0.03)
-        assert await rates() == pytest.approx([3.43, 6.86], rel=0.03)
+        assert await rates(5) == pytest.approx([3.43, 6.86], abs=0.3)  # until its unused session ends
+        await asyncio.sleep(3 * TTL_S)
+        assert await rates() == pytest.approx([0, 6.86], rel=0.03)
         waiter.cancel()
 
     play(scenario)
