@@ -83,6 +83,7 @@ async def test_a_new_candidate_wakes_only_the_front_of_a_long_queue(url):
 async def test_a_higher_priority_at_the_back_leads_next(url):
     async with long_queue(url, "priority") as workers:
         await workers.add(url, "priority", lock=False, ttl=TTL_S, preference=Preference(priority=1))
+        await workers.settle()  # the next in line leads on the queue that it has read
         await workers.hand_over()
         assert workers.leaders == [str(SIZE)]
 

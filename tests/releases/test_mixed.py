@@ -72,9 +72,13 @@ async def test_preferences_work_from_the_back_of_a_long_queue_of_all_releases(st
             await call(workloads.keep_campaigning, url, f"old-{number}")
             await until(partial(has, f"old-{number}"))
         for successor in ("old-3", "new-0-0"):
+            # On etcd, an earlier release that joins far back overlooks handovers once its predecessor leads.
+            await until(partial(has, successor))
+            await add(f"behind-{successor}")
             assert (await election.operations.handover(to=successor, warm_s=30, drain_s=0.1)).ok
             await until(partial(leads, successor))
         await add("preferred", preference=Preference(priority=1))
+        await workers.settle()
         await workers.hand_over()
         assert workers.leaders == ["preferred"]
         *others, last = await queue()

@@ -111,8 +111,9 @@ async def test_the_first_lock_needs_one_connection_and_four_queries(url, monkeyp
         assert used == 4 * used[:1] + for_renewals * used[-1:]
 
 
-async def test_a_connection_that_was_quiet_is_closed(server: Postgres) -> None:
+async def test_a_connection_that_was_quiet_is_closed(server: Postgres, monkeypatch) -> None:
     """Something on the way may have forgotten it, and would not say so."""
+    monkeypatch.setattr("incumbent.net.shared_connections.WAIT_S_MAX", 0)  # so that each call opens one
     settings = PostgresSettings.parse(f"{server.url()}?schema=quiet&application_name=quiet")
     await (await connect(settings.url)).close()
     pool = PostgresPool(PostgresHosts(settings), 4, idle_s=1.0)

@@ -134,7 +134,8 @@ async def test_a_retired_server_confirms_nothing_unless_the_url_overrides_it():
 
 
 @pytest.mark.slow
-async def test_after_a_timeout_the_next_call_uses_a_new_connection():
+async def test_after_a_timeout_the_next_call_uses_a_new_connection(monkeypatch):
+    monkeypatch.setattr("incumbent.net.shared_connections.WAIT_S_MAX", 0)
     with postgres(fsync="off") as server, balancer(server.addresses[PRIMARY]) as front:
         async with opened(f"postgresql://postgres@{front.host}/postgres?timeout=1") as engine:
             # These are not batched, so each opens a connection.

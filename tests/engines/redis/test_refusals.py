@@ -236,8 +236,10 @@ async def test_a_server_with_too_many_clients_is_waited_for(server: Redis, engin
             other.sendall(b"PING\r\n")
             if other.recv(100) != b"+PONG\r\n":
                 break
+        await engine.renew(session)  # on the connection of the other calls
+        engine._renewals.other = None
         with pytest.raises(EngineUnavailable, match="max number of clients"):
-            await engine.renew(session)  # on a connection of its own
+            await engine.renew(session)
         others.close()
         await until_reached(lambda: engine.renew(session))
 

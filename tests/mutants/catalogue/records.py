@@ -298,8 +298,8 @@ RECORDS = (
     Mutant(
         "a poll does not notice that a session has ended",
         POLLING,
-        "member for member in cursor.members if member[1] in live)",
-        "member for member in cursor.members)",
+        "each for each in cursor.members if each[1] in live or each[1] not in sessions)",
+        "each for each in cursor.members)",
         SIMULATION,
         promises=("P80",),
     ),

@@ -205,8 +205,8 @@ RESUMES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the sidecar skips the release delay",
         SIDECAR,
-        "await asyncio.sleep(session.release_delay)",
-        "await asyncio.sleep(0)",
+        "delay_s = session.release_delay",
+        "delay_s = 0",
         (suite(f"{DEAD}::test_the_release_delay_passes_first_even_if_the_guard_is_told_to_stop"),),
     ),
     Mutant(
