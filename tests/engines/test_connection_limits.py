@@ -9,6 +9,7 @@ import time
 from contextlib import ExitStack, contextmanager, suppress
 from types import SimpleNamespace
 
+import psycopg
 import pytest
 from redis import Redis
 
@@ -41,6 +42,8 @@ def on_postgresql(_):
             url=f"postgresql://app@127.0.0.1:{server.addresses['primary'][1]}/app",
             limit=lambda count: server.ask(f"ALTER ROLE app CONNECTION LIMIT {count}"),
             count=lambda: server.ask("SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'")[0][0],
+            connect=lambda: psycopg.connect(server.url(database="app")),
+            lock_row="SELECT FROM incumbent.team WHERE name = 'lock/other' FOR UPDATE",
             stop=server.shut_down,
             start=server.start,
         )
@@ -55,6 +58,8 @@ def on_mysql(_):
             url=server.url(),
             limit=lambda count: server.ask(f"SET PERSIST max_user_connections = {count}"),
             count=lambda: server.ask(count)[0][0],
+            connect=lambda: server.connect(autocommit=False),
+            lock_row="SELECT 1 FROM incumbent_records WHERE record_key = 'g/lock/other' FOR UPDATE",
             stop=server.kill,
             start=server.start,
         )
@@ -125,6 +130,10 @@ async def test_a_holder_with_one_connection_keeps_its_lock_through_a_burst(serve
         async with Lock(cluster, "held").hold() as term:
             if not server.url.startswith("mysql"):  # where 0 means no limit
                 server.limit(0)
+            reading = asyncio.create_task(cluster.engine.roster("held"))
+            for _ in range(3):
+                await asyncio.sleep(0)
+            reading.cancel()
             await asyncio.gather(*(take(f"burst-{number}", None) for number in range(300)))
             await until(lambda: "renewals share one with other calls" in caplog.text)
             until_s = time.monotonic() + 7
@@ -135,6 +144,34 @@ async def test_a_holder_with_one_connection_keeps_its_lock_through_a_burst(serve
             assert term.is_valid
         assert await Lock(cluster, "held").holder() is None
     assert sum(name.startswith("burst") for name in taken) == 300
+
+
+@pytest.mark.parametrize(
+    "server", [on_postgresql, pytest.param(on_mysql, marks=pytest.mark.long)], indirect=True
+)
+async def test_a_holder_with_one_connection_keeps_its_lock_while_another_call_meets_a_locked_row(
+    server, caplog
+):
+    async def take_other():
+        async with Lock(cluster, "other").hold():
+            pass
+
+    async with incumbent.connect(server.url, guardian=False) as cluster:
+        server.limit(1)
+        async with Lock(cluster, "held").hold() as term:
+            if not server.url.startswith("mysql"):
+                server.limit(0)
+            await until(lambda: "renewals share one with other calls" in caplog.text)
+            await take_other()
+            with server.connect() as other, other.cursor() as cursor:
+                cursor.execute(server.lock_row)
+                assert cursor.rowcount == 1
+                taking = asyncio.create_task(take_other())
+                await asyncio.sleep(7)
+                assert not taking.done()
+                other.rollback()
+            await taking
+            assert term.is_valid
 
 
 async def test_a_full_server_gets_a_stable_leader_after_a_restart(server):

@@ -9,12 +9,14 @@ import pytest
 from bench.relay import delayed
 
 import incumbent
+from incumbent.errors import IncarnationChanged
 from incumbent.recipes import Lock
 from tests.engines.fleet import roomy_server
 from tests.engines.leading import opened
 from tests.engines.test_long_leases import sockets
 from tests.releases.processes import until
 from tests.servers.every import EVERY
+from tests.servers.redis import redis
 from tests.servers.sentinels import SENTINELS, monitored, sentinel_url
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -91,6 +93,28 @@ async def test_a_session_with_a_long_ttl_keeps_its_connection_between_renewals(r
         assert traffic["connections"]
         await engine.end_session(session.ref)
         await becomes_silent(traffic, for_s=0)
+
+
+@pytest.mark.parametrize("fault", ["restart", "flush"])
+async def test_after_redis_lost_its_data_an_idle_process_only_waits_if_that_may_be_recent(tmp_path, fault):
+    with redis(tmp_path, persistent=False) as server:
+        async with opened(server.url()) as engine:
+            session = await engine.open_session(1, "before")
+            before = await engine.claim(await engine.join(session, "g", "r", b""))
+            await asyncio.sleep(2.5)
+            if fault == "restart":
+                server.kill()
+                server.start()
+                await asyncio.sleep(2.5)
+            else:
+                server.ask("FLUSHALL")
+            session = await engine.open_session(60, "after")
+            if fault == "flush":
+                with pytest.raises(IncarnationChanged, match="waits 1 s"):
+                    await engine.renew(session)
+                await asyncio.sleep(1)
+            await engine.renew(session)
+            assert (await engine.claim(await engine.join(session, "g", "r", b""))).token > before.token
 
 
 @pytest.mark.linux

@@ -8,8 +8,15 @@ import os
 import pytest
 
 from incumbent.errors import ProtocolViolation
-from incumbent.guardian.session_ender import CommandReader, ReplyWriter, SessionEnder, _until_quit_or_death
+from incumbent.guardian.session_ender import (
+    CommandReader,
+    ReplyWriter,
+    SessionEnder,
+    _until_quit_or_death,
+    end_session,
+)
 from incumbent.guardian.wire import COMMAND_CODEC, Command, GuardianHello, Quit
+from incumbent.sim.loop import simulate
 from incumbent.system.helper_link import PipeEnd
 from incumbent.system.process_watch import PidfdWatch
 
@@ -69,3 +76,23 @@ async def test_a_second_hello_is_refused() -> None:
     with pytest.raises(ProtocolViolation):
         await task
     pipes.close()
+
+
+@pytest.mark.parametrize(("login_s", "ended_s"), [(0.1, 1.0), (1.5, 1.5)])
+def test_a_login_runs_during_the_release_delay_and_is_not_repeated(login_s, ended_s):
+    class SlowEnder:
+        is_connected = False
+
+        async def prepare(self, _):
+            await asyncio.sleep(0 if self.is_connected else login_s)
+            self.is_connected = True
+
+        async def end(self, ref):
+            await self.prepare(ref)
+
+    async def story(_):
+        began_s = asyncio.get_running_loop().time()
+        assert await end_session(SlowEnder(), b"ref", 1.0, 6.0) == ""
+        assert asyncio.get_running_loop().time() - began_s == pytest.approx(ended_s, abs=0.01)
+
+    simulate(story)

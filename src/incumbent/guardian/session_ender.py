@@ -53,6 +53,8 @@ HELLO_TIMEOUT_S: Final = 10.0
 READ_BYTES: Final = 65536
 RETRY_MIN_S: Final = 0.05
 RETRY_MAX_S: Final = 1.0
+LOGIN_S_MAX: Final = 2.0
+"""How long a slow login may continue after the release delay, before it is tried again."""
 CLOSE_TIMEOUT_S: Final = 1.0
 
 
@@ -200,7 +202,7 @@ async def prepare(one: Ender, scheme: str, ref: bytes, release_delay_s: float) -
 async def end_session(one: Ender, ref: bytes, release_delay_s: float, timeout_s: float) -> str:
     """End a dead process's session after its release delay. Returns "" once it has ended, or else why it hasn't."""
     if release_delay_s:
-        connecting = asyncio.wait_for(one.prepare(ref), release_delay_s)
+        connecting = asyncio.wait_for(one.prepare(ref), release_delay_s + LOGIN_S_MAX)
         await asyncio.gather(asyncio.sleep(release_delay_s), connecting, return_exceptions=True)
     backoff = Backoff(min_s=RETRY_MIN_S, max_s=RETRY_MAX_S)
     problem = f"the engine did not respond within {timeout_s:g} s"

@@ -25,6 +25,8 @@ SPARE_S: Final = 5.0
 """How long such a connection is kept although another one is idle."""
 FULL_S: Final = 3.0
 """How long calls use the reserved connection before they try again to open one."""
+BORROWED_S_MAX: Final = 1.5
+"""How long a renewal that can't connect waits for a call on the reserved connection. That must give up a locked row sooner."""
 SHARING: Final = "no further connection can be opened, so renewals share one with other calls: %s"
 
 
@@ -40,7 +42,11 @@ class SharedConnections(Generic[C]):
         self._refusal, self._has_warned = "", False
 
     def is_reserved(self, connection: C) -> bool:
-        return self._busy[connection]
+        return self._busy.get(connection, False)
+
+    def is_only_one(self) -> bool:
+        """Whether the one busy connection is all that is open. The next renewal may need it."""
+        return len(self._busy) == 1 and not any(self.idle[False]) and not any(self.idle[True])
 
     async def take(self, *, urgent: bool) -> C:
         """Raises what connecting raises."""
@@ -80,12 +86,15 @@ class SharedConnections(Generic[C]):
         return _now_s() < self._full_until_s and (urgent or all(self._busy.values()))
 
     async def _wait(self, urgent: bool, *, was_refused: bool = False) -> C | None:  # noqa: FBT001
-        """Wait for a busy connection. A renewal does so only briefly, because that one may be dead."""
+        """Wait for a busy connection. A renewal first does so only briefly, because that one may be dead."""
         connection, began_s = None, _now_s()
         if began_s > self._second_s + 1:
             self._second_s, self._waited_s = began_s, 0.0
         is_full = began_s < self._full_until_s
-        patience_s = WAIT_S_MAX if urgent else FULL_S if is_full else WAIT_S_MAX - self._waited_s
+        if urgent:
+            patience_s = BORROWED_S_MAX if was_refused and any(self._busy.values()) else WAIT_S_MAX
+        else:
+            patience_s = FULL_S if is_full else WAIT_S_MAX - self._waited_s
 
         def is_expected() -> bool:
             if self._waiting[True] and not urgent:

@@ -130,6 +130,7 @@ async def test_a_stand_that_arrives_after_a_later_leave_is_void(
 ) -> None:
     """P2: nobody would claim for its member, and everybody would wait for it."""
     session = await engine.open_session(60.0, secrets.token_hex(16))
+    await engine.renew(session)  # a cancelled call would keep the only connection open
     (link,) = engine._calls._idle
     backend = link._connection.info.backend_pid
     os.kill(backend, signal.SIGSTOP)

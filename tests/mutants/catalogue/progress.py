@@ -48,9 +48,20 @@ PROGRESS = (
         (suite("tests/net/test_shared_connections.py"),),
     ),
     Mutant(
+        "fleet: a renewal waits behind a call that meets a locked row",
+        "engines/postgres/pool.py",
+        "if self._connections.is_reserved(link) and not self._urgent:",
+        "if False:",
+        (
+            suite(
+                "tests/engines/test_connection_limits.py::test_a_holder_with_one_connection_keeps_its_lock_while_another_call_meets_a_locked_row[on_postgresql]"
+            ),
+        ),
+    ),
+    Mutant(
         "fleet: a cancelled call closes the only connection to PostgreSQL",
         "engines/postgres/pool.py",
-        "if self._urgent or not self._connections.is_reserved(link):",
+        "if self._urgent or not (self._connections.is_reserved(link) or self._connections.is_only_one()):",
         "if True:",
         (
             suite(

@@ -161,6 +161,8 @@ class MysqlPool:
         if urgent and connection is not self._renewing:
             self._renewing, self._checked_s = connection, loop.time()
         timer = ResponseTimer(self.settings.timeout_s, lambda: finish(TimeoutError()))
+        if self._busy[connection] and not urgent:  # a renewal may be waiting
+            connection.send("SET SESSION innodb_lock_wait_timeout = 1", lambda _: None)
         connection.send(text, finish)
         return outcome
 

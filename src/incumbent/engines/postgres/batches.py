@@ -19,14 +19,18 @@ import psycopg
 
 from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.hosts import PostgresHosts
-from incumbent.engines.postgres.pool import PostgresPool, PostgresQuery, PostgresReply, PostgresTransaction
+from incumbent.engines.postgres.pool import (
+    LOCK_WAIT_MS,
+    PostgresPool,
+    PostgresQuery,
+    PostgresReply,
+    PostgresTransaction,
+)
 from incumbent.system.tasks import start_task
 
 QUERIES_PER_BATCH_MAX: Final = 64
 QUERIES_PER_SMALL_BATCH: Final = 8
 """The limit while another connection is free. The client can then process one reply while the server works on the next batch."""
-LOCK_WAIT_MS: Final = 200
-"""How long a batch waits for a lock. This is below PostgreSQL's `deadlock_timeout`, so in a deadlock the batch gives up first."""
 _WRITES: Final = b"""SET LOCAL lock_timeout = %(wait)d;
     SELECT FROM set_config('tcp_user_timeout', '%(timeout)d', true) WHERE version() ~ 'linux';
     SELECT FROM session WHERE id = ANY(%(sessions)s::bytea[]) ORDER BY id FOR KEY SHARE;

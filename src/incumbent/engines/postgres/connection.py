@@ -21,6 +21,7 @@ import psycopg
 from psycopg import AsyncClientCursor, AsyncConnection
 from psycopg.errors import error_from_result
 from psycopg.pq import ConnStatus, Escaping, ExecStatus, TransactionStatus
+from psycopg.pq.abc import PGresult
 
 from incumbent.engines.postgres import without_wal
 from incumbent.engines.postgres.refusals import refused, translated
@@ -155,7 +156,7 @@ class PostgresConnection:
 
         `on_progress` is called for each row after the first. A rejected `without_wal.PROBE` only sets `hides_wal`.
 
-        Raises psycopg.Error. After an error or a cancellation the connection must be closed. psycopg's own methods cannot be
+        Raises psycopg.Error. After an error or a cancellation, close the connection or call `roll_back`. psycopg's own methods cannot be
         cancelled while the server is silent."""
         connection = self._connection.pgconn
         rows = list[Row]()
@@ -164,13 +165,7 @@ class PostgresConnection:
         while connection.flush():
             await self._ready(sending=True)
             connection.consume_input()
-        while True:
-            while connection.is_busy():
-                await self._ready()
-                connection.consume_input()
-            result = connection.get_result()
-            if result is None:
-                break
+        while (result := await self._next_result()) is not None:
             if result.status not in _SUCCEEDED:
                 error = error_from_result(result)
                 if (
@@ -189,6 +184,24 @@ class PostgresConnection:
         if not rows or last != end:
             raise psycopg.InterfaceError(f"the statements ended with {last!r}")
         return rows
+
+    async def roll_back(self) -> bool:
+        """End a transaction that the server has rejected. Returns whether the connection can be used again."""
+        connection = self._connection.pgconn
+        with suppress(psycopg.Error):
+            while await self._next_result() is not None:
+                pass
+            connection.send_query(b"ROLLBACK")
+            while await self._next_result() is not None:
+                pass
+        return connection.transaction_status == TransactionStatus.IDLE
+
+    async def _next_result(self) -> PGresult | None:
+        connection = self._connection.pgconn
+        while connection.is_busy():
+            await self._ready()
+            connection.consume_input()
+        return connection.get_result()
 
     async def notifications(self, timeout_s: float) -> list[str]:
         """The payloads of new notifications; waits up to that time for the first. Raises psycopg.Error.
