@@ -104,7 +104,7 @@ async def measure(workers: Fleet, traffic: Counter[str], url: str, run: dict[str
     counts = {
         "connections_each": round(traffic["connections"] / run["size"], 2),
         "idle_requests_at_first": round(at_first["requests"] / at_first["seconds"]),
-        **{f"idle_{key}": round(idle[key] / idle["seconds"]) for key in COUNTED},
+        **{f"idle_{key}": round(idle[key] / idle["seconds"], 1) for key in COUNTED},
         **await cost("handover", hand_over, run["handovers"]),
         **await cost("newcomer", add, NEWCOMERS),
     }
@@ -172,9 +172,10 @@ def main() -> None:
                 rows.append(
                     theirs := one_fleet(run | {"recipe": recipe, "idle_s": max(options.idle / 3, AT_FIRST_S)})
                 )
-                ours["idle_requests_to_recipe"] = round(
-                    ours["idle_requests"] / max(1, theirs["idle_requests"]), 2
-                )
+                if theirs["idle_requests"]:
+                    ours["idle_requests_to_recipe"] = round(
+                        ours["idle_requests"] / theirs["idle_requests"], 2
+                    )
     show("fleet", rows, as_json=options.json)
 
 

@@ -106,7 +106,8 @@ class Client:
 
     def __init__(self, address: tuple[str, int]) -> None:
         grpc = _grpc()
-        self._channel = grpc.aio.insecure_channel(f"{address[0]}:{address[1]}")
+        own_connection = [("grpc.use_local_subchannel_pool", 1)]  # as in a process of its own
+        self._channel = grpc.aio.insecure_channel(f"{address[0]}:{address[1]}", own_connection)
         self.txn = self._channel.unary_unary("/etcdserverpb.KV/Txn")
         self.range = self._channel.unary_unary("/etcdserverpb.KV/Range")
         self.delete = self._channel.unary_unary("/etcdserverpb.KV/DeleteRange")

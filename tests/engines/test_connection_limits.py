@@ -43,7 +43,7 @@ def on_postgresql(_):
             limit=lambda count: server.ask(f"ALTER ROLE app CONNECTION LIMIT {count}"),
             count=lambda: server.ask("SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'")[0][0],
             connect=lambda: psycopg.connect(server.url(database="app")),
-            lock_row="SELECT FROM incumbent.team WHERE name = 'lock/other' FOR UPDATE",
+            lock_row="SELECT FROM incumbent.team WHERE name = 'lock/{}' FOR UPDATE",
             stop=server.shut_down,
             start=server.start,
         )
@@ -59,7 +59,7 @@ def on_mysql(_):
             limit=lambda count: server.ask(f"SET PERSIST max_user_connections = {count}"),
             count=lambda: server.ask(count)[0][0],
             connect=lambda: server.connect(autocommit=False),
-            lock_row="SELECT 1 FROM incumbent_records WHERE record_key = 'g/lock/other' FOR UPDATE",
+            lock_row="SELECT 1 FROM incumbent_records WHERE record_key = 'g/lock/{}' FOR UPDATE",
             stop=server.kill,
             start=server.start,
         )
@@ -152,22 +152,27 @@ async def test_a_holder_with_one_connection_keeps_its_lock_through_a_burst(serve
 async def test_a_holder_with_one_connection_keeps_its_lock_while_another_call_meets_a_locked_row(
     server, caplog
 ):
-    async def take_other():
-        async with Lock(cluster, "other").hold():
+    async def take_others():
+        await asyncio.gather(*map(take, names))
+
+    async def take(name):
+        async with Lock(cluster, name).hold():
             pass
 
+    names = ("other-1", "other-2", "other-3")
     async with incumbent.connect(server.url, guardian=False) as cluster:
         server.limit(1)
         async with Lock(cluster, "held").hold() as term:
             if not server.url.startswith("mysql"):
                 server.limit(0)
             await until(lambda: "renewals share one with other calls" in caplog.text)
-            await take_other()
+            await take_others()
             with server.connect() as other, other.cursor() as cursor:
-                cursor.execute(server.lock_row)
-                assert cursor.rowcount == 1
-                taking = asyncio.create_task(take_other())
-                await asyncio.sleep(7)
+                for name in names:
+                    cursor.execute(server.lock_row.format(name))
+                    assert cursor.rowcount == 1
+                taking = asyncio.create_task(take_others())
+                await asyncio.sleep(10)
                 assert not taking.done()
                 other.rollback()
             await taking

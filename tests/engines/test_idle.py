@@ -95,26 +95,36 @@ async def test_a_session_with_a_long_ttl_keeps_its_connection_between_renewals(r
         await becomes_silent(traffic, for_s=0)
 
 
-@pytest.mark.parametrize("fault", ["restart", "flush"])
-async def test_after_redis_lost_its_data_an_idle_process_only_waits_if_that_may_be_recent(tmp_path, fault):
+async def test_after_redis_lost_its_data_an_idle_process_waits_and_continues_above_its_tokens(
+    tmp_path, quickly_idle
+):
+    """It can't know when that happened: a long uptime is no proof, because the address may just have moved."""
     with redis(tmp_path, persistent=False) as server:
         async with opened(server.url()) as engine:
             session = await engine.open_session(1, "before")
             before = await engine.claim(await engine.join(session, "g", "r", b""))
-            await asyncio.sleep(2.5)
-            if fault == "restart":
-                server.kill()
-                server.start()
-                await asyncio.sleep(2.5)
-            else:
-                server.ask("FLUSHALL")
+            await asyncio.sleep(2)
+            server.kill()
+            server.start()
             session = await engine.open_session(60, "after")
-            if fault == "flush":
-                with pytest.raises(IncarnationChanged, match="waits 1 s"):
-                    await engine.renew(session)
-                await asyncio.sleep(1)
+            with pytest.raises(IncarnationChanged, match="waits 1 s"):
+                await engine.renew(session)
+            await asyncio.sleep(1)
             await engine.renew(session)
             assert (await engine.claim(await engine.join(session, "g", "r", b""))).token > before.token
+
+
+async def test_on_kubernetes_a_renewal_during_an_idle_time_is_no_sign_of_life(tmp_path, quickly_idle):
+    with EVERY["kubernetes"](tmp_path) as url:
+        async with opened(url) as idle:
+            async with opened(url) as holder:
+                session = await holder.open_session(2, "dies")
+                await holder.claim(await holder.join(session, "g", "r", b""))
+                await idle.roster("g")
+                await asyncio.sleep(1)
+                await holder.renew(session)
+            await asyncio.sleep(3)
+            assert (await idle.roster("g")).members[0].expires_in is not None
 
 
 @pytest.mark.linux

@@ -1,6 +1,7 @@
 """How renewals and other calls share connections, in virtual time."""
 
 import asyncio
+from contextlib import suppress
 from itertools import count
 
 import pytest
@@ -13,6 +14,8 @@ from incumbent.sim.loop import simulate
 
 
 class Server:
+    queue_s = 0  # before a refusal
+
     def __init__(self, limit=100):
         self.limit, self.open, self._numbers = limit, set(), count(1)
         calls, reserved = (
@@ -40,6 +43,7 @@ class Server:
     async def _connect(self):
         await asyncio.sleep(0.005)
         if len(self.open) >= self.limit:
+            await asyncio.sleep(self.queue_s)
             raise EngineUnavailable("too many connections")
         self.open.add(number := next(self._numbers))
         return number
@@ -121,5 +125,37 @@ def test_without_any_connection_the_refusal_is_raised_immediately():
         async with asyncio.timeout(0.1):
             errors = await asyncio.gather(*(server.call() for _ in range(4)), return_exceptions=True)
         assert all(isinstance(error, EngineUnavailable) for error in errors)
+
+    simulate(story)
+
+
+def test_a_renewal_borrows_a_connection_if_a_pool_lets_new_ones_wait():
+    async def story(_):
+        server = Server(limit=1)
+        server.queue_s = 60
+        await server.call()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(server.call(urgent=True), 1.6)
+        assert await server.call(urgent=True) == 0
+
+    simulate(story)
+
+
+def test_after_a_renewal_has_waited_in_vain_its_next_attempt_goes_first():
+    async def story(_):
+        async def block():
+            while True:
+                with suppress(EngineUnavailable):
+                    await server.call(1.7)
+
+        server = Server(limit=1)
+        await server.call(urgent=True)
+        blocking = asyncio.create_task(block())
+        await asyncio.sleep(0.05)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(server.call(urgent=True), 1.6)
+        await asyncio.sleep(0.2)
+        assert await server.call(urgent=True) == 0
+        blocking.cancel()
 
     simulate(story)

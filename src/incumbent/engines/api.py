@@ -122,7 +122,8 @@ class Waiting:
     fewer routine claims."""
     is_distant: bool = field(default=False, compare=False)
     """Whether at least two members are in front, and a watch from `cursor` wakes by the time that only one is. The
-    candidate then doesn't read the queue until `behind` or this flag changes."""
+    candidate then doesn't read the queue until `behind` or this flag changes. If many sessions end together,
+    `retry_after` may cover for the wake-up."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,8 +25,10 @@ SPARE_S: Final = 5.0
 """How long such a connection is kept although another one is idle."""
 FULL_S: Final = 3.0
 """How long calls use the reserved connection before they try again to open one."""
-BORROWED_S_MAX: Final = 1.5
-"""How long a renewal that can't connect waits for a call on the reserved connection. That must give up a locked row sooner."""
+QUEUED_S: Final = 1.0
+"""An attempt to connect that is given up after this long counts as refused. A full pool lets new connections wait."""
+BORROWED_S_MAX: Final = 2.0
+"""How long a renewal that can't connect waits for a call on the reserved connection. That must give up a locked row by then."""
 SHARING: Final = "no further connection can be opened, so renewals share one with other calls: %s"
 
 
@@ -39,6 +41,7 @@ class SharedConnections(Generic[C]):
         self._opening, self._waiting = Counter[bool](), Counter[bool]()  # by urgency
         self._changed = asyncio.Event()
         self._second_s = self._waited_s = self._spare_until_s = self._full_until_s = 0.0
+        self._owed_until_s = 0.0  # a renewal has waited in vain, and its next attempt goes first
         self._refusal, self._has_warned = "", False
 
     def is_reserved(self, connection: C) -> bool:
@@ -50,7 +53,9 @@ class SharedConnections(Generic[C]):
 
     async def take(self, *, urgent: bool) -> C:
         """Raises what connecting raises."""
-        if self._waiting[False] and not urgent:
+        if urgent:
+            self._owed_until_s = 0.0
+        elif self._waiting[False]:
             await asyncio.sleep(0)  # those that were woken go first
         try:
             return self._take_idle(urgent) or await self._wait(urgent) or await self._open(urgent)
@@ -83,7 +88,8 @@ class SharedConnections(Generic[C]):
         return connection
 
     def _may_borrow(self, urgent: bool) -> bool:  # noqa: FBT001
-        return _now_s() < self._full_until_s and (urgent or all(self._busy.values()))
+        is_lent = all(self._busy.values()) and _now_s() >= self._owed_until_s
+        return _now_s() < self._full_until_s and (urgent or is_lent)
 
     async def _wait(self, urgent: bool, *, was_refused: bool = False) -> C | None:  # noqa: FBT001
         """Wait for a busy connection. A renewal first does so only briefly, because that one may be dead."""
@@ -114,15 +120,21 @@ class SharedConnections(Generic[C]):
             self._waiting[urgent] -= 1
             self._waited_s += _now_s() - began_s
             if urgent:
+                self._owed_until_s = _now_s() + 1 if was_refused and not connection else 0.0
                 self._notify()
         return connection
 
     async def _open(self, urgent: bool) -> C:  # noqa: FBT001
         self._opening[urgent] += 1
+        began_s = _now_s()
         try:
             connection = await self.idle[urgent].take()
         except EngineUnavailable as error:
             self._refusal, self._full_until_s = str(error), _now_s() + FULL_S
+            raise
+        except asyncio.CancelledError:
+            if _now_s() > began_s + QUEUED_S:
+                self._refusal, self._full_until_s = "the server does not respond", _now_s() + FULL_S
             raise
         finally:
             self._opening[urgent] -= 1

@@ -59,6 +59,13 @@ PROGRESS = (
         ),
     ),
     Mutant(
+        "fleet: any member of etcd confirms a distant place",
+        "engines/transactions/distant.py",
+        ", then=(Range(self._incarnation_key),)",
+        "",
+        (suite("tests/engines/etcd/test_fleets.py"),),
+    ),
+    Mutant(
         "fleet: a cancelled call closes the only connection to PostgreSQL",
         "engines/postgres/pool.py",
         "if self._urgent or not (self._connections.is_reserved(link) or self._connections.is_only_one()):",

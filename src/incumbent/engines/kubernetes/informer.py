@@ -130,7 +130,7 @@ class Informer:
             self._task.cancel()
 
     def resume(self) -> None:
-        self._observed.start_again()  # there may have been an outage in the meantime
+        self._observed.forget_all()  # a renewal since then may be old, and there may have been an outage
         self._task = start_task(
             self._run(must_read=True), name="incumbent-kubernetes-watch", context=Context()
         )

@@ -54,6 +54,9 @@ class Observed:
             if outages < OUTAGES_MAX:
                 self._seen[name] = (record, self._clock.now_ns(), False, outages + 1)
 
+    def forget_all(self) -> None:
+        self._seen.clear()
+
     def forget(self, name: str) -> None:
         self._seen.pop(name, None)
 

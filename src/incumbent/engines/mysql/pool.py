@@ -149,13 +149,13 @@ class MysqlPool:
             if timer.cancelled():
                 return
             timer.cancel()
+            # The caller wakes first, so that no other call comes between the two statements of a renewal.
+            if not outcome.cancelled():
+                if isinstance(result, Exception):
+                    outcome.set_exception(result)
+                else:
+                    outcome.set_result(result)
             self._release(connection, result if isinstance(result, Exception) else None)
-            if outcome.cancelled():
-                return
-            if isinstance(result, Exception):
-                outcome.set_exception(result)
-            else:
-                outcome.set_result(result)
 
         self._busy[connection] = self._connections.is_reserved(connection)
         if urgent and connection is not self._renewing:

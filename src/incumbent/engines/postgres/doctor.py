@@ -38,8 +38,9 @@ SELECT current_setting('server_version') AS shown, current_setting('server_versi
        (SELECT age(datfrozenxid) FROM pg_database WHERE datname = current_database()) AS age,
        current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
            - coalesce(current_setting('reserved_connections', true)::int, 0) AS server_limit,
-       (SELECT datconnlimit FROM pg_database WHERE datname = current_database()) AS database_limit,
-       (SELECT rolconnlimit FROM pg_roles WHERE rolname = session_user) AS role_limit,
+       (SELECT datconnlimit FROM pg_database WHERE datname = current_database()
+           AND current_setting('is_superuser') = 'off') AS database_limit,
+       (SELECT rolconnlimit FROM pg_roles WHERE rolname = session_user AND NOT rolsuper) AS role_limit,
        standbys.*
 FROM (SELECT count(*) AS senders, count(*) FILTER (WHERE state = 'streaming') AS streaming,
              count(*) FILTER (WHERE sync_state IN ('sync', 'quorum')) AS synchronous,
@@ -62,8 +63,8 @@ async def examine(url: str) -> Examination:
     server = f"PostgreSQL {answer['shown']}, {members} server{'s' if members > 1 else ''}"
     limits = {
         "max_connections": answer["server_limit"],
-        "the database's CONNECTION LIMIT": answer["database_limit"],
-        "the role's CONNECTION LIMIT": answer["role_limit"],
+        "the database's CONNECTION LIMIT": answer["database_limit"] or 0,
+        "the role's CONNECTION LIMIT": answer["role_limit"] or 0,
     }
     return Examination(
         server=server,

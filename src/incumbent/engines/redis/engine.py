@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Any, Final, NoReturn
 
@@ -369,14 +368,11 @@ class RedisEngine:
             recovery.check()  # older data may still have the member, and would accept the write
         history, floor = recovery.history, recovery.history.position
         head, answer = await pool.run(script, *arguments, reads=reads)
-        primary, former_loss = recovery.primary, recovery.loss
+        primary = recovery.primary
         recovery.see(history, floor, head)
         if primary not in ("", recovery.primary):  # some connections may still lead to the old primary
             self._calls.disconnect()
             self._renewals.disconnect()
-        if former_loss is None and (loss := recovery.loss) is not None and loss.silent_since_ns:
-            with suppress(IncumbentError):  # INFO is optional
-                recovery.count_from_restart(loss, (await pool.run(scripts.UPTIME, reads=True))[1][1])
         if guarded_write and answer[0] == b"ok" and recovery.loss is not None:
             raise OutcomeUnknown(f"the cells were written, but may be lost: {recovery.loss.reason}")
         if to_lead:

@@ -103,6 +103,13 @@ class RedisPool:
                 link, self._link = self._link, None
                 if link.is_idle:
                     self._idle.give_back(link)
+                elif (
+                    link.is_open
+                    and self.other is not None
+                    and self.other.open_link is None
+                    and not self.closed
+                ):
+                    self._link = link  # renewals may need it, and it closes itself if the server is silent
                 else:
                     link.close()
 
@@ -112,10 +119,13 @@ class RedisPool:
         self._lent.add(link)
         return link
 
+    @property
+    def open_link(self) -> RedisConnection | None:
+        return next((each for each in (self._link, *self._idle) if each is not None and each.is_open), None)
+
     def share(self, refusal: EngineUnavailable) -> RedisConnection | None:
         """Return the open connection for one call of another pool, which could not open its own."""
-        link = next((each for each in (self._link, *self._idle) if each is not None and each.is_open), None)
-        if link is not None and not link.is_shared:
+        if (link := self.open_link) is not None and not link.is_shared:
             link.is_shared = True
             logger.warning(SHARING, refusal)
         return link

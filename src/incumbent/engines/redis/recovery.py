@@ -8,7 +8,7 @@ This needs a client that saw the lost data. For all others, the scripts notice a
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 from incumbent.engines.history import History, Position
@@ -19,7 +19,6 @@ from incumbent.system.clock import BoottimeClock
 from incumbent.text import get_logger
 
 logger: Final = get_logger(__name__)
-NS: Final = 1_000_000_000
 _EMPTY: Final = "Redis has lost all data: it was flushed, or restarted without persistence"
 _FAILED_OVER: Final = "Redis failed over to a server that lacks the last writes"
 
@@ -30,7 +29,6 @@ class DataLoss:
     incarnation: int  # the highest one before the loss
     wait_s: float
     until_ns: int
-    silent_since_ns: int | None  # set if the previous answer is older than the wait is long
 
 
 class Recovery:
@@ -47,7 +45,6 @@ class Recovery:
         self._own_ms = 0  # the longest session that this client has opened
         self._others_ms = 0  # the longest one on the server, as of its last answer
         self._now_ns = BoottimeClock().now_ns
-        self._answered_ns = self._now_ns()
 
     @property
     def revision(self) -> int:
@@ -79,16 +76,9 @@ class Recovery:
             self._begin_wait(history, "Redis restarted without its last writes")
         self.primary, self._restarted_us = head.primary, max(self._restarted_us, head.restarted_us)
         self.history.learn(head.uuid, here, used=head.revision > 0)
-        self._others_ms, self._answered_ns = head.longest_ms, self._now_ns()
+        self._others_ms = head.longest_ms
         if self.loss is not None and head.incarnation > self.loss.incarnation:
             self.resumed(self.loss)
-
-    def count_from_restart(self, loss: DataLoss, uptime_s: int) -> None:
-        """A restart during an idle time explains the loss, and may be days ago. Redis rounds its uptime either way."""
-        now_ns, passed_s = self._now_ns(), min(max(0, uptime_s - 1), loss.wait_s)
-        if self.loss is loss and now_ns - (uptime_s + 1) * NS > (loss.silent_since_ns or now_ns):
-            until_ns = loss.until_ns - round(passed_s * NS)
-            self.loss = replace(loss, wait_s=loss.wait_s - passed_s, until_ns=until_ns, silent_since_ns=None)
 
     def resumed(self, loss: DataLoss) -> None:
         if self.loss is loss:
@@ -118,12 +108,8 @@ class Recovery:
     def _begin_wait(self, lost: History, reason: str) -> None:
         wait_ms = max(self._own_ms, self._others_ms)
         incarnation, until_ns = lost.position.incarnation, self._now_ns() + wait_ms * 1_000_000
-        was_idle = self.loss is None and self._now_ns() - self._answered_ns > wait_ms * 1_000_000
         if self.loss is not None:
             incarnation, until_ns = max(incarnation, self.loss.incarnation), max(until_ns, self.loss.until_ns)
-        self.loss = DataLoss(
-            reason, incarnation, wait_ms / 1000, until_ns, self._answered_ns if was_idle else None
-        )
+        self.loss = DataLoss(reason, incarnation, wait_ms / 1000, until_ns)
         self.history, self._lost_token = History(), self.highest_token
-        most = "at most " if was_idle else ""
-        logger.warning("%s: %s; not leading for %s%g s", self._shown_url, reason, most, self.loss.wait_s)
+        logger.warning("%s: %s; not leading for %g s", self._shown_url, reason, self.loss.wait_s)

@@ -358,10 +358,6 @@ return {'- 1 0 0 0 0 0 0', missing or 'ok'}
 TRIAL_OF_INFO: Final = Script(
     "return {'- 1 0 0 0 0 0 0', type(redis.pcall('INFO', 'replication')) == 'string'}", (), alone=True
 )
-UPTIME: Final = _script(
-    "return answer('ok', tonumber(string.match(call('INFO', 'server'), 'uptime_in_seconds:(%d+)')) or 0)",
-    alone=True,
-)
 HELLO: Final = _script("return answer('ok')", alone=True)
 
 # session, ttl, lasts, and the commands that a session needs. The first PEXPIRE finds no key: it fails if the user lacks that right,

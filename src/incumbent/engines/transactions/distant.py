@@ -8,7 +8,7 @@ from typing import Final
 
 from incumbent.engines.api import Claimed, Member, Waiting
 from incumbent.engines.transactions.members import WaitCursor
-from incumbent.kv.api import Compare, Condition, Is, Result, Txn
+from incumbent.kv.api import Compare, Condition, Is, Range, Result, Txn
 from incumbent.system.recent import Recent
 
 MEMBERS_MAX: Final = 4096
@@ -33,7 +33,8 @@ class DistantMembers:
         for key in cursor.keys:  # a session that joins again gets the same key
             conditions.append(Condition(key, Compare.CREATE, Is.GREATER, 0))
             conditions.append(Condition(key, Compare.CREATE, Is.LESS, member.revision + 1))
-        result = await self._read(Txn(tuple(conditions)))
+        # Without a range, etcd would answer from a member's own copy, and an old revision looks like a restore.
+        result = await self._read(Txn(tuple(conditions), then=(Range(self._incarnation_key),)))
         if not result.succeeded:
             return None
         return self.remember(member, replace(answer, cursor=WaitCursor(result.revision, cursor.keys)))
