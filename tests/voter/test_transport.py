@@ -250,6 +250,19 @@ async def test_hellos_are_known_while_connections_live() -> None:
         await until(lambda: a.network.heard() == {})
 
 
+async def test_a_hello_that_changes_during_a_handshake_reaches_the_peer() -> None:
+    addresses = free_addresses("a", "b")
+    a, b = Peer("a", addresses), Peer("b", addresses)
+    formed = peer_hello("app", "a", DISKS["a"], addresses, Membership(frozenset({a.id, b.id})))
+    b.network._start_dialling = Mock()  # only a dials
+    b.network._on_hello = lambda hello: hello == a.hello and a.network.announce(formed)
+    async with AsyncExitStack() as stack:
+        for peer in (b, a):
+            await peer.open()
+            stack.push_async_callback(peer.network.close)
+        await until(lambda: b.network.heard() == {"a": formed})
+
+
 async def test_a_wiped_disk_is_refused_and_told_why() -> None:
     """P55: the refusal reaches the one who is wrong, and says which disk the cluster knows."""
     async with peers("a", "b") as (a, b):

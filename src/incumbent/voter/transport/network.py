@@ -84,6 +84,7 @@ class PeerLink:
     # set when the peer dialled this node: it is alive, so dial it now
     wake: asyncio.Event = field(default_factory=asyncio.Event)
     last_note: tuple[str, str] = ("", "")
+    dialled_with: Hello | None = None  # this node's hello when it began the handshake for `outgoing`
 
     @property
     def hello(self) -> Hello | None:
@@ -277,7 +278,7 @@ class Network:
     async def _connect(self, link: PeerLink, *, bulk: bool = False) -> FrameConnection | None:
         connection = FrameConnection(
             self._limits,
-            on_connected=partial(self._on_dialled, bulk=bulk),
+            on_connected=partial(self._on_dialled, link, bulk=bulk),
             on_frame=lambda connection, frame: self._on_dialled_frame(link, connection, frame, bulk=bulk),
             on_closed=lambda connection: self._on_dialled_closed(link, connection),
         )
@@ -292,8 +293,10 @@ class Network:
             connection.abort()
         return connection
 
-    def _on_dialled(self, connection: FrameConnection, *, bulk: bool) -> None:
+    def _on_dialled(self, link: PeerLink, connection: FrameConnection, *, bulk: bool) -> None:
         self._connections.add(connection)
+        if not bulk:
+            link.dialled_with = self._hello
         connection.send(msgspec.structs.replace(self._hello, bulk=bulk))
 
     def _on_dialled_frame(
@@ -317,6 +320,8 @@ class Network:
                     return
                 if link.outgoing is not connection and frame.versions[1] >= BULK_VERSION:
                     self._keep_bulk(link, connection)
+                if link.outgoing is not connection and link.dialled_with != self._hello:
+                    connection.send(self._hello)  # it was announced during the handshake
                 link.outgoing = connection
                 self._note(link, "connected", frame.disk)
                 self._on_hello(frame)
