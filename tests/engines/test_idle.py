@@ -84,6 +84,18 @@ async def test_a_process_that_only_observes_disconnects_when_it_stops(relayed, s
         await becomes_silent(traffic)
 
 
+async def test_a_process_whose_last_call_was_cancelled_disconnects(server_url, quickly_idle):
+    traffic = Counter()
+    async with delayed(server_url, 0.05, traffic) as url, opened(url) as engine:
+        await engine.roster("g")
+        reading = asyncio.create_task(engine.roster("g"))
+        requests = traffic["requests"]
+        while traffic["requests"] == requests:
+            await asyncio.sleep(0)
+        assert reading.cancel()
+        await becomes_silent(traffic, for_s=0)
+
+
 async def test_a_session_with_a_long_ttl_keeps_its_connection_between_renewals(relayed):
     url, traffic = relayed
     async with opened(url) as engine:

@@ -338,8 +338,8 @@ class RedisEngine:
 
     def _disconnect(self) -> None:
         self._wakeups.disconnect()
-        self._calls.close_idle()
-        self._renewals.close_idle()
+        self._calls.disconnect()
+        self._renewals.disconnect()
 
     async def close(self) -> None:
         self.idle.close()

@@ -153,9 +153,6 @@ class RedisPool:
             raise
         return link
 
-    def close_idle(self) -> None:
-        self._idle.clear()
-
     def disconnect(self) -> None:
         """Close all connections, including those that `connect` returned. The next call starts from the address in the URL."""
         self.address = self._named
