@@ -10,6 +10,7 @@ from incumbent.engines.api import Engine
 from incumbent.errors import EngineError
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.state.election_state import ElectionState
+from incumbent.leadership.state.queue import named
 from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.support.environment import TRANSIENT, Tasks, log
 from incumbent.system.backoff import Backoff
@@ -66,17 +67,25 @@ class GroupWatch:
 async def wait_until(
     context: ClientContext, election: str, result: Callable[[ElectionState], T | None], timeout_s: float
 ) -> T | None:
-    """Read the election, with its history, after each change until `result` returns something. Returns None after `timeout_s`."""
-    backoff = Backoff(context.environment.rng)
+    """Read the election, with its history, after each change until `result` returns something. Returns None after `timeout_s`.
+
+    In a long queue, candidates yield one by one. So the time starts again for each place that a named successor advances.
+    """
+    backoff, best_place = Backoff(context.environment.rng), 0
     watch: GroupWatch | None = None
     try:
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout(timeout_s) as limit:
             while True:
                 context.check_open()
                 state = await context.ask(lambda: context.read_election(election, history=True))
                 found = result(state)
                 if found is not None:
                     return found
+                successor = named(state.queue, state.control.successor, state.control)
+                if successor is not None and (place := state.queue.index(successor)):
+                    if place < best_place and not limit.expired():
+                        limit.reschedule(asyncio.get_running_loop().time() + timeout_s)
+                    best_place = min(place, best_place or place)
                 former = watch
                 watch = await renewed_watch(former, context, election, state.roster.cursor, backoff)
                 # A new watch: read again first, since the cells may have changed before it began.

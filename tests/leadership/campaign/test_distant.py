@@ -9,6 +9,7 @@ import pytest
 from incumbent import Preference
 from incumbent.engines.api import Waiting
 from incumbent.errors import EngineUnavailable
+from incumbent.leadership.operations import OBEY_S
 from incumbent.sim.loop import simulate
 from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import cut, mend, until
@@ -27,6 +28,10 @@ class DistanceEngine(StrangerEngine):
         if isinstance(answer, Waiting):
             return replace(answer, is_distant=answer.behind != self.store.groups["e"].members[0].id)
         return answer
+
+
+def now_s():
+    return asyncio.get_running_loop().time()
 
 
 def with_long_queue(story):
@@ -65,6 +70,35 @@ def test_a_candidate_that_becomes_first_without_being_second_sees_a_later_priori
             t.lab.store.end_session(member.session)
         await until(lambda: len(t.leaders) > 1)
         assert t.leaders == ["n0", "preferred"]
+
+    with_long_queue(story)
+
+
+@pytest.mark.parametrize("verb", ["handover", "anoint"])
+def test_a_named_successor_takes_over_although_the_yields_outlast_the_timeout(verb):
+    async def story(t):
+        async def leave_slowly(method):
+            await asyncio.sleep(2.5 if method == "leave" else 0)
+
+        for engine in t.engines.values():
+            engine.on_request = leave_slowly
+        operations, last, began_s = t.elections["n0"].operations, f"n{SIZE - 1}", now_s()
+        if verb == "anoint":
+            assert (await operations.anoint(last)).ok
+        else:
+            assert (await operations.handover(to=last, warm_s=3, drain_s=0)).ok
+        assert now_s() - began_s > 3 + OBEY_S
+        await until(lambda: t.leaders == ["n0", last])
+
+    with_long_queue(story)
+
+
+def test_a_handover_fails_in_time_if_a_candidate_in_between_never_yields():
+    async def story(t):
+        cut(t.engines["n5"], "claim")
+        began_s = now_s()
+        assert (await t.elections["n0"].handover(f"n{SIZE - 1}", warm_s=2)).code == "not_ready"
+        assert now_s() - began_s < 3
 
     with_long_queue(story)
 
