@@ -3,11 +3,13 @@
 import asyncio
 import json
 import logging
+import socket
 import subprocess
 import sys
 import time
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from types import SimpleNamespace
+from urllib.parse import urlsplit
 
 import psycopg
 import pytest
@@ -15,8 +17,12 @@ from redis import Redis
 
 import incumbent
 from incumbent.cli import main
+from incumbent.errors import EngineUnavailable, NotAllowed
+from incumbent.net.shared_connections import FULL_S
 from incumbent.recipes import Lock
 from tests.engines.fleet import fleet
+from tests.engines.leading import opened
+from tests.engines.topologies.balancer import Balancer
 from tests.releases.processes import until
 from tests.servers.mysql import USER, mysql
 from tests.servers.postgres import postgres
@@ -44,6 +50,7 @@ def on_postgresql(_):
             count=lambda: server.ask("SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'")[0][0],
             connect=lambda: psycopg.connect(server.url(database="app")),
             lock_row="SELECT FROM incumbent.team WHERE name = 'lock/{}' FOR UPDATE",
+            process=server,
             stop=server.shut_down,
             start=server.start,
         )
@@ -60,6 +67,7 @@ def on_mysql(_):
             count=lambda: server.ask(count)[0][0],
             connect=lambda: server.connect(autocommit=False),
             lock_row="SELECT 1 FROM incumbent_records WHERE record_key = 'g/lock/{}' FOR UPDATE",
+            process=server,
             stop=server.kill,
             start=server.start,
         )
@@ -84,6 +92,8 @@ def on_redis(directory):
             url=server.url(),
             limit=limit,
             count=lambda: own.info("clients")["connected_clients"] - 1,
+            refusals=lambda: own.info("stats")["rejected_connections"],
+            process=server,
             stop=server.kill,
             start=start,
         )
@@ -177,6 +187,66 @@ async def test_a_holder_with_one_connection_keeps_its_lock_while_another_call_me
                 other.rollback()
             await taking
             assert term.is_valid
+
+
+@contextmanager
+def proxy_that_fills_up(url):
+    """Its URL, and a function after which it accepts new connections and lets them wait."""
+    port = urlsplit(url).port
+    with closing(Balancer(("127.0.0.1", port))) as proxy, socket.create_server(("127.0.0.1", 0)) as queue:
+        yield (
+            url.replace(f"127.0.0.1:{port}", proxy.host),
+            lambda: setattr(proxy, "server", queue.getsockname()),
+        )
+
+
+async def test_calls_during_a_stall_leave_the_connection_for_renewals_open(server):
+    with proxy_that_fills_up(server.url) as (url, fill):
+        async with opened(f"{url}{'&' if '?' in url else '?'}timeout=2") as engine:
+            session = await engine.open_session(600, "a long lease")
+            await engine.renew(session)
+            fill()
+            server.process.stop()
+            try:
+                for _ in range(3):  # one loses its connection, one can't connect, and one could borrow
+                    with pytest.raises(EngineUnavailable):
+                        await engine.roster("g")
+            finally:
+                server.process.go_on()
+            await engine.renew(session)
+
+
+async def test_a_holder_keeps_its_lock_behind_a_proxy_that_lets_new_connections_wait(server):
+    with proxy_that_fills_up(server.url) as (url, fill):
+        async with incumbent.connect(url, guardian=False) as cluster:
+            fill()
+            async with Lock(cluster, "held").hold() as term:
+                await asyncio.sleep(7)
+                assert term.is_valid
+
+
+@pytest.mark.parametrize("server", [on_redis], indirect=True)
+async def test_a_full_server_is_not_asked_for_a_connection_by_every_call(server):
+    async with opened(server.url) as engine:
+        session = await engine.open_session(600, "a long lease")
+        server.limit(0)
+        began_s = time.monotonic()
+        for _ in range(100):
+            await engine.renew(session)
+        assert 0 < server.refusals() <= 1 + (time.monotonic() - began_s) / FULL_S
+
+
+@pytest.mark.parametrize("server", [on_postgresql], indirect=True)
+async def test_a_rejected_call_leaves_the_last_connection_open(server):
+    async with opened(server.url) as engine:
+        session = await engine.open_session(600, "a long lease")
+        server.limit(0)
+        await engine.renew(session)
+        with server.connect() as other:
+            other.execute("REVOKE ALL ON incumbent.team FROM app")
+        with pytest.raises(NotAllowed):
+            await engine.roster("g")
+        await engine.renew(session)
 
 
 async def test_a_full_server_gets_a_stable_leader_after_a_restart(server):

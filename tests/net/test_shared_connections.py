@@ -141,6 +141,21 @@ def test_a_renewal_borrows_a_connection_if_a_pool_lets_new_ones_wait():
     simulate(story)
 
 
+def test_after_a_timeout_a_call_borrows_only_once_a_renewal_has_had_a_response():
+    async def story(_):
+        server = Server(limit=1)
+        server.queue_s = 5
+        await server.call(urgent=True)
+        await asyncio.sleep(1)
+        for _ in range(2):
+            with pytest.raises(EngineUnavailable):
+                await server.call()
+        await server.call(urgent=True)
+        assert await server.call() == 0
+
+    simulate(story)
+
+
 def test_after_a_renewal_has_waited_in_vain_its_next_attempt_goes_first():
     async def story(_):
         async def block():

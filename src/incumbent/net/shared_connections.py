@@ -7,8 +7,10 @@ server accepts no further connection, both use the one that is open, and a renew
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final, Generic, TypeVar
 
 from incumbent.errors import EngineUnavailable
@@ -26,10 +28,52 @@ SPARE_S: Final = 5.0
 FULL_S: Final = 3.0
 """How long calls use the reserved connection before they try again to open one."""
 QUEUED_S: Final = 1.0
-"""An attempt to connect that is given up after this long counts as refused. A full pool lets new connections wait."""
+"""An attempt to connect that fails or is given up after this long has met a full proxy, or a server that has stalled."""
 BORROWED_S_MAX: Final = 2.0
 """How long a renewal that can't connect waits for a call on the reserved connection. That must give up a locked row by then."""
-SHARING: Final = "no further connection can be opened, so renewals share one with other calls: %s"
+
+
+class ConnectionShortage:
+    """Decides from the attempts to connect when renewals and other calls may use each other's connection."""
+
+    def __init__(self) -> None:
+        self._until_s, self._refusal, self._has_warned = 0.0, "", False
+        self._renewed_s = self._silent_since_s = -math.inf
+
+    @contextmanager
+    def connecting(self) -> Iterator[None]:
+        began_s = _now_s()
+        try:
+            yield
+        except (EngineUnavailable, asyncio.CancelledError) as error:
+            if _now_s() <= began_s + QUEUED_S:
+                if isinstance(error, asyncio.CancelledError):
+                    raise
+                self._silent_since_s = -math.inf
+            elif self._silent_since_s == -math.inf:
+                self._silent_since_s = began_s
+            self._refusal, self._until_s = str(error) or "the server does not respond", _now_s() + FULL_S
+            raise
+        self._until_s, self._silent_since_s, self._has_warned = 0.0, -math.inf, False
+
+    def renewed(self) -> None:
+        """The server has responded on the connection for renewals."""
+        self._renewed_s = _now_s()
+
+    def connect_next(self) -> None:
+        self._until_s = 0.0
+
+    def may_borrow(self, *, urgent: bool) -> bool:
+        """During a stall, a call would time out and close the connection that the next renewal needs."""
+        return _now_s() < self._until_s and (urgent or self._renewed_s >= self._silent_since_s)
+
+    def warn(self) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            logger.warning(
+                "no further connection can be opened, so renewals share one with other calls: %s",
+                self._refusal,
+            )
 
 
 class SharedConnections(Generic[C]):
@@ -40,9 +84,9 @@ class SharedConnections(Generic[C]):
         self._busy: dict[C, bool] = {}  # whether each is the reserved one
         self._opening, self._waiting = Counter[bool](), Counter[bool]()  # by urgency
         self._changed = asyncio.Event()
-        self._second_s = self._waited_s = self._spare_until_s = self._full_until_s = 0.0
+        self._second_s = self._waited_s = self._spare_until_s = 0.0
         self._owed_until_s = 0.0  # a renewal has waited in vain, and its next attempt goes first
-        self._refusal, self._has_warned = "", False
+        self._shortage = ConnectionShortage()
 
     def is_reserved(self, connection: C) -> bool:
         return self._busy.get(connection, False)
@@ -65,7 +109,8 @@ class SharedConnections(Generic[C]):
             raise
 
     def give_back(self, connection: C) -> None:
-        is_reserved = self._busy[connection]
+        if is_reserved := self._busy[connection]:
+            self._shortage.renewed()
         self.drop(connection)
         is_spare = not is_reserved and any(self.idle[False]) and _now_s() > self._spare_until_s
         self.idle[is_reserved].give_back(connection, keep=not is_spare)
@@ -82,21 +127,19 @@ class SharedConnections(Generic[C]):
             self._busy[connection] = urgent
         elif self._may_borrow(urgent) and (connection := self.idle[not urgent].take_idle()):
             self._busy[connection] = True
-            if not self._has_warned:
-                self._has_warned = True
-                logger.warning(SHARING, self._refusal)
+            self._shortage.warn()
         return connection
 
     def _may_borrow(self, urgent: bool) -> bool:  # noqa: FBT001
         is_lent = all(self._busy.values()) and _now_s() >= self._owed_until_s
-        return _now_s() < self._full_until_s and (urgent or is_lent)
+        return self._shortage.may_borrow(urgent=urgent) and (urgent or is_lent)
 
     async def _wait(self, urgent: bool, *, was_refused: bool = False) -> C | None:  # noqa: FBT001
         """Wait for a busy connection. A renewal first does so only briefly, because that one may be dead."""
         connection, began_s = None, _now_s()
         if began_s > self._second_s + 1:
             self._second_s, self._waited_s = began_s, 0.0
-        is_full = began_s < self._full_until_s
+        is_full = self._shortage.may_borrow(urgent=urgent)
         if urgent:
             patience_s = BORROWED_S_MAX if was_refused and any(self._busy.values()) else WAIT_S_MAX
         else:
@@ -126,20 +169,12 @@ class SharedConnections(Generic[C]):
 
     async def _open(self, urgent: bool) -> C:  # noqa: FBT001
         self._opening[urgent] += 1
-        began_s = _now_s()
         try:
-            connection = await self.idle[urgent].take()
-        except EngineUnavailable as error:
-            self._refusal, self._full_until_s = str(error), _now_s() + FULL_S
-            raise
-        except asyncio.CancelledError:
-            if _now_s() > began_s + QUEUED_S:
-                self._refusal, self._full_until_s = "the server does not respond", _now_s() + FULL_S
-            raise
+            with self._shortage.connecting():
+                connection = await self.idle[urgent].take()
         finally:
             self._opening[urgent] -= 1
             self._notify()
-        self._full_until_s, self._has_warned = 0.0, False
         if not urgent and not all(self._busy.values()):
             self._spare_until_s = _now_s() + SPARE_S
         self._busy[connection] = urgent

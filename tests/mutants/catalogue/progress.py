@@ -48,6 +48,13 @@ PROGRESS = (
         (suite("tests/net/test_shared_connections.py"),),
     ),
     Mutant(
+        "fleet: a call borrows the connection for renewals during a stall",
+        "net/shared_connections.py",
+        " and (urgent or self._renewed_s >= self._silent_since_s)",
+        "",
+        (suite("tests/net/test_shared_connections.py"),),
+    ),
+    Mutant(
         "fleet: a renewal waits behind a call that meets a locked row",
         "engines/postgres/pool.py",
         "if self._connections.is_reserved(link) and not self._urgent:",

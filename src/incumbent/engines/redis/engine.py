@@ -78,7 +78,7 @@ class RedisEngine:
         self._calls = RedisPool(settings, IN_FLIGHT_MAX)
         # Renewals have a connection of their own, so no other call delays them.
         self._renewals = RedisPool(settings, 1, self._calls.sentinels)
-        self._calls.other, self._renewals.other = self._renewals, self._calls
+        self._renewals.share_with(self._calls)
         self._wakeups = wakeups(self._calls, settings)
         self._replicas = ReplicaCount()
         self._recovery = Recovery(settings.shown)

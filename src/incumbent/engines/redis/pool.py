@@ -19,11 +19,9 @@ from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply, Word
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
 from incumbent.net.pool import ConnectionPool
-from incumbent.net.shared_connections import SHARING
+from incumbent.net.shared_connections import ConnectionShortage
 from incumbent.system.fork import OwningProcess
-from incumbent.text import get_logger
 
-logger: Final = get_logger(__name__)
 IN_FLIGHT_MAX: Final = MARKS_MAX
 """Calls that are sent and not answered yet. With more, a join could be overtaken by more leaves than a session remembers."""
 REDIRECTIONS_MAX: Final = 3
@@ -65,6 +63,7 @@ class RedisPool:
             self._connect, is_usable=lambda link: link.is_idle, close=RedisConnection.close, idle_max=1
         )
         self.other: RedisPool | None = None  # its connection is used while none can be opened
+        self.shortage = ConnectionShortage()
         self._lent = WeakSet[RedisConnection]()  # opened by `connect`
         self._failures = 0  # how often the server could not be reached
         self._last_failure = ""
@@ -123,11 +122,16 @@ class RedisPool:
     def open_link(self) -> RedisConnection | None:
         return next((each for each in (self._link, *self._idle) if each is not None and each.is_open), None)
 
-    def share(self, refusal: EngineUnavailable) -> RedisConnection | None:
-        """Return the open connection for one call of another pool, which could not open its own."""
-        if (link := self.open_link) is not None and not link.is_shared:
+    def share_with(self, other: RedisPool) -> None:
+        self.other, other.other, self.shortage = other, self, other.shortage
+
+    def _borrow(self) -> RedisConnection | None:
+        """Return the other pool's connection for one call, if this one can't open its own."""
+        if self.other is None or not self.shortage.may_borrow(urgent=self._size == 1):
+            return None
+        if (link := self.other.open_link) is not None:
             link.is_shared = True
-            logger.warning(SHARING, refusal)
+            self.shortage.warn()
         return link
 
     async def reconnect(self, timeout_s: float) -> bool:
@@ -195,12 +199,16 @@ class RedisPool:
                 link = None
             if link is None:
                 try:
-                    link = await self._open_link(failures)
-                except EngineUnavailable as error:
-                    if self.other is None or (link := self.other.share(error)) is None:
+                    link = self._borrow() or await self._open_link(failures)
+                except EngineUnavailable:
+                    if (link := self._borrow()) is None:
                         raise
             try:
                 answer = await self._evaluated(link, script, arguments)
+            except asyncio.CancelledError:
+                if self._size == 1:
+                    self.shortage.connect_next()  # a borrowed connection may be dead
+                raise
             except ErrorReply as error:
                 if error.code in _ELSEWHERE or error.code in _LOGGED_OUT:
                     link.close()
@@ -214,6 +222,8 @@ class RedisPool:
                     case _:
                         raise translated(error, self._settings) from error
             head, rest = _read(answer)
+            if self._size == 1:
+                self.shortage.renewed()
             if head.uuid == self._candidate and head.revision:
                 self._candidate = os.urandom(
                     16
@@ -256,7 +266,8 @@ class RedisPool:
         # Start again from the address in the URL unless this succeeds. A renewal gives up before the timeout.
         address, self.address = self.address, self._named
         try:
-            link = await self._open(address)
+            with self.shortage.connecting():
+                link = await self._open(address)
         except EngineUnavailable as error:
             self._note_failure(error)
             raise
