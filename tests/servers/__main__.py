@@ -59,6 +59,7 @@ ALL = CI | {
     ],
     "MySQL Connector/Python": partial(programs.installed, mysql.CONNECTOR),
     "uWSGI": programs.uwsgi,
+    "uWSGI with Python 3.12": partial(programs.uwsgi, "3.12.12"),
     "Flask-APScheduler": partial(programs.installed, FLASK),
     "RedBeat": partial(programs.installed, REDBEAT),
     "huey": partial(programs.installed, HUEY),

@@ -116,8 +116,8 @@ def other_python(version: str) -> str:
     return python
 
 
-def uwsgi() -> tuple[Path, Path]:
+def uwsgi(python: str = "3.13.11") -> tuple[Path, Path]:
     """conda-forge's uWSGI, and a folder with CORE for the Python that it embeds."""
     # It contains this version of the interpreter, which cannot load the standard library of a later one.
-    folder = conda("uwsgi", "2.0.31", python="3.13.11")
+    folder = conda("uwsgi", "2.0.31", python=python)
     return folder / "uwsgi", installed(CORE, str(folder / "python"))
