@@ -45,7 +45,9 @@ async def thread(term, seconds, marker=None):
     [
         SAMPLE,
         *(
-            pytest.param(range(n, n + 50), marks=(pytest.mark.slow, pytest.mark.long))
+            pytest.param(
+                range(n, n + 50), marks=(pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(300))
+            )
             for n in range(0, 1000, 50)
         ),
     ],
