@@ -53,6 +53,7 @@ CI = TEST | {
 }
 ALL = CI | {
     "HAProxy": partial(debian, *haproxy.PACKAGES),
+    f"MySQL {mysql.OLDEST}": partial(mysql.template, mysql.OLDEST),
     "MariaDB with Galera": partial(mysql.template, mysql.MARIADB),
     "mysqlclient": lambda: [
         programs.installed(programs.CORE, str(each)) for each in (mysql.mysqlclient(), sys.executable)
