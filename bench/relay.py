@@ -53,7 +53,8 @@ async def delayed(url: str, delay_s: float, traffic: Counter[str] | None = None)
             host, port = address
             return dial(cluster, (host, int(ports.get(str(port), port))), *more, **options)
 
-        stack.enter_context(patch.object(VoterConnection, "dial", dial_relay))
+        if url.startswith("cluster"):
+            stack.enter_context(patch.object(VoterConnection, "dial", dial_relay))
         text = LOOPBACK_PORT.sub(lambda found: ports[found[0]], text)
         if kubeconfig:
             await asyncio.to_thread(Path(f"{kubeconfig}-far").write_text, text)

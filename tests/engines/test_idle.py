@@ -2,8 +2,10 @@
 
 import asyncio
 import logging
+import sys
 from collections import Counter
 from contextlib import AsyncExitStack, ExitStack, aclosing
+from subprocess import PIPE
 
 import pytest
 from bench.relay import delayed
@@ -22,6 +24,12 @@ from tests.servers.sentinels import SENTINELS, monitored, sentinel_url
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 SERVERS = [engine for engine in EVERY if engine != "local"]
+HOLDER = """
+import sys, incumbent
+from incumbent.recipes import Lock
+with incumbent.blocking.connect(sys.argv[1], ttl=70, guardian=False) as cluster, Lock(cluster, "taken"):
+    input("held\\n")
+"""
 
 
 @pytest.fixture(scope="module", params=SERVERS)
@@ -157,8 +165,12 @@ async def test_with_the_defaults_every_server_is_left_alone_after_a_minute(tmp_p
     async def scenario(server_url):
         traffic = Counter()
         async with AsyncExitStack() as stack:
-            other = await stack.enter_async_context(incumbent.connect(server_url, ttl=70, guardian=False))
-            await stack.enter_async_context(Lock(other, "taken").hold())
+            # In this process, its reconnections to the built-in cluster would pass the relay.
+            other = await asyncio.create_subprocess_exec(
+                sys.executable, "-c", HOLDER, server_url, stdin=PIPE, stdout=PIPE
+            )
+            stack.push_async_callback(other.communicate, b"\n")
+            assert await other.stdout.readline()
             url = await stack.enter_async_context(delayed(server_url, 0.0, traffic))
             async with incumbent.connect(url, guardian=True) as cluster:
                 async with Lock(cluster, "taken").try_hold(0) as term:

@@ -406,3 +406,11 @@ async def test_a_client_that_was_idle_finds_new_voters_at_the_addresses_of_its_u
     async with scripted(a=answer(DONE)) as (addresses, _), asking(free_addresses("replaced")) as client:
         client.disconnect([addresses["a"]])
         assert await client.read(Range(b"k"), timeout=5.0) == DONE.result
+
+
+async def test_a_client_that_becomes_idle_closes_a_connection_on_which_something_has_just_arrived():
+    async with scripted(a=answer(DONE)) as (addresses, _), asking(addresses) as client:
+        await client.read(Range(b"k"), timeout=5.0)
+        connection = client._open_caller("a")._connection
+        client.disconnect([])
+        await asyncio.wait_for(connection.closed.wait(), 5)

@@ -172,7 +172,7 @@ class ClusterClient:
 
     def disconnect(self, seeds: Sequence[Address]) -> None:
         """Close the connections until the next request. That also tries `seeds`, because the voters may have changed by then."""
-        self._retire("")
+        self._retire("", only_quiet=False)
         self._addresses |= {
             show_address(seed): seed for seed in seeds if seed not in self._addresses.values()
         }
@@ -352,13 +352,13 @@ class ClusterClient:
             loop = asyncio.get_running_loop()
             self._prober = loop.call_later(SILENCE_GRACE_S, self._probe, context=Context())
 
-    def _retire(self, silent: str) -> None:
+    def _retire(self, silent: str, *, only_quiet: bool = True) -> None:
         """After a timeout, use new connections. A balancer that forgot this one may have forgotten the others, and each would
         cost another timeout."""
         if self._hint == silent:
             self._hint = None
         for name in list(self._callers):
-            if (caller := self._open_caller(name)) is not None and caller.is_quiet:
+            if (caller := self._open_caller(name)) is not None and (caller.is_quiet or not only_quiet):
                 del self._callers[name]
                 if name in self._retired:
                     self._retired[name].abort()
