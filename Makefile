@@ -110,8 +110,8 @@ test-loops-sample: ci-servers  ## run the part of `test-loops` that is in .ci/ru
 	$(BIN)/python -m tests.loops --quick
 
 test-long: servers  ## run the tests that .ci/run leaves out
-	$(PYTEST) --tier=all -m "not timing" -n 3 --dist loadfile --junitxml=$(REPORTS)/long.xml
-	$(PYTEST) --tier=all -m timing --junitxml=$(REPORTS)/long-timing.xml
+	$(PYTEST) --tier=all -m "not timing and not peak" -n 3 --dist loadfile --junitxml=$(REPORTS)/long.xml
+	$(PYTEST) --tier=all -m "timing or peak" --junitxml=$(REPORTS)/long-timing.xml
 
 test-versions: servers  ## test on the oldest and newest Python and libraries: ARGS="--only oldest"
 	$(BIN)/python -m tests.interop.libraries $(ARGS)

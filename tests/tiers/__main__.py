@@ -37,8 +37,8 @@ def engine_steps(engine):
     pytest = f"{shlex.quote(sys.executable)} -m pytest -q --engine={engine}"
     return (
         "make servers",
-        f"{pytest} -m 'not timing' -n 4 --dist loadfile",
-        f"{pytest} -m timing",
+        f"{pytest} -m 'not timing and not peak' -n 4 --dist loadfile",
+        f"{pytest} -m 'timing or peak'",
         f"make interop ARGS=--only={engine}",
         f"make mutants ARGS='{' '.join(f'--only={word}' for word in WORDS[engine])}'",
     )
