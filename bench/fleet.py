@@ -36,8 +36,9 @@ from tests.servers.every import EVERY
 
 ENGINES: Final = tuple(engine for engine in EVERY if engine != "local")
 OURS: Final = "incumbent"
-TTL_S: Final = {"kubernetes": 300.0}
-"""Instead of the default. Every client receives every renewal there, which one process can't simulate more often."""
+TTL_S: Final = {"mysql": 15.0, "kubernetes": 300.0}
+"""Instead of the default. One process can't renew 300 sessions more often with PyMySQL, or on Kubernetes, where every
+client receives every renewal."""
 AT_FIRST_S: Final = 3.0
 NEWCOMERS: Final = 4
 COUNTED: Final = ("requests", "bytes", "entries")
@@ -151,7 +152,7 @@ def main() -> None:
     arguments.add_argument(
         "--sizes", nargs="+", type=int, default=[10, 100, 300], help="workers (10 100 300)"
     )
-    arguments.add_argument("--ttl", type=float, help="in seconds (5, and 300 on Kubernetes)")
+    arguments.add_argument("--ttl", type=float, help="in seconds (5; 15 on MySQL and 300 on Kubernetes)")
     arguments.add_argument("--idle", type=float, default=30, help="seconds of idle traffic to count (30)")
     arguments.add_argument("--handovers", type=int, default=10, help="for each fleet (10)")
     arguments.add_argument("--election", action="store_true", help="campaign instead of taking a lock")
