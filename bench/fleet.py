@@ -11,6 +11,7 @@ traffic. A request is what a client sends at once, and bytes count in both direc
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import multiprocessing
 import os
@@ -18,7 +19,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from multiprocessing.connection import Connection
@@ -40,7 +41,7 @@ TTL_S: Final = {"mysql": 15.0, "kubernetes": 300.0}
 """Instead of the default. One process can't renew 300 sessions more often with PyMySQL, or on Kubernetes, where every
 client receives every renewal."""
 AT_FIRST_S: Final = 3.0
-NEWCOMERS: Final = 4
+NEWCOMERS: Final = 3
 COUNTED: Final = ("requests", "bytes", "entries")
 
 
@@ -84,7 +85,7 @@ async def measure(workers: Fleet, traffic: Counter[str], url: str, run: dict[str
     def since(before: dict[str, float]) -> dict[str, float]:
         return {key: value - before[key] for key, value in totals().items()}
 
-    async def cost(label: str, act: Callable[[], Awaitable[None]], times: int) -> dict[str, int]:
+    async def cost(label: str, act: Callable[[], Awaitable[None]], times: int) -> dict[str, float]:
         before = totals()
         for _ in range(times):
             second = asyncio.create_task(asyncio.sleep(1))
@@ -92,10 +93,12 @@ async def measure(workers: Fleet, traffic: Counter[str], url: str, run: dict[str
             await workers.settle()
             await second
         spent = since(before)
-        return {f"{label}_{key}": round(spent[key] / times) for key in COUNTED}
+        counts = {f"{label}_{key}": round(spent[key] / times) for key in COUNTED}
+        return {f"{label}_s": round(spent["seconds"] / times, 1), **counts}
 
     for _ in range(run["size"]):
         await add()
+        gc.freeze()  # collecting the objects of 300 workers would stop them all at once
     await workers.settle()
     start = totals()
     await asyncio.sleep(AT_FIRST_S)
@@ -146,7 +149,15 @@ def one_fleet(run: dict[str, Any]) -> dict[str, Any]:
     return json.loads(reading.recv())
 
 
-def main() -> None:
+def compared(run: dict[str, Any], recipes: Sequence[str]) -> Iterator[dict[str, Any]]:
+    yield (ours := one_fleet(run | {"recipe": OURS}))
+    for recipe in recipes:
+        yield (theirs := one_fleet(run | {"recipe": recipe, "idle_s": max(run["idle_s"] / 3, AT_FIRST_S)}))
+        if theirs["idle_requests"]:
+            ours["idle_requests_to_recipe"] = round(ours["idle_requests"] / theirs["idle_requests"], 2)
+
+
+def main() -> str | None:
     arguments = parser(__doc__)
     arguments.add_argument("--engine", action="append", choices=ENGINES, help="only this one; repeatable")
     arguments.add_argument(
@@ -154,10 +165,10 @@ def main() -> None:
     )
     arguments.add_argument("--ttl", type=float, help="in seconds (5; 15 on MySQL and 300 on Kubernetes)")
     arguments.add_argument("--idle", type=float, default=30, help="seconds of idle traffic to count (30)")
-    arguments.add_argument("--handovers", type=int, default=10, help="for each fleet (10)")
+    arguments.add_argument("--handovers", type=int, default=5, help="for each fleet (5)")
     arguments.add_argument("--election", action="store_true", help="campaign instead of taking a lock")
     arguments.add_argument("--no-recipes", action="store_true", help="measure only this library")
-    options, rows = arguments.parse_args(), []
+    options, rows, failed = arguments.parse_args(), [], []
     for engine in options.engine or ENGINES:
         for size in options.sizes:
             run = {
@@ -168,17 +179,14 @@ def main() -> None:
                 "handovers": options.handovers,
                 "election": options.election,
             }
-            rows.append(ours := one_fleet(run | {"recipe": OURS}))
-            for recipe in () if options.no_recipes else RIVALS[engine][:1]:
-                rows.append(
-                    theirs := one_fleet(run | {"recipe": recipe, "idle_s": max(options.idle / 3, AT_FIRST_S)})
-                )
-                if theirs["idle_requests"]:
-                    ours["idle_requests_to_recipe"] = round(
-                        ours["idle_requests"] / theirs["idle_requests"], 2
-                    )
-    show("fleet", rows, as_json=options.json)
+            try:
+                rows.extend(compared(run, () if options.no_recipes else RIVALS[engine][:1]))
+            except EOFError:  # the child has printed the reason
+                failed.append(f"{engine} {size}")
+    if rows:
+        show("fleet", rows, as_json=options.json)
+    return "FAILED: " + ", ".join(failed) if failed else None
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())
