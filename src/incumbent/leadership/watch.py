@@ -74,23 +74,24 @@ async def wait_until(
     backoff, best_place = Backoff(context.environment.rng), 0
     watch: GroupWatch | None = None
     try:
-        async with asyncio.timeout(timeout_s) as limit:
-            while True:
-                context.check_open()
-                state = await context.ask(lambda: context.read_election(election, history=True))
-                found = result(state)
-                if found is not None:
-                    return found
-                successor = named(state.queue, state.control.successor, state.control)
-                if successor is not None and (place := state.queue.index(successor)):
-                    if place < best_place and not limit.expired():
-                        limit.reschedule(asyncio.get_running_loop().time() + timeout_s)
-                    best_place = min(place, best_place or place)
-                former = watch
-                watch = await renewed_watch(former, context, election, state.roster.cursor, backoff)
-                # A new watch: read again first, since the cells may have changed before it began.
-                if watch is former:
-                    await watch.wait(context.ttl)
+        while True:
+            async with asyncio.timeout(timeout_s):
+                while True:
+                    context.check_open()
+                    state = await context.ask(lambda: context.read_election(election, history=True))
+                    found = result(state)
+                    if found is not None:
+                        return found
+                    successor = named(state.queue, state.control.successor, state.control)
+                    if successor is not None and (place := state.queue.index(successor)):
+                        advanced, best_place = place < best_place, min(place, best_place or place)
+                        if advanced:
+                            break
+                    former = watch
+                    watch = await renewed_watch(former, context, election, state.roster.cursor, backoff)
+                    # A new watch: read again first, since the cells may have changed before it began.
+                    if watch is former:
+                        await watch.wait(context.ttl)
     except TimeoutError:
         context.engine_status.gave_up(election)
         return None
