@@ -56,7 +56,8 @@ def without_tier(root, collected):
 
 @pytest.mark.parametrize("tier", TIERS)
 def test_each_tier_is_run_whole_by_its_command(tier):
-    assert selections(tier) in ([""], ["not timing", "timing"])
+    complete = ([""], ["not timing", "timing"], ["not timing and not peak", "timing or peak"])
+    assert selections(tier) in complete
 
 
 def test_each_command_includes_the_shorter_one():
