@@ -19,7 +19,7 @@ from incumbent.voter.client.operator import Operator
 from incumbent.voter.voter import VoterConfig
 from tests.closing import CloseLater
 from tests.net.certificates import Authority
-from tests.voter.cluster import CLUSTER, Cluster, until
+from tests.voter.cluster import CLUSTER, STEADY, Cluster, until
 
 TIMEOUT_S = 5.0
 
@@ -36,7 +36,7 @@ async def write(client: ClusterClient, times: int) -> None:
 
 @pytest.mark.slow
 async def test_they_agree_until_one_differs_and_that_one_stops(tmp_path: Path) -> None:
-    three = Watchful(tmp_path, "a", "b", "c")
+    three = Watchful(tmp_path, "a", "b", "c", timing=STEADY)
     await three.start()
     leader = await three.leader()
     bad = next(name for name in three.names if name != leader)
