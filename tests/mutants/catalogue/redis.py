@@ -205,8 +205,8 @@ REDIS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "only the renewals move to the new primary after a Redis failover",
         "engines/redis/engine.py",
-        "self._calls.disconnect()",
-        "pass",
+        "old primary\n            self._calls.disconnect()",
+        "old primary",
         (on_redis("failover.py::test_a_holder_follows_the_name_and_keeps_a_session_that_lost_nothing"),),
         promises=("P46",),
     ),
