@@ -38,7 +38,8 @@ ROUNDS: Final = 15
 WARM_S: Final = 1.0
 WARM_TRIALS: Final = 2
 """Not counted."""
-ALONE, GUARDED, CALLS = "alone", "guarded", "engine calls"
+ALONE, GUARDED, CALLS, LOCK = "alone", "guarded", "engine calls", "lock"
+"""The first two are elections, which also write each term to their history."""
 RIVALS: Final = {
     "local": (),
     "cluster": (),
@@ -167,7 +168,7 @@ def turns_ms(recipes: Sequence[str], url: str) -> dict[str, list[float]]:
 
 def measure(engine: str, url: str, trials: int, *, cycles_only: bool = False) -> list[dict[str, Any]]:
     rivals = RIVALS[engine]
-    recipes = [ALONE, *((CALLS, *rivals[:1]) if cycles_only else rivals)]
+    recipes = [ALONE, *((LOCK, CALLS, *rivals[:1]) if cycles_only else rivals)]
     if engine == "zookeeper" and not cycles_only:
         recipes.append("one quorum write")
     # Turns first: a server on a virtual machine has compiled by then what the one resignation in a second would wait for.
@@ -183,7 +184,7 @@ def measure(engine: str, url: str, trials: int, *, cycles_only: bool = False) ->
             row["per_s"] = round(1e3 / row["p50_ms"], 1)
         if what == "killed":
             row["ttl_ms"] = 1e3 * TTL_S
-        if rivals and recipe in (ALONE, GUARDED, CALLS):
+        if rivals and recipe in (ALONE, GUARDED, CALLS, LOCK):
             row["ours_to_rival_p50"] = round(row["p50_ms"] / rows[what, rivals[0]]["p50_ms"], 3)
     return list(rows.values())
 
@@ -210,7 +211,7 @@ def main() -> None:
     arguments.add_argument(
         "--cycles-only",
         action="store_true",
-        help="measure only the uncontended acquire/release cycle, and its engine calls alone",
+        help="measure only the uncontended cycle of an election and a lock, and its engine calls alone",
     )
     arguments.add_argument(
         "--round-trip-ms",

@@ -37,10 +37,10 @@ def test_the_cycle_can_be_measured_alone(tmp_path: Path, monkeypatch: pytest.Mon
     for name, value in {"WARM_S": 0.05, "ROUND_S": 0.05, "ROUNDS": 3}.items():
         monkeypatch.setattr(engines, name, value)
     with EVERY["redis"](tmp_path) as url:
-        ours, calls, baseline = engines.measure("redis", url, 1, cycles_only=True)
+        ours, lock, calls, baseline = engines.measure("redis", url, 1, cycles_only=True)
     assert (ours["name"], baseline["name"]) == ("redis turns: alone", "redis turns: redis-py Lock")
-    assert calls["name"] == "redis turns: engine calls"
-    assert ours["n"] == calls["n"] == baseline["n"] == 3
+    assert (lock["name"], calls["name"]) == ("redis turns: lock", "redis turns: engine calls")
+    assert ours["n"] == lock["n"] == calls["n"] == baseline["n"] == 3
     assert ours["ours_to_rival_p50"] == round(ours["p50_ms"] / baseline["p50_ms"], 3)
 
 
@@ -52,7 +52,7 @@ def test_every_recipe_goes_through_the_relay(tmp_path: Path, monkeypatch: pytest
     monkeypatch.setattr(engines, "delay_for", lambda wanted_s: wanted_s)  # a busy machine would shorten it
     with EVERY["redis"](tmp_path) as url:
         rows = engines.measure_distant("redis", url, 20)
-    assert len(rows) == 3
+    assert len(rows) == 4
     assert all(row["p50_ms"] >= 40 and row["round_trip_ms"] >= 20 for row in rows)
 
 
