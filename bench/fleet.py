@@ -37,9 +37,9 @@ from tests.servers.every import EVERY
 
 ENGINES: Final = tuple(engine for engine in EVERY if engine != "local")
 OURS: Final = "incumbent"
-TTL_S: Final = {"mysql": 15.0, "kubernetes": 300.0}
-"""Instead of the default. One process can't renew 300 sessions more often with PyMySQL, or on Kubernetes, where every
-client receives every renewal."""
+TTL_S: Final = {"mysql": 15.0, "zookeeper": 30.0, "kubernetes": 300.0}
+"""Instead of the default. One process can't renew 300 sessions more often with PyMySQL or kazoo, or on Kubernetes,
+where every client receives every renewal."""
 AT_FIRST_S: Final = 3.0
 NEWCOMERS: Final = 3
 COUNTED: Final = ("requests", "bytes", "entries")
@@ -163,7 +163,7 @@ def main() -> str | None:
     arguments.add_argument(
         "--sizes", nargs="+", type=int, default=[10, 100, 300], help="workers (10 100 300)"
     )
-    arguments.add_argument("--ttl", type=float, help="in seconds (5; 15 on MySQL and 300 on Kubernetes)")
+    arguments.add_argument("--ttl", type=float, help="in seconds (5; MySQL 15, ZooKeeper 30, Kubernetes 300)")
     arguments.add_argument("--idle", type=float, default=30, help="seconds of idle traffic to count (30)")
     arguments.add_argument("--handovers", type=int, default=5, help="for each fleet (5)")
     arguments.add_argument("--election", action="store_true", help="campaign instead of taking a lock")
