@@ -61,8 +61,12 @@ def measure(url: str, tree: Path, count: int, kills: int) -> tuple[int, float, l
                 sys.exit(f"a worker did not start with the code in {tree}")
             workers[worker.stdout] = worker
         time.sleep(SETTLE_S)
-        lists = (Path(f"/proc/{each.pid}/task/{each.pid}/children") for each in workers.values())
+        lists = (
+            path for each in workers.values() for path in Path(f"/proc/{each.pid}").glob("task/*/children")
+        )
         guardians = [int(pid) for path in lists for pid in path.read_text().split()]
+        if not guardians:
+            sys.exit(f"no guardian was found for the code in {tree}")
         memory_mb = sum(map(pss_mb, guardians))
         failovers_ms, killed_s = [], None
         for _ in range(kills + 1):
