@@ -39,7 +39,7 @@ WARM_S: Final = 1.0
 WARM_TRIALS: Final = 2
 """Not counted."""
 ALONE, GUARDED, CALLS, LOCK = "alone", "guarded", "engine calls", "lock"
-"""The first two are elections, which also write each term to their history."""
+"""The first two are elections, which also keep a history of their terms."""
 RIVALS: Final = {
     "local": (),
     "cluster": (),

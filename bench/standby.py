@@ -121,14 +121,12 @@ async def large_book(orders: int) -> list[dict[str, Any]]:
                 await replicas.kill(follower)
                 await replicas.begin(follower)
                 await client.send(b"cancel nothing")  # needs the follower, which loads its snapshot first
-                failovers = sum(term.token > first.token for term in await election.operations.history())
+                terms = [term for term in await election.operations.history() if term.token >= first.token]
         finally:
             await replicas.end()
-    return [
-        case(
-            f"{BATCH} orders, up to {orders:,} resting ({failovers} failovers)", times_ms, failovers=failovers
-        )
-    ]
+    failovers = sum(term.token > first.token for term in terms)
+    name = f"{BATCH} orders, up to {orders:,} resting ({failovers} failovers)"
+    return [case(name, times_ms, failovers=failovers, reasons=[term.reason for term in terms if term.reason])]
 
 
 async def response_times(directory: Path, names: str, tree: Path) -> list[float]:
