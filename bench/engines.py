@@ -211,7 +211,7 @@ def main() -> None:
     arguments.add_argument(
         "--cycles-only",
         action="store_true",
-        help="measure only the uncontended cycle of an election and a lock, and its engine calls alone",
+        help="measure only the uncontended cycle of an election and a lock, and the engine calls alone",
     )
     arguments.add_argument(
         "--round-trip-ms",
