@@ -70,6 +70,12 @@ def decide(
     return Waiting(queue[at - 1].name, QueueCursor(paths), None, is_distant=at > 1)
 
 
+def still_distant(store: ZooKeeperStore, member: Member, incarnation: Any, cursor: QueueCursor) -> Waiting:
+    """The result of `decide` while the two members in front still exist. Raises IncarnationChanged."""
+    _check_joined_since(member, store.incarnation(incarnation))
+    return Waiting(cursor.paths[1].rpartition("/")[2], cursor, None, is_distant=True)
+
+
 async def check_first(store: ZooKeeperStore, claimed: Claimed, deadline_s: float) -> int:
     """Check that the claim's member was seen as first, and that the claim is of the present incarnation.
 

@@ -10,7 +10,8 @@ import asyncio
 import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import TypeAlias
+from typing import TypeAlias, cast
+from weakref import WeakValueDictionary
 
 from incumbent.engines.api import Claimed, Member, Waiting
 from incumbent.engines.zookeeper import cell_steps, layout, members, wire
@@ -21,6 +22,7 @@ from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.session_requests import SessionRequests
 from incumbent.engines.zookeeper.sessions import ZooKeeperSessions
 from incumbent.engines.zookeeper.store import NoNode, ZooKeeperStore, as_read, children, exists, unexpected
+from incumbent.engines.zookeeper.watches import QueueCursor
 from incumbent.errors import (
     EngineUnavailable,
     IncumbentError,
@@ -43,6 +45,8 @@ class SessionMembers:
         self._store = store
         self._sessions = sessions
         self._joins: dict[tuple[int, str], asyncio.Task[StandResult]] = {}
+        # Listing the queue at each routine claim would be quadratic. An entry lasts while its candidate waits.
+        self._distant = WeakValueDictionary[Member, QueueCursor]()
 
     async def stand(
         self, reference: ZooKeeperReference, group: str, request_id: str, value: bytes, cell: str | None
@@ -63,7 +67,13 @@ class SessionMembers:
         task = start_task(joining.do())
         self._joins[key] = task
         task.add_done_callback(lambda _: self._joined(key, task))
-        return await asyncio.shield(task)
+        member, answer = await asyncio.shield(task)
+        self._remember_place(member, answer)
+        return member, answer
+
+    def _remember_place(self, member: Member, answer: Claimed | Waiting | None) -> None:
+        if isinstance(answer, Waiting) and answer.is_distant:
+            self._distant[member] = cast("QueueCursor", answer.cursor)
 
     def _joined(self, key: tuple[int, str], task: asyncio.Task[StandResult]) -> None:
         if self._joins.get(key) is task:
@@ -78,7 +88,10 @@ class SessionMembers:
             raise members.gone(member)
         mine, asked_after = store.paths.member(member.group, member.id), store.history.newest
         first = store.history.first(member.group)
-        look = _look(store, member.group, cell)
+        if cursor := self._distant.get(member):
+            look = [wire.get(store.paths.incarnation), *map(wire.exists, cursor.paths[:2])]
+        else:
+            look = _look(store, member.group, cell)
         try:
             check, node, *seen = await self._answered(requests, wire.check(mine), wire.exists(mine), *look)
         except SessionGone as error:
@@ -88,7 +101,13 @@ class SessionMembers:
         is_there = check.error == node.error == wire.OK
         if not is_there or node.stat is None or node.stat.czxid != member.revision:
             raise members.gone(member)
+        if cursor:
+            if all(each.error == wire.OK for each in seen):
+                return members.still_distant(store, member, as_read(seen[0]), cursor)
+            self._distant.pop(member, None)
+            return await self.claim(member, cell)
         answer = _decide(store, member, first, seen)
+        self._remember_place(member, answer)
         if cell is None or isinstance(answer, Waiting) or answer.cell is not None:
             return answer
         return replace(answer, cell=await cell_steps.read_cell(store, member.group, cell))
@@ -109,6 +128,7 @@ class SessionMembers:
             answer = _decide(store, member, ANY_FIRST, seen)
         except IncumbentError:  # `claim` will raise the same error, unless it was of that moment
             return None
+        self._distant.pop(member, None)  # the queue has changed, so the next claim lists it at once
         if isinstance(answer, Waiting) or (cell is not None and answer.cell is None):
             return None
         return answer

@@ -37,7 +37,7 @@ class GroupCursor:
         return self.made != former.made or self.changes - former.changes > told
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, weakref_slot=True)
 class QueueCursor:
     """The cursor of a candidate that waits: the nodes of up to two members right in front, and its own."""
 
