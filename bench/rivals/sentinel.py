@@ -18,6 +18,8 @@ DOWN_AFTER_MS: Final = 1000
 """Redis's own default is 30,000. Lower ones take a busy primary for a dead one."""
 SENTINELS: Final = ("s1", "s2", "s3")
 TIMEOUT_S: Final = 60.0
+SETTLE_S: Final = 4.0
+"""A second after a switch, the Sentinels may consider the new primary down. They would fail back if the old one were up."""
 
 
 class SentinelFailover:
@@ -38,6 +40,7 @@ class SentinelFailover:
         killed = time.monotonic()
         await self._until(lambda: self._server.ask("SET", "key", "value", name=self._primary))
         took_ms = (time.monotonic() - killed) * 1000
+        await asyncio.sleep(SETTLE_S)
         self._server.start(dead)
         await self._until(lambda: self._follows(dead))
         return took_ms
