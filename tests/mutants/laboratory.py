@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.mutants.mutant import Finding, Killer, Mutant, Seeds
+from tests.servers.packages import CACHE
 
 ROOT: Final = Path(__file__).parent.parent.parent
 COPIED: Final = (
@@ -112,7 +113,7 @@ def run(killer: Killer, home: Path) -> tuple[Fate, Finding]:
                 **os.environ,
                 "PYTHONPATH": str(home / "src"),
                 "PYTHONDONTWRITEBYTECODE": "",
-                "INCUMBENT_TEST_CACHE": str(ROOT / ".cache"),
+                "INCUMBENT_TEST_CACHE": str(CACHE.parent),
             },
             capture_output=True,
             text=True,
