@@ -22,6 +22,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
 TTL_S = 60
 """Longer than a test waits, so only the guardian can have ended a session."""
+LONG_TTL_S = 2 * TTL_S
+"""With the real value, a lock with our TTL would start its guardian at once."""
 
 
 @pytest.fixture
@@ -41,6 +43,7 @@ def helpers(monkeypatch):
     monkeypatch.setattr(helper, "spawn_module", spawn_and_record)
     monkeypatch.setattr(helper.siblings, "surroundings", bytes)  # so that no other test's helper is shared
     monkeypatch.setattr(death_watches, "GUARDIAN_DELAY_S", 3600)
+    monkeypatch.setattr("incumbent.leadership.campaign.candidate.LONG_TTL_S", LONG_TTL_S)
     return started
 
 
@@ -73,7 +76,9 @@ async def test_a_lasting_role_starts_one_at_once_and_closing_ends_it(url, helper
 def test_a_crash_is_reported(url, hold, work):
     program = f"""
 import os, time, incumbent
+from incumbent.leadership.campaign import candidate
 from incumbent.recipes.blocking import Lock
+candidate.LONG_TTL_S = {LONG_TTL_S}
 cluster = incumbent.blocking.connect({url!r}, ttl={TTL_S})
 with {hold}:
     {work}
@@ -101,7 +106,8 @@ async def test_a_late_guardian_gets_the_release_delay_of_each_earlier_session(ur
 def test_a_forked_child_that_runs_the_inherited_loop_starts_no_guardian(url):
     """It would watch the child, and end the parent's session when the child exits."""
     program = f"""
-import asyncio, os, incumbent
+import asyncio, os, sys, incumbent
+from incumbent.leadership.campaign import candidate
 from incumbent.leadership.hosts import death_watches
 from incumbent.recipes import Lock
 async def hold():
@@ -112,14 +118,15 @@ async def is_free():
     async with incumbent.connect({url!r}, guardian=False) as cluster:
         async with Lock(cluster, "l").try_hold(1.5) as term:
             return term is not None
-death_watches.GUARDIAN_DELAY_S = 0.5
+death_watches.GUARDIAN_DELAY_S, candidate.LONG_TTL_S = 0.5, {LONG_TTL_S}
 loop = asyncio.new_event_loop()
 held, task = loop.create_future(), loop.create_task(hold())
 loop.run_until_complete(held)
 if (child := os.fork()) == 0:
+    imported = set(sys.modules)
     loop.create_task(held.result().election("e").campaign().__aenter__())
     loop.run_until_complete(asyncio.sleep(0.7))
-    os._exit(0)
+    os._exit("incumbent.guardian.supervisor" in sys.modules.keys() - imported)
 assert os.waitpid(child, 0)[1] == 0
 print(asyncio.run(is_free()), flush=True)
 os._exit(0)
