@@ -17,6 +17,7 @@ from tests.servers.packages import CACHE
 
 RELEASES = releases(since="0.3.0")
 PARALLEL = ("-n", "4", "--dist", "loadfile")
+API_SERVER = "tests/servers/apiserver"
 NO_TESTS = 5  # pytest's exit code
 
 
@@ -37,6 +38,8 @@ def prepare(version, checkout, source):
     subprocess.run(command, cwd=ROOT, env=env_of(checkout), check=True)
     shutil.rmtree(checkout / "src")
     shutil.copytree(source, checkout / "src")
+    # Its build is cached by the contents of this folder, and `make servers` builds only today's.
+    shutil.copytree(ROOT / API_SERVER, checkout / API_SERVER, dirs_exist_ok=True)
     shutil.copy(corrections.__file__, checkout)
 
 
