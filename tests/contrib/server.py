@@ -16,8 +16,9 @@ from tests.contrib.judge import Act, acts
 PROGRAMS = Path(__file__).parent / "programs"
 SRC = Path(__file__).parents[2] / "src"
 PATIENCE_S = 30.0
-UVICORN = "uvicorn --port 0 --workers 2 --timeout-worker-healthcheck 30"
-"""On a busy machine workers start slowly, and uvicorn kills those that do not answer after 5 s."""
+UVICORN = "uvicorn --port 0 --workers 2 --timeout-worker-healthcheck 15"
+"""On a busy machine workers start slowly, and uvicorn kills those that do not answer after 5 s. But it also waits this long
+for a worker that dies during a check, so the timeout must be well below PATIENCE_S."""
 
 
 class Server:

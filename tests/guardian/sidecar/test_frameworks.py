@@ -57,7 +57,7 @@ SERVERS = {
     "gunicorn-gevent-preload": (f"{GUNICORN} --worker-class gevent --preload {HOOK}", 2),
     "celery-prefork-with-beat": ("celery --app tasks worker --concurrency 2 --beat", 3),
     "celery-beat": ("celery --app tasks beat", 1),
-    "fastapi": ("uvicorn --port 0 --workers 2 --timeout-worker-healthcheck 30 shop:app", 2),
+    "fastapi": ("uvicorn --port 0 --workers 2 --timeout-worker-healthcheck 15 shop:app", 2),
 }
 """Each command, and the number of its processes that campaign."""
 

@@ -109,10 +109,12 @@ REWORDED = {
 
 # Terms now survive too many of this test's outages.
 LONGER_OUTAGES = {"recipes/test_schedule.py": {"uniform(1, 2 * TTL_S)": "uniform(1, 3 * TTL_S)"}}
+# uvicorn waits this long for a worker that dies during a check, and the tests wait only 30 s for its replacement.
+RACES_IN_BOTH = {"contrib/server.py": {"healthcheck 30": "healthcheck 15"}, **LONGER_OUTAGES}
 RACES = {
     # A busy machine needs more than 50 ms to fill the second slot.
-    "0.3.0": {"recipes/test_recipes_on_voters.py": {"name, 0.05)": "name, 0.5)"}, **LONGER_OUTAGES},
-    "0.4.0": LONGER_OUTAGES,
+    "0.3.0": {"recipes/test_recipes_on_voters.py": {"name, 0.05)": "name, 0.5)"}, **RACES_IN_BOTH},
+    "0.4.0": RACES_IN_BOTH,
 }
 """Like REWORDED, for the set-up of a test that depends on timing."""
 
