@@ -15,8 +15,9 @@ import logging
 import math
 import sys
 from collections import Counter
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
+from unittest.mock import patch
 
 from incumbent import recipes
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, OutcomeUnknown, Overloaded
@@ -252,7 +253,10 @@ class Run:
 
 
 def run_seed(seed):
-    return simulate(lambda sim: Run(sim).play(), seed=seed)
+    """Even seeds keep unused sessions, whose end would also remove a member that was left behind."""
+    kept = patch("incumbent.leadership.core.pool.UNUSED_S_MAX", 100 * FREE_WITHIN_S)
+    with kept if HAS_ALL_FORMS and seed % 2 == 0 else nullcontext():
+        return simulate(lambda sim: Run(sim).play(), seed=seed)
 
 
 def main():
