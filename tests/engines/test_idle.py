@@ -92,6 +92,13 @@ async def test_a_process_that_only_observes_disconnects_when_it_stops(relayed, s
         await becomes_silent(traffic)
 
 
+async def test_a_process_that_connected_slowly_disconnects(server_url, monkeypatch):
+    monkeypatch.setattr("incumbent.engines.idle.IDLE_S", 0.01)
+    traffic = Counter()
+    async with delayed(server_url, 0.02, traffic) as url, opened(url):
+        await becomes_silent(traffic, for_s=0)
+
+
 async def test_a_process_whose_last_call_was_cancelled_disconnects(server_url, quickly_idle):
     traffic = Counter()
     async with delayed(server_url, 0.05, traffic) as url, opened(url) as engine:

@@ -15,16 +15,17 @@ async def open_on_table(settings: MysqlSettings, *, may_create: bool) -> RecordE
     check_url(settings.url)
     store = MysqlStore(settings)
     engine = RecordEngine(store, settings.url, settings.poll_s)
-    engine.idle.start()
     try:
         await store.prepare(may_create=may_create)
         store.pool.rotates_without_table = len(settings.hosts) > 1
         for _ in settings.hosts[1:]:
             with suppress(EngineUnavailable):  # it may have been a writable replica, which now goes last
                 await engine.store.read()
-                return engine
-        await engine.store.read()
+                break
+        else:
+            await engine.store.read()
     except BaseException:
         await engine.close()
         raise
+    engine.idle.start()
     return engine
