@@ -112,10 +112,12 @@ def table():
     return "| | oldest tested | newest tested |\n|---|---|---|\n" + "".join(lines)
 
 
-def passes(each, steps):
+def passes(each, steps, *, fetches=True):
     print(f"\n{each.package} {each.python} {' '.join(each.pins)}", flush=True)
     programs = each.build()
     environment = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}"}
+    if fetches and not each.core_only:  # some packages are cached for each version of Python
+        subprocess.run([programs / "python", "-m", "tests.servers", "ci"], cwd=ROOT, check=True)
     command = [programs / "python", "-m", "pytest", "-q"]
     codes = [subprocess.call([*command, *step], cwd=ROOT, env=environment) for step in steps]
     return not any(codes)

@@ -40,7 +40,7 @@ def main():
         for loop in LOOPS
         if options.only in (None, loop)
     ]
-    return 0 if passes(ENVIRONMENT, steps) else "FAILED on another event loop"
+    return 0 if passes(ENVIRONMENT, steps, fetches=not options.quick) else "FAILED on another event loop"
 
 
 if __name__ == "__main__":
