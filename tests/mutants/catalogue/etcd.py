@@ -331,6 +331,6 @@ ETCD: Final[tuple[Mutant, ...]] = (
         "net/pool.py",
         "        self._close(connection)\n        self.clear()\n",
         "        self._close(connection)\n",
-        (suite("tests/engines/test_http.py::test_the_request_after_a_timeout_uses_a_new_connection"),),
+        (suite("tests/engines/test_http.py::test_a_timeout_on_a_reserved_connection_closes_all_idle_ones"),),
     ),
 )
