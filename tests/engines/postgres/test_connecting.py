@@ -41,6 +41,14 @@ def server() -> Iterator[Postgres]:
         yield server
 
 
+async def test_the_first_of_two_silent_hosts_gets_at_most_half_of_the_timeout():
+    with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as two:
+        hosts = ",".join(f"127.0.0.1:{each.getsockname()[1]}" for each in (one, two))
+        with pytest.raises(EngineUnavailable) as raised:
+            await registry.connect(f"postgresql://postgres@{hosts}/postgres?timeout=2")
+    assert float(str(raised.value).partition("no connection in ")[2].split()[0]) <= 1
+
+
 async def test_a_silent_host_costs_its_share_of_the_time_and_once(
     server: Postgres, close_later: CloseLater
 ) -> None:

@@ -129,7 +129,7 @@ POSTGRES: Final[tuple[Mutant, ...]] = (
         "engines/postgres/hosts.py",
         "(end_s - loop.time()) / (len(todo) + (1 if second_best is None else 2))",
         "end_s - loop.time()",
-        (on_postgres("connecting.py::test_a_silent_host_costs_its_share_of_the_time_and_once"),),
+        (on_postgres("connecting.py::test_the_first_of_two_silent_hosts_gets_at_most_half_of_the_timeout"),),
     ),
     Mutant(
         "a forked process writes a fenced SQLite database without its locks",
