@@ -316,7 +316,7 @@ RECORDS = (
         SESSIONS,
         "            store.check_wait(view, lasts_ns)\n",
         "",
-        SIMULATION,
+        RECOVERY,
     ),
     Mutant(
         "a session is renewed in a later epoch",
