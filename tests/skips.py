@@ -28,6 +28,8 @@ NOT_APPLICABLE = (
     "only the fake has",
     "needs a real API server",
     "cannot raise revisions",
+    "only MySQL caches logins",
+    "MariaDB shows every user that it replicates",
     r"Python 3\.\d+",
 )
 
