@@ -213,6 +213,18 @@ async def test_the_first_login_on_a_socket_without_tls_succeeds(server):
         await lead(engine)
 
 
+@pytest.mark.parametrize("privileges", ["ALL", "SELECT, INSERT, UPDATE, DELETE, CREATE"])
+async def test_a_function_that_the_server_lacks_does_not_cost_the_connection(server, privileges):
+    """Otherwise the check for a replica would try the function's other name on the next listed host."""
+    server.grant(user := f"caller{len(privileges)}", privileges)
+    async with opened(server.new_url(user=user)) as engine:
+        run = engine.store.raw.pool.run
+        before = await run("SELECT CONNECTION_ID()")
+        with pytest.raises(EngineUnavailable, match=r"error (1305|1370)"):
+            await run("SELECT NO_SUCH_FUNCTION()")
+        assert await run("SELECT CONNECTION_ID()") == before
+
+
 async def test_a_database_that_goes_missing_after_connecting_is_an_outage(server):
     server.ask("CREATE DATABASE brief")
     server.grant("brief", "ALL", "brief.*")

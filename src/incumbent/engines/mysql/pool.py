@@ -44,8 +44,8 @@ CONNECTIONS_MAX: Final = 4
 ABANDONED_MAX: Final = 4
 """Statements of cancelled calls that may finish, so that their connections can be used again."""
 FAILED_ADDRESSES_MAX: Final = 64
-_STATEMENT_ERRORS: Final = CONFLICTS | {1064, 1142, 1146, 1205, 1227}
-"""These leave the connection usable."""
+_STATEMENT_ERRORS: Final = CONFLICTS | {1064, 1142, 1146, 1205, 1227, 1305, 1370}
+"""These leave the connection usable. The last two report a function that this version doesn't have."""
 
 
 class MysqlPool:
