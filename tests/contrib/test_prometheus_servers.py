@@ -14,7 +14,7 @@ from tests.contrib.server import Server
 
 WAIT_S = 90
 SERVERS = {
-    "uvicorn": "uvicorn --port 0 --workers 2 --timeout-worker-healthcheck 15 metered_asgi:app",
+    "uvicorn": "uvicorn --port 0 --workers 2 --timeout-worker-healthcheck 30 metered_asgi:app",
     "gunicorn": "gunicorn --workers 2 --timeout 0 --bind 127.0.0.1:0 metered_django:app",
 }
 
