@@ -10,6 +10,7 @@ from incumbent.engines.zookeeper import operator, wire
 from incumbent.errors import IncarnationChanged, MemberGone
 from tests.engines.fleet import fleet, roomy_server
 from tests.engines.zookeeper.test_engine import engine_at
+from tests.servers.zookeeper import zookeeper
 
 pytestmark = pytest.mark.slow
 
@@ -66,3 +67,15 @@ async def test_a_distant_claim_notices_a_bump_and_its_own_removal(url):
         await engine.remove(mine.group, mine.id, mine.revision)
         with pytest.raises(MemberGone):
             await engine.claim(mine)
+
+
+async def test_a_long_queue_keeps_its_order_through_a_restart(tmp_path):
+    with zookeeper(tmp_path, 1, "maxSessionTimeout=3601000") as server:
+        async with fleet() as workers:
+            for _ in range(12):
+                await workers.add(f"zookeeper://{server.hosts}", "restarted", lock=False, ttl=TTL_S)
+            await asyncio.to_thread(server.restart)
+            for _ in range(11):
+                await workers.hand_over()
+            assert [int(term.candidate) for term in workers.terms] == list(range(12))
+            assert not workers.counts["lost"]
