@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -48,6 +48,11 @@ class ClientTls:
     def context(self) -> ssl.SSLContext:
         """The context for a new connection; another object after the files changed. Raises InvalidInput until they have loaded once."""
         return self._reloader.current()
+
+    def blocking_context(self) -> ssl.SSLContext:
+        """Like `context`, for `wrap_socket`. gevent replaces the class of contexts, and older ones don't fit its sockets."""
+        context: object = self.context()
+        return context if isinstance(context, ssl.SSLContext) else replace(self).context()
 
     @cached_property
     def _reloader(self) -> Reloader[ssl.SSLContext]:

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import gc
 import secrets
+import socket
+import ssl
+import warnings
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -17,9 +23,13 @@ from cryptography.hazmat.primitives.serialization import (
 from incumbent.engines import registry
 from incumbent.engines.api import CellWrite, Claimed
 from incumbent.engines.zookeeper.ender import make_ender
+from incumbent.engines.zookeeper.kazoo_connection import KazooConnection
+from incumbent.engines.zookeeper.settings import parse
 from incumbent.errors import EngineUnavailable
+from incumbent.net.tls import Tls
 from tests.closing import CloseLater
 from tests.engines.zookeeper.service import PATIENT
+from tests.net.certificates import Authority
 from tests.net.ports import free_addresses
 from tests.servers.zookeeper import zookeeper
 
@@ -68,6 +78,60 @@ async def test_everything_works_over_tls(tmp_path: Path, close_later: CloseLater
         await engine.close()
         with pytest.raises(EngineUnavailable):
             await registry.examine(url)  # without a certificate
+
+
+async def kazoo_handshake(server, client, before=lambda: None):
+    """Let kazoo connect to a TLS server that requires a certificate. Raises SSLError if either side refuses."""
+
+    def accept():
+        connection, _ = listener.accept()
+        connection.settimeout(HANDSHAKE_TIMEOUT_S)
+        with context.wrap_socket(connection, server_side=True) as secured:
+            return secured.getpeercert()["subjectAltName"]
+
+    context = Tls(server).server()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(HANDSHAKE_TIMEOUT_S)
+        files = f"tls_ca={client.ca}&tls_certificate={client.certificate}&tls_key={client.key}"
+        settings = parse(f"zookeeper://127.0.0.1:{listener.getsockname()[1]}?{files}")
+        before()
+        kazoo = KazooConnection(settings)
+        try:
+            return await asyncio.to_thread(accept)
+        finally:
+            listener.close()
+            await kazoo.close()
+
+
+async def test_kazoo_with_tls_ca_rejects_a_server_that_only_the_system_trusts(tmp_path, monkeypatch):
+    ours, public = Authority(tmp_path / "ours"), Authority(tmp_path / "public")
+    monkeypatch.setenv("SSL_CERT_FILE", str(public.file))
+    with pytest.raises(ssl.SSLError, match="UNKNOWN_CA"):
+        await kazoo_handshake(replace(public.issue("127.0.0.1"), ca=ours.file), ours.issue("client"))
+
+
+async def test_kazoo_rejects_a_certificate_for_another_host_and_closes_its_socket(tmp_path, caplog):
+    caplog.set_level("CRITICAL", "kazoo")  # a captured record would keep the socket alive
+    authority = Authority(tmp_path)
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", ResourceWarning)
+        with pytest.raises(ssl.SSLError, match="BAD_CERTIFICATE"):
+            await kazoo_handshake(authority.issue("other"), authority.issue("client"))
+        gc.collect()
+    assert [str(each.message) for each in caught] == []
+
+
+@pytest.mark.parametrize("expected", ["old", "new"])
+async def test_kazoo_uses_a_renewed_certificate_unless_it_is_unusable(tmp_path, monkeypatch, expected):
+    def renew():
+        authority.issue("new", into=client)
+        if expected == "old":
+            client.key.write_text("")
+
+    monkeypatch.setattr("incumbent.net.tls.LOOK_INTERVAL_S", 0)
+    authority = Authority(tmp_path)
+    client = authority.issue("old")
+    assert await kazoo_handshake(authority.issue("127.0.0.1"), client, renew) == (("DNS", expected),)
 
 
 def _for_java(certificate: trustme.LeafCert) -> bytes:

@@ -9,7 +9,6 @@ import socket
 import ssl
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 import pymysql
@@ -174,13 +173,11 @@ class MysqlConnection:
                 self._driver.close()
 
 
-def _context(tls: ClientTls) -> object:
-    """gevent replaces the class of contexts, and PyMySQL rejects one from before that."""
+def _context(tls: ClientTls) -> ssl.SSLContext:
     try:
-        context: object = tls.context()
+        return tls.blocking_context()
     except InvalidInput as error:  # the URL may spell the option differently
         raise InvalidInput("url", f"the TLS file {error.problem}", "specify readable PEM files") from error
-    return context if isinstance(context, ssl.SSLContext) else replace(tls).context()
 
 
 def _offers_tls(connection: socket.socket) -> bool:

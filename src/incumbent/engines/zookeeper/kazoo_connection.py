@@ -27,6 +27,7 @@ from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings
 from incumbent.errors import (
     EngineUnavailable,
+    InvalidInput,
     NotAllowed,
     OutcomeUnknown,
     Overloaded,
@@ -87,9 +88,10 @@ class _KazooHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo 
 
     sleep_func = staticmethod(_sleep)
 
-    def __init__(self, connect_timeout_s: float) -> None:
+    def __init__(self, settings: ZooKeeperSettings) -> None:
         super().__init__()
-        self._connect_timeout_s = connect_timeout_s
+        self._connect_timeout_s = SESSION_S / len(settings.hosts)
+        self._tls = settings.tls
         self.reconnect = False
         """Makes kazoo's thread connect again, with the same session, when it next wakes up."""
 
@@ -101,9 +103,18 @@ class _KazooHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo 
     def spawn(self, func: Callable[..., object], *arguments: Any, **options: Any) -> Any:
         return super().spawn(native.survive_patch, partial(func, *arguments, **options))
 
-    def create_connection(self, *arguments: Any, **options: Any) -> Any:
+    def create_connection(self, address: tuple[str, int], hostname: str, **_: Any) -> Any:
+        """kazoo's own TLS would trust the system's authorities besides `tls_ca`, and leave a failed socket open."""
         self.reconnect = False
-        return super().create_connection(*arguments, **{**options, "timeout": self._connect_timeout_s})
+        try:
+            context = None if self._tls is None else self._tls.blocking_context()
+        except InvalidInput as error:  # it would end kazoo's thread
+            raise kazoo_errors.ConnectionDropped(str(error)) from error
+        plain = super().create_connection(address, timeout=self._connect_timeout_s)
+        if context is None:
+            return plain
+        with plain:  # detached once it is wrapped
+            return context.wrap_socket(plain, server_hostname=hostname)
 
     def select(self, *arguments: Any, **options: Any) -> Any:
         ready = super().select(*arguments, **options)
@@ -139,15 +150,11 @@ class KazooConnection:
                 f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in settings.hosts
             ),
             timeout=SESSION_S,
-            handler=_KazooHandler(SESSION_S / len(settings.hosts)),
+            handler=_KazooHandler(settings),
             connection_retry=KazooRetry(max_tries=-1, delay=0.05, max_delay=0.5, sleep_func=_sleep),
             default_acl=CREATOR_ALL_ACL if settings.login is not None else OPEN_ACL_UNSAFE,
             auth_data=[("digest", self._login)] if self._login is not None else None,
             use_ssl=settings.tls is not None,
-            ca=settings.tls.ca if settings.tls is not None else None,
-            certfile=settings.tls.certificate if settings.tls is not None else None,
-            keyfile=settings.tls.key if settings.tls is not None else None,
-            check_hostname=settings.tls is not None,
         )
         client._connection._expand_client_hosts = partial(_resolve_all, settings.hosts)  # noqa: SLF001  - no public hook
         client.add_listener(partial(self._on_state, client))
