@@ -31,7 +31,7 @@ def test_a_few_seeds():
 @pytest.mark.long
 @pytest.mark.timeout(300)
 def test_many_seeds():
-    run_seeds(range(20, 170))
+    run_seeds([*range(20, 170), 314, 636, 986])  # in the last three, a holder outlives a promotion
 
 
 class SimService:
