@@ -302,21 +302,22 @@ async def test_a_renewal_across_a_change_of_term_is_not_counted(engine: EtcdEngi
     assert asked.count("/v3/lease/keepalive") == 2
 
 
-async def test_a_renewal_goes_through_the_log_where_reads_may_be_stale(
-    service: EtcdService, engine: EtcdEngine
-) -> None:
+@pytest.mark.parametrize("version", VERSIONS)
+async def test_a_renewal_goes_through_the_log_where_reads_may_be_stale(version: str, tmp_path: Path) -> None:
     """P12: some versions may answer a read from before their member was paused."""
-    session, _ = await joined(engine, name())
 
-    def log() -> int:
-        return int(service.server.ask("m0", "/v3/maintenance/status")["raftIndex"])
+    def status(field: str) -> str:
+        return service.server.ask("m0", "/v3/maintenance/status")[field]
 
-    revision, before = engine._history.revision, log()
-    for _ in range(20):
-        await engine.renew(session)
-    version = service.server.ask("m0", "/v3/maintenance/status")["version"]
-    assert (log() - before >= 20) is may_read_stale(version)
-    assert engine._history.revision == revision
+    # On the shared server, the expiry of another test's session would raise the revision.
+    with serving(tmp_path, version=version) as service:
+        async with engine_on(service.url(path="/t")) as engine:
+            session, _ = await joined(engine, name())
+            revision, before = engine._history.revision, int(status("raftIndex"))
+            for _ in range(20):
+                await engine.renew(session)
+            assert (int(status("raftIndex")) - before >= 20) is may_read_stale(status("version"))
+            assert engine._history.revision == revision
 
 
 # --- the rest --------------------------------------------------------------------------------------------------------
