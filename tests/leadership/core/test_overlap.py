@@ -151,8 +151,9 @@ def test_the_weather_is_bad_enough() -> None:
         _, lab = simulate(bad_weather, seed=seed)
         reasons |= {e.reason for e in lab.events if e.reason is not None}
         elected += lab.kinds().count(EventKind.ELECTED)
-    assert {"renew_timeout", "body_ended"} <= reasons
-    assert elected > 25 * 4
+        if {"renew_timeout", "body_ended"} <= reasons and elected > 25 * 4:
+            return
+    pytest.fail(f"{elected} terms, which ended with {reasons}")
 
 
 def test_the_record_sees_an_overlap() -> None:
