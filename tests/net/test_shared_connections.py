@@ -75,6 +75,20 @@ def test_steady_callers_get_a_connection_each_until_they_stop(callers):
     simulate(story)
 
 
+def test_a_long_burst_with_short_gaps_keeps_its_connections_but_routine_calls_do_not():
+    async def story(_):
+        server = Server()
+        until_s = now_s() + 4 * SPARE_S
+        while now_s() < until_s:
+            await asyncio.gather(*(server.call(0.05) for _ in range(4)))
+        assert server.open == {1, 2, 3, 4}
+        while now_s() < until_s + SPARE_S + 2:
+            await asyncio.gather(server.call(0.05), server.call(0.05), server.call(0.05), asyncio.sleep(1.1))
+        assert len(server.open) == 1
+
+    simulate(story)
+
+
 def test_a_call_that_hangs_delays_others_briefly_and_renewals_not_at_all():
     async def story(_):
         server = Server()

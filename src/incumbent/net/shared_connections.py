@@ -24,7 +24,7 @@ C = TypeVar("C")
 WAIT_S_MAX: Final = 0.25
 """How long calls wait for a busy connection within one second, in total, before they open another."""
 SPARE_S: Final = 5.0
-"""How long such a connection is kept although another one is idle."""
+"""How long such connections are kept after calls would last have waited that long without them."""
 FULL_S: Final = 3.0
 """How long calls use the reserved connection before they try again to open one."""
 QUEUED_S: Final = 1.0
@@ -82,6 +82,7 @@ class SharedConnections(Generic[C]):
     def __init__(self, calls: ConnectionPool[C], reserved: ConnectionPool[C]) -> None:
         self.idle = {False: calls, True: reserved}
         self._busy: dict[C, bool] = {}  # whether each is the reserved one
+        self._overlapping: dict[C, float] = {}  # when each was taken, if another call was running
         self._opening, self._waiting = Counter[bool](), Counter[bool]()  # by urgency
         self._changed = asyncio.Event()
         self._second_s = self._waited_s = self._spare_until_s = 0.0
@@ -118,12 +119,18 @@ class SharedConnections(Generic[C]):
     def drop(self, connection: C) -> None:
         """The caller closes it."""
         del self._busy[connection]
+        if connection in self._overlapping:
+            self._waited_s += _now_s() - self._overlapping.pop(connection)
+            if self._waited_s >= WAIT_S_MAX:
+                self._spare_until_s = _now_s() + SPARE_S
         self._notify()
 
     def _take_idle(self, urgent: bool) -> C | None:  # noqa: FBT001
         if self._waiting[True] and not urgent:
             return None
         if connection := self.idle[urgent].take_idle():
+            if not urgent and not all(self._busy.values()):
+                self._overlapping[connection] = self._begin_wait()
             self._busy[connection] = urgent
         elif self._may_borrow(urgent) and (connection := self.idle[not urgent].take_idle()):
             self._busy[connection] = True
@@ -134,11 +141,14 @@ class SharedConnections(Generic[C]):
         is_lent = all(self._busy.values()) and _now_s() >= self._owed_until_s
         return self._shortage.may_borrow(urgent=urgent) and (urgent or is_lent)
 
+    def _begin_wait(self) -> float:
+        if (now_s := _now_s()) > self._second_s + 1:
+            self._second_s, self._waited_s = now_s, 0.0
+        return now_s
+
     async def _wait(self, urgent: bool, *, was_refused: bool = False) -> C | None:  # noqa: FBT001
         """Wait for a busy connection. A renewal first does so only briefly, because that one may be dead."""
-        connection, began_s = None, _now_s()
-        if began_s > self._second_s + 1:
-            self._second_s, self._waited_s = began_s, 0.0
+        connection, began_s = None, self._begin_wait()
         is_full = self._shortage.may_borrow(urgent=urgent)
         if urgent:
             patience_s = BORROWED_S_MAX if was_refused and any(self._busy.values()) else WAIT_S_MAX
