@@ -129,6 +129,7 @@ async def test_next_follower_dumps_if_one_stops_during_its_dump(tmp_path):
         replicas.tasks["b"].cancel()
         release(replicas, "b", "c")
         await replicas.stop("b")
+        await replicas.in_sync(*"ac")  # or the next wait could see the set from before it stopped
         replicas.start("b", Gated())
         release(replicas, "b")
         await replicas.in_sync(*"abc")
