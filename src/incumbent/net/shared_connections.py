@@ -24,7 +24,7 @@ C = TypeVar("C")
 WAIT_S_MAX: Final = 0.25
 """How long calls wait for a busy connection within one second, in total, before they open another."""
 SPARE_S: Final = 5.0
-"""How long such connections are kept after calls would last have waited that long without them."""
+"""How long extra connections outlast a burst, which continues while calls overlap for WAIT_S_MAX in a second."""
 FULL_S: Final = 3.0
 """How long calls use the reserved connection before they try again to open one."""
 QUEUED_S: Final = 1.0
