@@ -20,6 +20,7 @@ class Proxy:
     def __init__(self, host: str, port: int) -> None:
         self.lose: deque[int] = deque()
         self.lost: list[int] = []
+        self.disconnects = True  # otherwise later responses still arrive
         self.asked: list[int] = []  # kinds of all requests, in order
         self.frames = 0  # that went to the server
         self.port = 0
@@ -72,7 +73,9 @@ class Proxy:
             (xid,) = _LENGTH.unpack_from(frame)
             if not first and xid in doomed:
                 self.lost.append(doomed[xid])
-                return
+                if self.disconnects:
+                    return
+                continue
             first = False
             writer.write(_LENGTH.pack(len(frame)) + frame)
 

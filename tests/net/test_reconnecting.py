@@ -42,6 +42,13 @@ def named(request, tmp_path, monkeypatch):
         yield url.replace("127.0.0.1", NAME), set(map(int, re.findall(r"127\.0\.0\.1:(\d+)", text)))
 
 
+async def next_renewal(term):
+    remaining = term.remaining()
+    while remaining >= (remaining := term.remaining()):
+        term.check()
+        await asyncio.sleep(0.02)
+
+
 async def test_term_survives_reconnecting_while_lookups_fail_hang_or_change(named, dns):
     url, ports = named
     asyncio.get_running_loop().set_default_executor(FullExecutor())
@@ -49,10 +56,7 @@ async def test_term_survives_reconnecting_while_lookups_fail_hang_or_change(name
 
     async def check_renewed_and_usable():
         await asyncio.sleep(0.1)
-        remaining = term.remaining()
-        while remaining >= (remaining := term.remaining()):
-            term.check()
-            await asyncio.sleep(0.02)
+        await next_renewal(term)
         async with cluster.election("other").try_campaign(10) as other:
             assert other is not None
 
@@ -82,6 +86,32 @@ async def test_term_survives_reconnecting_while_lookups_fail_hang_or_change(name
             forwarding.close()
             forward_from(NEW)
             await check_renewed_and_usable()
+
+
+async def test_holder_and_waiter_reconnect_after_a_malformed_response(named, dns):
+    url, ports = named
+    dns.names[NAME] = [OLD]
+
+    async def lead_next():
+        async with waiter.election("held").campaign() as following:
+            return following.token
+
+    with ExitStack() as stack:
+        forwarders = [stack.enter_context(closing(Balancer((HOST, port), (OLD, port)))) for port in ports]
+        async with (
+            incumbent.connect(url, ttl=8, guardian=False) as holder,
+            incumbent.connect(url, ttl=8, guardian=False) as waiter,
+            asyncio.timeout(40),
+            asyncio.TaskGroup() as tasks,
+        ):
+            async with holder.election("held").campaign() as term:
+                waiting = tasks.create_task(lead_next())
+                await asyncio.sleep(0.5)
+                for forwarder in forwarders:
+                    forwarder.inject(b"\xff" * 20 + b"\r\n")
+                await next_renewal(term)
+                assert not waiting.done()
+            assert await waiting > term.token
 
 
 async def test_postgresql_host_in_an_option_or_the_environment_needs_no_executor(dns, monkeypatch):

@@ -55,6 +55,15 @@ class Balancer:
 
         self._run(disconnect())
 
+    def inject(self, data):
+        """Send this to the client of every open connection, as if it came from the server."""
+
+        async def inject():
+            for client, *_ in self._connections:
+                client.write(data)
+
+        self._run(inject())
+
     def close(self):
         self._run(self._close())
         self.disconnect()

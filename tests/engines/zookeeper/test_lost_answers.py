@@ -16,8 +16,8 @@ from incumbent.engines.api import Cell, CellWrite, Claimed
 from incumbent.engines.zookeeper import connect, wire
 from incumbent.engines.zookeeper.cell_steps import ZooKeeperCellStep
 from incumbent.engines.zookeeper.engine import ZooKeeperEngine
-from incumbent.engines.zookeeper.store import exists
-from incumbent.errors import OutcomeUnknown, VersionConflict
+from incumbent.engines.zookeeper.store import commit, exists
+from incumbent.errors import EngineUnavailable, OutcomeUnknown, VersionConflict
 from incumbent.leadership.support.environment import until_answered
 from tests.engines.frame_proxy import Proxy, proxy_before
 from tests.engines.zookeeper.service import ZooKeeperService, service
@@ -230,3 +230,29 @@ async def test_a_leave_whose_response_is_lost_returns_none(zookeeper: ZooKeeperS
         proxy.lose.append(wire.DELETE)
         assert await engine.leave(member) is None
         assert await engine.leave(member) is False
+
+
+async def test_write_whose_response_is_skipped_is_confirmed_in_the_same_session(zookeeper):
+    async with bench(zookeeper) as (proxy, engine, _):
+        store, path = engine.store, f"{engine.store.paths.home}/node"
+        session = store.kazoo._client.client_id
+        proxy.disconnects = False
+        proxy.lose.append(wire.MULTI)
+        with pytest.raises(OutcomeUnknown):
+            await store.write(commit(("create", path)), exists(path))
+        assert await asyncio.wait_for(retried(lambda: store.fresh(exists(path))), 20) != [None]
+        assert store.kazoo._client.client_id == session
+
+
+@pytest.mark.parametrize("writes", [False, True])
+async def test_request_that_gets_the_next_ones_response_counts_as_lost(zookeeper, writes):
+    async with bench(zookeeper) as (proxy, engine, _):
+        proxy.disconnects = False
+        proxy.lose.append(wire.MULTI)
+        skipped, following = await asyncio.gather(
+            engine.store.kazoo.ask(commit(("check", "/", -1)), writes=writes, timeout=10),
+            engine.store.read(exists("/")),
+            return_exceptions=True,
+        )
+        assert type(skipped) is (OutcomeUnknown if writes else EngineUnavailable)
+        assert type(following) is EngineUnavailable

@@ -91,6 +91,35 @@ ZOOKEEPER: Final[tuple[Mutant, ...]] = (
         (on_zookeeper("silence.py::test_after_a_timeout_the_next_read_uses_a_new_connection"),),
     ),
     Mutant(
+        "kazoo's thread ends after a skipped response",
+        "engines/zookeeper/kazoo_connection.py",
+        "        retry.retry_exceptions = (Exception,)\n",
+        "",
+        (
+            on_zookeeper(
+                "lost_answers.py::test_write_whose_response_is_skipped_is_confirmed_in_the_same_session"
+            ),
+        ),
+    ),
+    Mutant(
+        "kazoo's error for a skipped response counts as a result",
+        "engines/zookeeper/kazoo_connection.py",
+        "    RuntimeError,  # the server skipped its response\n",
+        "",
+        (on_zookeeper("lost_answers.py::test_request_that_gets_the_next_ones_response_counts_as_lost"),),
+    ),
+    Mutant(
+        "kazoo's connections reuse request numbers",
+        "engines/zookeeper/kazoo_connection.py",
+        "next(fresh_xids())",
+        "0",
+        (
+            on_zookeeper(
+                "moved_session.py::test_write_after_reconnecting_does_not_get_the_result_of_a_lost_write"
+            ),
+        ),
+    ),
+    Mutant(
         "a conditional write on ZooKeeper overwrites a cell that was pruned and rewritten since its read",
         "engines/zookeeper/cell_steps.py",
         "if write.expected_version and self.claimed is None]",

@@ -24,6 +24,7 @@ from kazoo.security import CREATOR_ALL_ACL, OPEN_ACL_UNSAFE
 
 from incumbent.engines.zookeeper import wire
 from incumbent.engines.zookeeper.refusals import refusal
+from incumbent.engines.zookeeper.session_connection import fresh_xids
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings
 from incumbent.errors import (
     EngineUnavailable,
@@ -57,6 +58,7 @@ _LOST: Final = (
     kazoo_errors.SessionExpiredError,
     kazoo_errors.SessionMovedError,
     kazoo_errors.OperationTimeoutError,
+    RuntimeError,  # the server skipped its response
 )
 _REFUSED: Final = (NotAllowed, Unsupported, Overloaded)
 """Refusals that concern all requests. Nothing was done."""
@@ -108,7 +110,7 @@ class _KazooHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo 
         self.reconnect = False
         try:
             context = None if self._tls is None else self._tls.blocking_context()
-        except InvalidInput as error:  # it would end kazoo's thread
+        except InvalidInput as error:  # kazoo would log a traceback for each attempt
             raise kazoo_errors.ConnectionDropped(str(error)) from error
         plain = super().create_connection(address, timeout=self._connect_timeout_s)
         if context is None:
@@ -145,13 +147,17 @@ class KazooConnection:
 
     def _new_client(self) -> None:
         settings = self._settings
+        retry = KazooRetry(max_tries=-1, delay=0.05, max_delay=0.5, sleep_func=_sleep)
+        # kazoo logs an unexpected response, and would then end its thread. Healthy servers cause that too: they skip the
+        # response to a write if another server has attached the session late (ZOOKEEPER-710).
+        retry.retry_exceptions = (Exception,)
         self._client = client = KazooClient(
             hosts=",".join(
                 f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in settings.hosts
             ),
             timeout=SESSION_S,
             handler=_KazooHandler(settings),
-            connection_retry=KazooRetry(max_tries=-1, delay=0.05, max_delay=0.5, sleep_func=_sleep),
+            connection_retry=retry,
             default_acl=CREATOR_ALL_ACL if settings.login is not None else OPEN_ACL_UNSAFE,
             auth_data=[("digest", self._login)] if self._login is not None else None,
             use_ssl=settings.tls is not None,
@@ -330,6 +336,9 @@ class KazooConnection:
             # A server refuses a client that has seen a higher zxid. After a restore from a backup that would be for ever. `history`
             # detects restores, and reads that must be fresh follow a commit, so the check is not needed.
             client.last_zxid = 0
+        else:
+            # kazoo would number each connection's requests from 1. `SessionConnection` explains why they must differ.
+            client._connection._xid = next(fresh_xids())  # noqa: SLF001  - no public hook
         self._hand(self._see_state, client, state)
 
     def _see_state(self, client: KazooClient, state: str) -> None:
