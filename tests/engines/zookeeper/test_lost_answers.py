@@ -232,7 +232,8 @@ async def test_a_leave_whose_response_is_lost_returns_none(zookeeper: ZooKeeperS
         assert await engine.leave(member) is False
 
 
-async def test_write_whose_response_is_skipped_is_confirmed_in_the_same_session(zookeeper):
+async def test_write_whose_response_is_skipped_is_confirmed_in_the_same_session(zookeeper, monkeypatch):
+    monkeypatch.setattr("incumbent.engines.zookeeper.kazoo_connection.SESSION_S", 600.0)
     async with bench(zookeeper) as (proxy, engine, _):
         store, path = engine.store, f"{engine.store.paths.home}/node"
         session = store.kazoo._client.client_id

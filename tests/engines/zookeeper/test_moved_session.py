@@ -1,7 +1,7 @@
 """kazoo's session moves between the servers of an ensemble, while the former server is still working for it."""
 
 import asyncio
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from random import Random
 
 import pytest
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 @pytest.fixture(scope="module")
 def ensemble(tmp_path_factory):
     """With five servers, two can accept a session without being able to commit."""
-    with service(tmp_path_factory.mktemp("zookeeper"), 5) as running:
+    with service(tmp_path_factory.mktemp("zookeeper"), 5, "syncLimit=600") as running:
         yield running.server
 
 
@@ -61,8 +61,11 @@ async def test_write_after_reconnecting_does_not_get_the_result_of_a_lost_write(
         with pytest.raises(WatchLost):
             await watcher.changed()
         writing = asyncio.create_task(store.write(lambda client: client.create_async(path)))
-        while "Outstanding: 0" in ensemble.ask(server) and not writing.done():
+        while not writing.done():
             await asyncio.sleep(0.01)
+            with suppress(TimeoutError):
+                if "Outstanding: 0" not in ensemble.ask(server):
+                    break
         await asyncio.sleep(0.1)  # for the leader to propose it
         return writing
 

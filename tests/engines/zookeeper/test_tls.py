@@ -7,6 +7,7 @@ import gc
 import secrets
 import socket
 import ssl
+import struct
 import warnings
 from dataclasses import replace
 from pathlib import Path
@@ -22,9 +23,11 @@ from cryptography.hazmat.primitives.serialization import (
 
 from incumbent.engines import registry
 from incumbent.engines.api import CellWrite, Claimed
+from incumbent.engines.zookeeper import wire
 from incumbent.engines.zookeeper.ender import make_ender
 from incumbent.engines.zookeeper.kazoo_connection import KazooConnection
 from incumbent.engines.zookeeper.settings import parse
+from incumbent.engines.zookeeper.store import exists
 from incumbent.errors import EngineUnavailable
 from incumbent.net.tls import Tls
 from tests.closing import CloseLater
@@ -38,6 +41,11 @@ pytestmark = pytest.mark.slow
 TTL_S = 30.0
 HANDSHAKE_TIMEOUT_S = 30
 """On a busy machine, a JVM's first TLS handshake takes longer than the engine's default timeout."""
+
+
+@pytest.fixture(autouse=True)
+def patient_handshakes(monkeypatch):
+    monkeypatch.setattr("incumbent.engines.zookeeper.kazoo_connection.SESSION_S", HANDSHAKE_TIMEOUT_S)
 
 
 async def test_everything_works_over_tls(tmp_path: Path, close_later: CloseLater) -> None:
@@ -132,6 +140,49 @@ async def test_kazoo_uses_a_renewed_certificate_unless_it_is_unusable(tmp_path, 
     authority = Authority(tmp_path)
     client = authority.issue("old")
     assert await kazoo_handshake(authority.issue("127.0.0.1"), client, renew) == (("DNS", expected),)
+
+
+async def test_error_for_an_untrusted_server_names_the_certificate(tmp_path, close_later):
+    ours, other = Authority(tmp_path / "ours"), Authority(tmp_path / "other")
+    context = Tls(other.issue("127.0.0.1")).server()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(HANDSHAKE_TIMEOUT_S)
+        kazoo = close_later(
+            KazooConnection(parse(f"zookeeper://127.0.0.1:{listener.getsockname()[1]}?tls_ca={ours.file}"))
+        )
+        with pytest.raises(ssl.SSLError):
+            context.wrap_socket(listener.accept()[0], server_side=True)
+        with listener.accept()[0], pytest.raises(EngineUnavailable, match="CERTIFICATE_VERIFY_FAILED"):
+            await kazoo.ask(writes=False, timeout=0)
+
+
+async def test_kazoo_reads_two_responses_from_one_tls_record(tmp_path, close_later):
+    """A proxy that terminates TLS joins them."""
+
+    def serve(connection):
+        def read():
+            return frames.read(int.from_bytes(frames.read(4)))
+
+        with connection.makefile("rb") as frames:
+            read()
+            connection.sendall(wire.framed(struct.pack(">iiqi16s?", 0, 600_000, 1, 16, b"", 0)))
+            missing = struct.pack(">qi", 1, wire.NO_NODE)
+            connection.sendall(b"".join(wire.framed(read()[:4] + missing) for _ in range(2)))
+
+    authority = Authority(tmp_path)
+    context = Tls(authority.issue("127.0.0.1")).server()
+    context.verify_mode = ssl.CERT_NONE
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(HANDSHAKE_TIMEOUT_S)
+        url = f"zookeeper://127.0.0.1:{listener.getsockname()[1]}?tls_ca={authority.file}"
+        kazoo = close_later(KazooConnection(parse(url)))
+        with context.wrap_socket(listener.accept()[0], server_side=True) as connection:
+            connection.settimeout(HANDSHAKE_TIMEOUT_S)
+            (results, _), _ = await asyncio.gather(
+                kazoo.ask(exists("/a"), exists("/b"), writes=False, timeout=10),
+                asyncio.to_thread(serve, connection),
+            )
+    assert results == [None, None]
 
 
 def _for_java(certificate: trustme.LeafCert) -> bytes:

@@ -92,8 +92,8 @@ ZOOKEEPER: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "kazoo's thread ends after a skipped response",
-        "engines/zookeeper/kazoo_connection.py",
-        "        retry.retry_exceptions = (Exception,)\n",
+        "engines/zookeeper/kazoo_client.py",
+        "    retry.retry_exceptions = (Exception,)\n",
         "",
         (
             on_zookeeper(
@@ -104,13 +104,49 @@ ZOOKEEPER: Final[tuple[Mutant, ...]] = (
     Mutant(
         "kazoo's error for a skipped response counts as a result",
         "engines/zookeeper/kazoo_connection.py",
-        "    RuntimeError,  # the server skipped its response\n",
-        "",
+        "isinstance(result, Exception)",
+        "isinstance(result, _LOST)",
         (on_zookeeper("lost_answers.py::test_request_that_gets_the_next_ones_response_counts_as_lost"),),
     ),
     Mutant(
-        "kazoo's connections reuse request numbers",
+        "kazoo blocks its caller during an outage",
+        "engines/zookeeper/kazoo_client.py",
+        "(_Wakeups(),) * 2",
+        "socket.socketpair()",
+        (
+            on_zookeeper(
+                "kazoo_client.py::test_requests_during_an_outage_do_not_block_and_are_answered_afterwards"
+            ),
+        ),
+    ),
+    Mutant(
+        "kazoo isn't started again after a shortage",
         "engines/zookeeper/kazoo_connection.py",
+        "            self._fail(error)\n",
+        "            raise\n",
+        (on_zookeeper("kazoo_client.py::test_idle_engine_reports_a_shortage_and_connects_after_it"),),
+    ),
+    Mutant(
+        "kazoo isn't started again after a rejected login",
+        "engines/zookeeper/kazoo_connection.py",
+        "self._login or self._has_failed",
+        "self._login",
+        (
+            on_zookeeper(
+                "kazoo_client.py::test_engine_reports_a_rejected_login_and_connects_once_it_is_accepted"
+            ),
+        ),
+    ),
+    Mutant(
+        "kazoo overlooks a response in the TLS buffer",
+        "engines/zookeeper/kazoo_client.py",
+        "each.pending()",
+        "False",
+        (on_zookeeper("tls.py::test_kazoo_reads_two_responses_from_one_tls_record"),),
+    ),
+    Mutant(
+        "kazoo's connections reuse request numbers",
+        "engines/zookeeper/kazoo_client.py",
         "next(fresh_xids())",
         "0",
         (

@@ -7,9 +7,7 @@ owns no member, so it does not matter that kazoo opens a new one when it ends.
 from __future__ import annotations
 
 import asyncio
-import atexit
 import contextlib
-import random
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -17,27 +15,21 @@ from functools import partial
 from typing import Any, Final
 
 from kazoo import exceptions as kazoo_errors
-from kazoo.client import KazooClient, KazooState
-from kazoo.handlers.threading import SequentialThreadingHandler
-from kazoo.retry import KazooRetry
-from kazoo.security import CREATOR_ALL_ACL, OPEN_ACL_UNSAFE
+from kazoo.client import KazooClient, KazooState, KeeperState
 
 from incumbent.engines.zookeeper import wire
+from incumbent.engines.zookeeper.kazoo_client import new_client
 from incumbent.engines.zookeeper.refusals import refusal
-from incumbent.engines.zookeeper.session_connection import fresh_xids
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings
 from incumbent.errors import (
     EngineUnavailable,
-    InvalidInput,
     NotAllowed,
     OutcomeUnknown,
     Overloaded,
     Unsupported,
     WatchLost,
 )
-from incumbent.net.resolver import POLL_S, host_name
 from incumbent.ports import report_retry
-from incumbent.system import native
 from incumbent.text import get_logger
 
 SESSION_S: Final = 4.0
@@ -58,71 +50,11 @@ _LOST: Final = (
     kazoo_errors.SessionExpiredError,
     kazoo_errors.SessionMovedError,
     kazoo_errors.OperationTimeoutError,
-    RuntimeError,  # the server skipped its response
 )
 _REFUSED: Final = (NotAllowed, Unsupported, Overloaded)
 """Refusals that concern all requests. Nothing was done."""
 
 log: Final = get_logger("incumbent.zookeeper")
-
-
-def _sleep(seconds: float) -> None:
-    """kazoo binds `time.sleep` at import, which would block the event loop if gevent patches the process later."""
-    time.sleep(seconds)
-
-
-def _resolve_all(hosts: Sequence[tuple[str, int]]) -> list[tuple[str, str, int]]:
-    """Replaces kazoo's lookups, on its thread. kazoo calls it again if there is no address that works."""
-    for host, lookup, slow_s in [(host, *host_name(host).refresh()) for host, _ in hosts]:
-        while not lookup.done() and time.monotonic() < slow_s:
-            _sleep(POLL_S)
-        if not host_name(host).addresses and (error := host_name(host).error):
-            log.warning("cannot resolve %s: %s", host, error)
-    found = [(host, address, port) for host, port in hosts for address in host_name(host).addresses]
-    return random.sample(found, len(found))
-
-
-class _KazooHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo has no types
-    """Gives each server a part of the time for connecting. kazoo would spend all of it on the first silent server.
-
-    It also lets the event loop end a connection, for which kazoo has no method.
-    """
-
-    sleep_func = staticmethod(_sleep)
-
-    def __init__(self, settings: ZooKeeperSettings) -> None:
-        super().__init__()
-        self._connect_timeout_s = SESSION_S / len(settings.hosts)
-        self._tls = settings.tls
-        self.reconnect = False
-        """Makes kazoo's thread connect again, with the same session, when it next wakes up."""
-
-    def start(self) -> None:
-        super().start()
-        # Under gevent its threads are greenlets of the event loop's thread, which the main thread cannot join.
-        atexit.unregister(self.stop)
-
-    def spawn(self, func: Callable[..., object], *arguments: Any, **options: Any) -> Any:
-        return super().spawn(native.survive_patch, partial(func, *arguments, **options))
-
-    def create_connection(self, address: tuple[str, int], hostname: str, **_: Any) -> Any:
-        """kazoo's own TLS would trust the system's authorities besides `tls_ca`, and leave a failed socket open."""
-        self.reconnect = False
-        try:
-            context = None if self._tls is None else self._tls.blocking_context()
-        except InvalidInput as error:  # kazoo would log a traceback for each attempt
-            raise kazoo_errors.ConnectionDropped(str(error)) from error
-        plain = super().create_connection(address, timeout=self._connect_timeout_s)
-        if context is None:
-            return plain
-        with plain:  # detached once it is wrapped
-            return context.wrap_socket(plain, server_hostname=hostname)
-
-    def select(self, *arguments: Any, **options: Any) -> Any:
-        ready = super().select(*arguments, **options)
-        if self.reconnect:
-            raise kazoo_errors.ConnectionDropped("the server doesn't respond")
-        return ready
 
 
 class KazooConnection:
@@ -146,27 +78,18 @@ class KazooConnection:
         self.connect()
 
     def _new_client(self) -> None:
-        settings = self._settings
-        retry = KazooRetry(max_tries=-1, delay=0.05, max_delay=0.5, sleep_func=_sleep)
-        # kazoo logs an unexpected response, and would then end its thread. Healthy servers cause that too: they skip the
-        # response to a write if another server has attached the session late (ZOOKEEPER-710).
-        retry.retry_exceptions = (Exception,)
-        self._client = client = KazooClient(
-            hosts=",".join(
-                f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in settings.hosts
-            ),
-            timeout=SESSION_S,
-            handler=_KazooHandler(settings),
-            connection_retry=retry,
-            default_acl=CREATOR_ALL_ACL if settings.login is not None else OPEN_ACL_UNSAFE,
-            auth_data=[("digest", self._login)] if self._login is not None else None,
-            use_ssl=settings.tls is not None,
-        )
-        client._connection._expand_client_hosts = partial(_resolve_all, settings.hosts)  # noqa: SLF001  - no public hook
+        self._client = client = new_client(self._settings, self._login, SESSION_S)
+        self._has_failed = False  # its thread isn't running, so the next request replaces it
         client.add_listener(partial(self._on_state, client))
 
     def connect(self) -> None:
-        self._client.start_async()
+        try:
+            self._client.start_async()
+        except (OSError, RuntimeError) as error:  # the process has run out of descriptors or threads
+            self._fail(error)
+
+    def _fail(self, error: Exception | None) -> None:
+        self._has_failed, self._client.handler.problem = True, str(error)
 
     def disconnect(self) -> None:
         """Stop the client, and prepare a new one for `connect`. All watches are lost."""
@@ -175,7 +98,8 @@ class KazooConnection:
         self._on_lost()
         self._callbacks.clear()
         self._new_client()
-        threading.Thread(target=self._stop, args=(former, asyncio.Event()), daemon=True).start()
+        with contextlib.suppress(RuntimeError):  # without a thread to stop it, it stays connected
+            threading.Thread(target=self._stop, args=(former, asyncio.Event()), daemon=True).start()
 
     def _replace_client(self) -> None:
         """Connect again with a new client, once the requests in flight are answered. All watches are lost."""
@@ -183,7 +107,7 @@ class KazooConnection:
             return
         self._replacing = True
         self._up.clear()
-        if not self._in_flight:
+        if not self._in_flight or self._has_failed:
             self.disconnect()
             self.connect()
 
@@ -217,18 +141,18 @@ class KazooConnection:
         answered; NotAllowed, Overloaded.
         """
         began_s = self._loop.time()
-        if (login := self._settings.current_login()) != self._login:
+        if (login := self._settings.current_login()) != self._login or self._has_failed:
             self._login = login
             self._replace_client()
         self._reconnect_if_silent()
         if not self._up.is_set():
-            report_retry(EngineUnavailable("not connected to any ZooKeeper server"))
+            report_retry(self._unavailable("not connected to any ZooKeeper server"))
         try:
             async with asyncio.timeout(timeout):
                 while not self._up.is_set():
                     await self._up.wait()
         except TimeoutError:
-            raise EngineUnavailable(f"ZooKeeper was not reached within {timeout:.1f} s") from None
+            raise self._unavailable(f"ZooKeeper was not reached within {timeout:.1f} s") from None
         timeout = max(0.0, timeout - (self._loop.time() - began_s))
         if self._closed:
             raise EngineUnavailable("this engine is closed")
@@ -243,12 +167,12 @@ class KazooConnection:
         lost: Exception | None = TimeoutError(f"no response within {timeout:.1f} s") if late else None
         results = [None if future in late else future.result() for future in waiting]
         for result in results:
-            if isinstance(result, _LOST):
-                lost = result
-            elif isinstance(result, kazoo_errors.ZookeeperError):
+            if isinstance(result, kazoo_errors.ZookeeperError) and not isinstance(result, _LOST):
                 refused = refusal(result.code)
                 if isinstance(refused, _REFUSED) and not (denials and result.code == wire.NO_AUTH):
                     raise refused from result
+            elif isinstance(result, Exception):  # also for a skipped or malformed response
+                lost = result
         if lost is None:
             return results, zxid
         if writes:
@@ -258,6 +182,10 @@ class KazooConnection:
         raise EngineUnavailable(
             f"the connection to ZooKeeper was lost before it responded: {lost!r}"
         ) from lost
+
+    def _unavailable(self, text: str) -> EngineUnavailable:
+        problem = self._client.handler.problem
+        return EngineUnavailable(f"{text}: {problem}" if problem else text)
 
     def send(self, start: Start, then: Callable[[Any], None]) -> None:
         """Send a request without waiting, and pass its result or exception to `then`. Does nothing unless connected."""
@@ -336,14 +264,13 @@ class KazooConnection:
             # A server refuses a client that has seen a higher zxid. After a restore from a backup that would be for ever. `history`
             # detects restores, and reads that must be fresh follow a commit, so the check is not needed.
             client.last_zxid = 0
-        else:
-            # kazoo would number each connection's requests from 1. `SessionConnection` explains why they must differ.
-            client._connection._xid = next(fresh_xids())  # noqa: SLF001  - no public hook
-        self._hand(self._see_state, client, state)
+        self._hand(self._see_state, client, state, client.client_state)
 
-    def _see_state(self, client: KazooClient, state: str) -> None:
+    def _see_state(self, client: KazooClient, state: str, cause: str) -> None:
         if client is not self._client:
             return
+        if cause == KeeperState.AUTH_FAILED:
+            self._fail(refusal(wire.AUTH_FAILED))
         if state != KazooState.CONNECTED:
             self._on_lost()
         elif not self._replacing:
