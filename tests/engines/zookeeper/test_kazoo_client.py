@@ -43,12 +43,12 @@ async def test_requests_during_an_outage_do_not_block_and_are_answered_afterward
             client.start_async()
             try:
                 await until(lambda: client.client_state == "CONNECTING")
-                sending = asyncio.to_thread(lambda: [client.exists_async("/") for _ in range(REQUESTS_MAX)])
-                try:
-                    results = await asyncio.wait_for(sending, 10)
-                finally:
-                    between.server = zookeeper.server.clients["m0"]
-                assert all(result.get(timeout=30) for result in results)
+                requests = (client.exists_async("/") for _ in range(REQUESTS_MAX))
+                sending = asyncio.create_task(asyncio.to_thread(list, requests))
+                _, blocked = await asyncio.wait([sending], timeout=10)
+                between.server = zookeeper.server.clients["m0"]
+                assert all(result.get(timeout=30) for result in await sending)
+                assert not blocked
             finally:
                 client.stop()
                 client.close()
