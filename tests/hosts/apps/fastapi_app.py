@@ -2,15 +2,14 @@
 
 import asyncio
 import os
-import random
 import threading
 import time
 from typing import Annotated
 
 import account
+from anyio import from_thread
 from anyio._backends._asyncio import WorkerThread
 from fastapi import Depends, FastAPI
-from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import PlainTextResponse, StreamingResponse
 
 AFTER_RETIREMENT_S = 0.7
@@ -24,7 +23,15 @@ if os.environ.get("RETIRE_IDLE_THREADS"):
 
 def holding():
     with account.any_form():
-        yield threading.current_thread()
+        yield
+
+
+def holding_in_a_thread_that_retires():
+    """If the thread returned to the pool, the next request could keep it alive by waiting for the lock in it."""
+    with account.any_form():
+        thread = threading.current_thread()
+        from_thread.run_sync(thread.stop)
+        yield thread
 
 
 @app.get("/block")
@@ -47,10 +54,10 @@ def dependency():
 
 
 @app.get("/retired-thread")
-async def retired_thread(entered_by: Annotated[threading.Thread, Depends(holding)]):
+async def retired_thread(entered_by: Annotated[threading.Thread, Depends(holding_in_a_thread_that_retires)]):
     balance = account.read()
-    while entered_by.is_alive():  # the pool only retires a thread when it gives work to another one
-        await asyncio.gather(*(run_in_threadpool(time.sleep, random.random() / 100) for _ in range(2)))
+    while entered_by.is_alive():
+        await asyncio.sleep(0.01)
     await asyncio.sleep(AFTER_RETIREMENT_S)
     account.write(balance + 1)
     return "done"
