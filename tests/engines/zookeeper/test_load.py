@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing
 from pathlib import Path
@@ -114,16 +115,20 @@ async def test_a_renewal_passes_calls_that_wait(
     monkeypatch.setattr(session_requests, "BATCH_MAX", 4)
     session = await engine.open_session(TTL_S, "a")
     ask, first_sent, batches = SessionConnection.ask, asyncio.Event(), list[int]()
+    loop, renewing = asyncio.get_running_loop(), threading.Event()
 
     def recorded(connection: SessionConnection, *requests: wire.Request) -> Awaitable[Any]:
         batches.append(requests[0].kind)
-        first_sent.set()
+        if requests[0].kind != wire.EXISTS:  # part of attaching
+            loop.call_soon_threadsafe(first_sent.set)  # a long session has its own thread
+            assert renewing.wait(30)
         return ask(connection, *requests)
 
     monkeypatch.setattr(SessionConnection, "ask", recorded)
     burst = asyncio.gather(*(cycle(engine, session, f"lock/{number}") for number in range(16)))
     await first_sent.wait()
     before = len(batches)
+    loop.call_soon(renewing.set)
     await engine.renew(session)
     await burst
     assert batches[before : before + 2] == [wire.EXISTS, wire.SET_DATA]
