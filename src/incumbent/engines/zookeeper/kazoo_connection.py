@@ -79,7 +79,7 @@ class KazooConnection:
 
     def _new_client(self) -> None:
         self._client = client = new_client(self._settings, self._login, SESSION_S)
-        self._has_failed = False  # its thread isn't running, so the next request replaces it
+        self._has_failed = False  # the next request replaces a client that has failed
         client.add_listener(partial(self._on_state, client))
 
     def connect(self) -> None:
@@ -98,8 +98,10 @@ class KazooConnection:
         self._on_lost()
         self._callbacks.clear()
         self._new_client()
-        with contextlib.suppress(RuntimeError):  # without a thread to stop it, it stays connected
+        try:
             threading.Thread(target=self._stop, args=(former, asyncio.Event()), daemon=True).start()
+        except RuntimeError as error:
+            log.warning("an unused connection to ZooKeeper may stay open: %s", error)
 
     def _replace_client(self) -> None:
         """Connect again with a new client, once the requests in flight are answered. All watches are lost."""
