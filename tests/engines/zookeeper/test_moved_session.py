@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import ExitStack, suppress
-from random import Random
 
 import pytest
 
@@ -10,9 +9,9 @@ from incumbent.engines.zookeeper import connect, kazoo_connection
 from incumbent.engines.zookeeper.session_connection import attach
 from incumbent.engines.zookeeper.store import commit, exists
 from incumbent.errors import OutcomeUnknown, WatchLost
-from incumbent.leadership.support.environment import until_answered
 from tests.engines.topologies.balancer import balancer
 from tests.engines.zookeeper.service import service
+from tests.engines.zookeeper.test_lost_answers import retried
 from tests.servers import family
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
@@ -30,11 +29,6 @@ def long_session(monkeypatch):
     monkeypatch.setattr(kazoo_connection, "SESSION_S", 600.0)
 
 
-async def retried(call):
-    async with asyncio.timeout(20):
-        return await until_answered(call, Random(0))
-
-
 async def test_engine_reconnects_after_another_server_attaches_its_session_late(ensemble, close_later):
     """The server then skips its response to a write, and may still respond to the reads behind it."""
     leader = ensemble.wait()
@@ -45,7 +39,7 @@ async def test_engine_reconnects_after_another_server_attaches_its_session_late(
         (await attach(store.settings, other, 600_000, *session)).close()
         with pytest.raises(OutcomeUnknown):
             await store.write(commit(("create", "/late/node")), exists("/"), exists("/"))
-        assert await retried(lambda: store.fresh(exists("/late/node"))) == [None]
+        assert await asyncio.wait_for(retried(lambda: store.fresh(exists("/late/node"))), 20) == [None]
         assert store.kazoo._client.client_id == session
 
 
