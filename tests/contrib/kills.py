@@ -49,7 +49,6 @@ def rounds(
     framework: str, count: int, directory: Path, rng: random.Random, *, rest_s: float = 0.5, fenced: str = "1"
 ) -> Iterator[tuple[str, float]]:
     """Strike the leader `count` times, each at most `rest_s` after it began. Yields each signal, and the seconds until another process acted as the leader."""
-    (directory / "queue").mkdir()
     server = Server(directory, FENCED=fenced)
     with ExitStack() as stack:
         programs = Programs(server, COMMANDS[framework], stack)

@@ -11,6 +11,7 @@ import pytest
 
 from tests.contrib.server import UVICORN, Server
 from tests.examples import ROOT, blocks, programs
+from tests.servers.redis import redis
 
 GUIDES = ROOT / "docs/frameworks"
 
@@ -57,13 +58,28 @@ def test_one_scheduler_reports(tmp_path) -> None:
 def test_the_tasks_of_two_beats_are_sent_once(tmp_path) -> None:
     page = GUIDES / "celery.md"
     (program,) = programs(page)
-    text = program.text.replace("/tmp/", f"{tmp_path}/")
-    (tmp_path / program.name).write_text(text)
-    (tmp_path / "queue").mkdir()
-    commands = re.findall("^celery (.*?)(?: &)?$", blocks(page, "sh")[0], flags=re.MULTILINE)
-    assert len(commands) == 3
+    script = blocks(page, "sh")[0]
+    (port,) = re.findall(r"^redis-server .*--port (\d+)", script, flags=re.MULTILINE)
+    shown_url = f"redis://127.0.0.1:{port}"
+    assert shown_url in program.text
+    *beats, worker = re.findall("^(celery .*?)(?: &)?$", script, flags=re.MULTILINE)
+    logs = [tmp_path / "one.log", tmp_path / "two.log"]
     server = Server(tmp_path, C_FORCE_ROOT="1")
-    with ExitStack() as stack:
-        for command in commands:
-            stack.enter_context(server.running("celery", *command.split()))
-        server.wait(lambda _: server.log.count("reporting") > 3)
+    with redis(tmp_path, persistent=False) as broker, ExitStack() as stack:
+        text = program.text.replace("/tmp/", f"{tmp_path}/")
+        (tmp_path / program.name).write_text(text.replace(shown_url, broker.url()))
+        for beat, log in zip(beats, logs, strict=True):
+            log.touch()
+            stack.enter_context(server.running(*beat.split(), "--loglevel=INFO", f"--logfile={log}"))
+        stack.enter_context(server.running(*worker.split()))
+
+        def sent() -> list[int]:
+            return sorted(log.read_text().count("Sending due task report") for log in logs)
+
+        server.wait(lambda _: all(re.search("on standby|Sending due", log.read_text()) for log in logs))
+        before = sum(sent())
+        server.wait(lambda _: server.log.count("reporting") > before + 3)
+        reported = server.log.count("reporting")
+        by_standby, by_leader = sent()
+    assert by_standby == 0
+    assert reported <= by_leader

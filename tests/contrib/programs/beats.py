@@ -1,4 +1,4 @@
-"""A task every 0.5 s, sent by `incumbent.contrib.celery` to a broker that is a directory."""
+"""A task every 0.5 s, sent by `incumbent.contrib.celery` to an in-memory broker."""
 
 import time
 
@@ -23,14 +23,9 @@ def sent():
     note("sent", detail=Interval.checked_at)
 
 
-app = Celery("beats", broker="filesystem://")
+app = Celery("beats", broker="memory://")
 app.conf.update(
     beat_scheduler="incumbent.contrib.celery:Scheduler",
     beat_schedule={"count": {"task": "count", "schedule": Interval(0.5), "args": (BeatLazyFunc(sent),)}},
-    broker_transport_options={
-        "data_folder_in": "queue",
-        "data_folder_out": "queue",
-        "store_processed": False,
-    },
     incumbent_ttl=1,
 )
