@@ -229,6 +229,71 @@ def test_a_stop_that_waits_for_tasks_is_cancelled_once_the_lease_is_gone(loss):
     play(scenario)
 
 
+def test_a_slow_stop_finishes_although_the_lease_is_gone():
+    async def scenario(lab, cluster, other):
+        log = []
+
+        @asynccontextmanager
+        async def work(term):
+            log.append("start")
+            yield
+            await asyncio.sleep(2 * TTL_S)
+            async with asyncio.TaskGroup() as flushes:
+                flush = flushes.create_task(asyncio.sleep(2 * TTL_S))
+            log.append("cancelled" if flush.cancelled() else "stop")
+
+        running = asyncio.create_task(cluster.election("e").run(work))
+        await until(lambda: log)
+        cut(cluster.engine)
+        await asyncio.sleep(3 * TTL_S)
+        mend(cluster.engine)
+        await until(lambda: len(log) > 1)
+        assert log[:2] == ["start", "stop"]
+        running.cancel()
+        await asyncio.wait([running])
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("cancels", [False, True], ids=["waits for its tasks", "cancels its tasks"])
+def test_a_stop_continues_after_its_task_group_has_ended(cancels):
+    async def scenario(lab, cluster, other):
+        log = []
+
+        async def poll():
+            try:
+                await asyncio.sleep(1000)
+            finally:
+                await asyncio.sleep(2 * TTL_S)
+                log.append("committed")
+
+        @asynccontextmanager
+        async def poller():
+            async with asyncio.TaskGroup() as group:
+                task = group.create_task(poll())
+                yield
+                if cancels:
+                    task.cancel()
+
+        @asynccontextmanager
+        async def work(term):
+            async with poller():
+                log.append("start")
+                yield
+            log.append("stop")
+
+        running = asyncio.create_task(cluster.election("e").run(work))
+        await until(lambda: log)
+        cut(cluster.engine)
+        await asyncio.sleep(5 * TTL_S)
+        assert log == ["start", "committed", "stop"]
+        running.cancel()
+        mend(cluster.engine)
+        await asyncio.wait([running])
+
+    play(scenario)
+
+
 def test_a_task_group_that_only_served_the_start_does_not_cut_the_stop_short():
     async def scenario(lab, cluster, other):
         log, election = [], cluster.election("e")
