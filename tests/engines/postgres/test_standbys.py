@@ -5,6 +5,7 @@
 
 import asyncio
 import secrets
+from contextlib import nullcontext
 from dataclasses import replace
 
 import psycopg
@@ -17,7 +18,7 @@ from incumbent.engines.postgres.doctor import examine
 from incumbent.engines.postgres.history import PostgresHistory
 from incumbent.engines.postgres.pool import PostgresHeader
 from incumbent.errors import EngineUnavailable, IncarnationChanged, Unsupported
-from tests.engines.leading import lead, opened
+from tests.engines.leading import lead, opened, until_reached
 from tests.engines.topologies.balancer import balancer
 from tests.servers.postgres import PRIMARY, STANDBY, postgres
 
@@ -86,6 +87,46 @@ async def test_the_guarantees_follow_synchronous_standby_names(monkeypatch, capl
         url += "&old_primary=stopped"
         assert "postgresql-spare-standby" not in await codes(url)
         await (await registry.connect(url, require=["survives_partition"])).close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("more", ["", "&old_primary=stopped"])
+async def test_without_a_synchronous_standby_a_new_process_leads_and_declares_less(more, monkeypatch, caplog):
+    monkeypatch.setattr(standbys, "RECHECK_NS", 0)
+    with postgres(standby="asynchronous", fsync="off") as server:
+        url = f"{server.url()}?standby=synchronous{more}"
+        async with opened(url) as engine:
+            session, _ = await lead(engine)
+            declared = engine.guarantees
+            assert not any([declared.survives_failover, declared.survives_partition, declared.linearizable])
+            assert caplog.text.count("synchronous_standby_names is empty") == 1
+            with pytest.raises(Unsupported, match="survives_failover"):
+                await registry.connect(url, require=["survives_failover"])
+            server.wait_for_standbys(STANDBY)
+            await engine.renew(session)
+            assert engine.guarantees.survives_failover
+            assert engine.guarantees.survives_partition
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("was", ["synchronous", "asynchronous"])
+async def test_standby_synchronous_waits_after_a_promotion_unless_a_synchronous_standby_was_seen(was):
+    with postgres(standby=was, fsync="off") as server, balancer(server.addresses[PRIMARY]) as front:
+        url = f"postgresql://postgres@{front.host}/postgres?standby=synchronous"
+        async with opened(url) as running:
+            session, _ = await lead(running)
+            server.shut_down()
+            server.promote()
+            server.ask("ALTER SYSTEM SET synchronous_standby_names = ''", name=STANDBY)
+            server.ask("SELECT pg_reload_conf()", name=STANDBY)
+            server.until("SELECT 1 WHERE current_setting('synchronous_standby_names') = ''", STANDBY)
+            front.server = server.addresses[STANDBY]
+            async with opened(url) as new:
+                with pytest.raises(IncarnationChanged, match="No term starts"):
+                    await lead(new, "other")
+            waits = pytest.raises(IncarnationChanged, match="No term starts")
+            with waits if was == "asynchronous" else nullcontext():
+                await until_reached(lambda: running.renew(session))
 
 
 @pytest.mark.slow

@@ -97,7 +97,7 @@ CREATE TABLE cell (
 
 _LOOK: Final = """
 SELECT current_setting('server_version_num')::int AS version, current_setting('server_version') AS shown,
-       current_setting('server_encoding') AS encoding, current_setting('synchronous_standby_names') AS standbys
+       current_setting('server_encoding') AS encoding
 """
 _OPTIONAL: Final = (
     (cleanup_sql.ANY, cleanup_sql.CREATE, "unused names cannot be removed from"),
@@ -113,7 +113,7 @@ async def settle(link: PostgresConnection, settings: PostgresSettings) -> bool:
     """
     if await _is_ready(link, settings):
         return False
-    _check_server(await link.record(_LOOK), settings)
+    _check_server(await link.record(_LOOK))
     made = False
     for _ in range(ATTEMPTS_MAX):
         try:
@@ -136,7 +136,7 @@ async def require(link: PostgresConnection, settings: PostgresSettings) -> None:
     """Raises NeverUsed if the schema is missing, and what `settle` raises. Creates nothing."""
     if await _is_ready(link, settings):
         return
-    _check_server(await link.record(_LOOK), settings)
+    _check_server(await link.record(_LOOK))
     await reject_clash(link, settings)
     ((tables,),) = await link.run("SELECT to_regclass(%s)::text", f"{settings.quoted}.meta")
     if tables[0] is None:
@@ -207,17 +207,15 @@ async def _is_ready(link: PostgresConnection, settings: PostgresSettings) -> boo
         )
     except psycopg.Error:  # the separate checks find the reason
         return False
-    _check_server(server, settings)
+    _check_server(server)
     return bool(server["ready"])
 
 
-def _check_server(server: dict[str, Any], settings: PostgresSettings) -> None:
+def _check_server(server: dict[str, Any]) -> None:
     if server["version"] < VERSION_MIN:
         raise Unsupported(f"url: PostgreSQL {server['shown']} is too old; use 13 or newer")
     if server["encoding"] != "UTF8":
         raise Unsupported(f"url: the database's encoding is {server['encoding']}; use a UTF8 database")
-    if settings.standby == "synchronous" and not server["standbys"]:
-        raise Unsupported("url: standby=synchronous, but the server's synchronous_standby_names is empty")
 
 
 async def _make(link: PostgresConnection, settings: PostgresSettings) -> bool:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
+from incumbent.engines.api import Guarantees
 from incumbent.engines.known_wait import known_wait
 from incumbent.engines.postgres import queries
 from incumbent.engines.postgres.guarantees import guarantees
@@ -22,6 +24,9 @@ RECHECK_NS: Final = 10_000_000_000
 CAN_COMMIT_ALONE: Final = (
     "synchronous_standby_names lets the primary commit without the standby that is promoted, so both servers can keep "
     "a leader; require every listed standby, or add old_primary=stopped to the URL if your failover stops the primary first"
+)
+NO_STANDBY: Final = (
+    "synchronous_standby_names is empty, so a promotion can lose writes, and both servers can keep a leader"
 )
 _COUNTED: Final = re.compile(r"\s*(?:(?:FIRST|ANY)\s+)?(\d+)\s*\((.*)\)\s*", re.IGNORECASE | re.DOTALL)
 _NAME: Final = re.compile(r'"((?:[^"]|"")*)"|([^,\s]+)')
@@ -55,31 +60,40 @@ class Standbys:
 
     @property
     def decides_guarantees(self) -> bool:
-        return self._settings.standby == "synchronous" and self._settings.old_primary != "stopped"
+        return self._settings.standby == "synchronous"
 
     def saw_session(self, lasts_ns: int) -> None:
         self._own_ns = max(self._own_ns, lasts_ns)
 
     def is_outdated(self, epoch: tuple[int, int], *, renewing: bool) -> bool:
         """Whether `read` is needed before anything relies on a response from this incarnation and timeline."""
-        if self._settings.standby != "synchronous":
-            if epoch[1] == 1:  # this server was never promoted
-                self._seen, self._waits_since_ns = epoch, None
-            return self._seen != epoch
-        return self.decides_guarantees and renewing and self._clock.now_ns() - self._read_ns > RECHECK_NS
+        if epoch[1] == 1:  # this server was never promoted
+            self._seen, self._waits_since_ns = epoch, None
+        elif self.guarantees.survives_failover:  # at the last read, a standby had every commit
+            self._seen = epoch
+        is_old = self.decides_guarantees and renewing and self._clock.now_ns() - self._read_ns > RECHECK_NS
+        return is_old or self._seen != epoch
 
-    async def read(self, ask: Callable[[PostgresQuery[Any]], Awaitable[Any]]) -> None:
+    async def read(
+        self, ask: Callable[[PostgresQuery[Any]], Awaitable[Any]], *, to_lead: bool = True
+    ) -> None:
+        """A promotion is only recorded once a client is about to lead, so an earlier read can't rule one out."""
         found: queries.Replication = await ask(queries.replication())
-        self._read_ns = self._clock.now_ns()
+        self._read_ns, epoch = self._clock.now_ns(), (found.incarnation, found.timeline)
+        if to_lead and self._seen != epoch:
+            if not self.guarantees.survives_failover:
+                self._begin_wait(found)
+            self._seen = epoch
         if self.decides_guarantees:
-            try:
-                connected = await ask(queries.standbys())
-            except NotAllowed:  # some administrators hide pg_stat_replication
+            stops = self._settings.old_primary == "stopped"
+            if found.setting and not stops:
                 connected = []
-            self._declare(found, connected)
-        elif self._seen != (found.incarnation, found.timeline):
-            self._begin_wait(found)
-        self._seen = (found.incarnation, found.timeline)
+                with suppress(NotAllowed):  # some administrators hide pg_stat_replication
+                    connected = await ask(queries.standbys())
+                stops = needs_every_standby(found.setting, connected)
+            self._declare(
+                guarantees("synchronous" if found.setting else "asynchronous", old_primary_stops=stops)
+            )
 
     def check(self) -> None:
         """Raises IncarnationChanged during the wait after a promotion."""
@@ -95,15 +109,16 @@ class Standbys:
             )
         self._waits_since_ns = None
 
-    def _declare(self, found: queries.Replication, connected: Sequence[str]) -> None:
-        stops = needs_every_standby(found.setting, connected)
-        if self.guarantees.survives_partition and not stops:
+    def _declare(self, declared: Guarantees) -> None:
+        before, self.guarantees = self.guarantees, declared
+        if before.survives_failover and not declared.survives_failover:
+            logger.warning(
+                "%s does not guarantee survives_failover for now: %s", self._settings.shown, NO_STANDBY
+            )
+        elif before.survives_partition and not declared.survives_partition:
             logger.warning(
                 "%s no longer guarantees survives_partition: %s", self._settings.shown, CAN_COMMIT_ALONE
             )
-        self.guarantees = guarantees(
-            "synchronous" if found.setting else "asynchronous", old_primary_stops=stops
-        )
 
     def _begin_wait(self, found: queries.Replication) -> None:
         age_ns = found.promoted_ns_ago
