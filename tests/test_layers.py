@@ -353,11 +353,11 @@ def core_violations(where: str, tree: ast.Module) -> list[str]:
     bad, is_outside = [], not where.startswith(CORE)
     for node in ast.walk(tree):
         match node:
-            case ast.Attribute(attr="end_session" | "leave" | "remove" as name, value=owner):
-                is_engine = name == "end_session" or ast.unparse(owner).endswith("engine")
+            case ast.Attribute(attr="end_session" | "leave_others" | "leave" | "remove" as name, value=owner):
+                is_engine = name in ("end_session", "leave_others") or ast.unparse(owner).endswith("engine")
                 if is_engine and where != f"{CORE}release.py":
                     bad.append("removes")
-            case ast.Attribute(attr="renew") if is_outside and where not in NEVER_LEAD:
+            case ast.Attribute(attr="renew" | "retain") if is_outside and where not in NEVER_LEAD:
                 bad.append("begins or extends")
             case ast.Call(func=ast.Name(id=name) | ast.Attribute(attr=name)) if (
                 is_outside and name in BEGIN_OR_EXTEND

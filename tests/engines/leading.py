@@ -23,9 +23,9 @@ from incumbent.errors import (
 
 
 @asynccontextmanager
-async def opened(url: str) -> AsyncIterator[Any]:
+async def opened(url: str, **options: Any) -> AsyncIterator[Any]:
     """The engine itself, so that tests may look into it."""
-    engine = await registry.connect(url)
+    engine = await registry.connect(url, **options)
     try:
         yield engine
     finally:

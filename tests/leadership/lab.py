@@ -8,7 +8,7 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from random import Random
 
-from incumbent.errors import EngineUnavailable
+from incumbent.errors import EngineUnavailable, IncarnationChanged
 from incumbent.leadership.connect import Cluster, connect
 from incumbent.leadership.election import Campaign
 from incumbent.leadership.events import EventKind, TermEvent
@@ -58,6 +58,40 @@ class Lab:
     @property
     def now_s(self) -> float:
         return self.sim.clock.now_ns() / NS
+
+
+class PromotableEngine(StrangerEngine):
+    """After `promote`, the sessions that it has opened can't lead any more, but the store keeps them."""
+
+    def __init__(self, store: StrangerStore) -> None:
+        super().__init__(store)
+        self._opened, self._former = set(), set()
+
+    def promote(self) -> None:
+        self._former |= self._opened
+
+    async def open_session(self, ttl, request_id, *, release_delay=0.0):
+        session = await super().open_session(ttl, request_id, release_delay=release_delay)
+        self._opened.add(session.ref)
+        return session
+
+    async def renew(self, session) -> None:
+        if session.ref in self._former:
+            raise IncarnationChanged("a replica was promoted")
+        await super().renew(session)
+
+    async def retain(self, session) -> None:
+        await self._call("retain", lambda: self.store.renew(session.ref))
+
+    async def leave_others(self, session, groups) -> None:
+        def leave() -> None:
+            for name in self.store.groups.keys() - groups:
+                for member in [
+                    each for each in self.store.groups[name].members if each.session == session.ref
+                ]:
+                    self.store.remove(name, member.id, member.revision)
+
+        await self._call("leave_others", leave)
 
 
 def cut(engine: StrangerEngine, *methods: str) -> None:

@@ -13,7 +13,7 @@ recognize a retry.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeAlias, runtime_checkable
 
@@ -353,6 +353,30 @@ class SucceedingEngine(Protocol):
         The result must have been true at some moment after the member in front left, and after the session's
         last acknowledged renewal was sent. Its cell therefore includes everything written before that member
         left.
+        """
+        ...
+
+
+@runtime_checkable
+class RetainingEngine(Protocol):
+    """Optional: keep the places of work that is still running after `IncarnationChanged` has ended its terms.
+
+    An engine needs this if it recovers without an operator, for example after the promotion of a replica.
+    """
+
+    async def retain(self, session: Session) -> None:
+        """Extend the session like `Engine.renew`, even if the server was replaced or has lost writes.
+
+        Raises:
+            SessionGone: The session has ended, or an operator has raised the incarnation.
+        """
+        ...
+
+    async def leave_others(self, session: Session, groups: Collection[str]) -> None:
+        """Remove the session's members from all groups except these.
+
+        Find them by their session: a server that has lost writes can have members that already left, and can give
+        their revisions to others.
         """
         ...
 

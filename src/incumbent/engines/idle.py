@@ -17,7 +17,7 @@ IDLE_S: Final = 15.0
 """How long an engine stays connected after its last call, watch and session."""
 _CALLS: Final = (
     *("open_session", "renew", "end_session", "join", "claim", "stand", "update", "leave", "remove"),
-    *("roster", "read_cell", "write_cells", "prune_group"),
+    *("roster", "read_cell", "write_cells", "prune_group", "retain", "leave_others"),
 )
 _STREAMS: Final = ("watch", "watch_groups", "list_groups")
 
@@ -88,7 +88,7 @@ def _call(method: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(method)
     async def call(self: Any, *arguments: Any, **named: Any) -> Any:
         with self.idle:
-            if name == "renew":
+            if name in ("renew", "retain"):
                 self.idle.keep(*arguments, **named)
             elif name == "end_session":
                 self.idle.forget(*arguments, **named)

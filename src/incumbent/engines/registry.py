@@ -138,9 +138,8 @@ async def connect(url: str | ResolvedUrl, *, require: Iterable[str] = (), **opti
     url = resolve(url)
     module, function = _find(url.scheme)
     package = import_module(module)
-    opening = (
-        getattr(package, function)(url.text) if url.settings is None else package.open_engine(url.settings)
-    )
+    settings = url.settings.requiring(required) if hasattr(url.settings, "requiring") else url.settings
+    opening = getattr(package, function)(url.text) if settings is None else package.open_engine(settings)
     engine = cast(Engine, await opening)
     missing = [name for name in required if not getattr(engine.guarantees, name)]
     if missing:

@@ -7,11 +7,12 @@ import os
 import select
 import socket
 import sys
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from contextvars import Context
 from functools import partial
 from pathlib import Path
-from random import Random
+from random import SystemRandom
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Final, Literal, cast
 from urllib.parse import quote
@@ -39,16 +40,17 @@ from incumbent.leadership.reports.summary import ElectionSummary
 from incumbent.leadership.state.names import default_name
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import Environment, Tasks, log
-from incumbent.system.tasks import require_asyncio
+from incumbent.system.tasks import require_asyncio, start_task
 
 if TYPE_CHECKING:
     from incumbent.guardian.tree_proofs import TreeProofs
 
 DRAIN_S_MAX: Final = 30.0
-"""How long closing waits for cancelled bodies to end. The session of a body that still runs is left to its TTL."""
+"""How long closing waits for cancelled work to end. After that, it waits in the background."""
 NOT_GIVEN: Final = (None,) * 6
 LEAVING_PARTS: Final = 3
 """Closing waits up to TTL/3 for members to leave, so that the history shows why their terms ended."""
+_closing: Final = set[asyncio.Task[None]]()  # asyncio doesn't keep tasks alive
 
 
 def connect(
@@ -68,8 +70,8 @@ def connect(
         async with incumbent.connect("local:///var/lib/app") as cluster:
             ...
 
-    Leaving the block ends all terms, cancels their work and waits up to 30 seconds for it, and then ends the
-    sessions.
+    Leaving the block ends all terms, cancels their work and waits up to 30 seconds for it, and then disconnects.
+    Work that is still running keeps others out until it stops or the event loop ends.
 
     The call itself validates its arguments without contacting a server, and only logs a warning if the
     engine's driver is missing. To fail at start-up in that case too, call
@@ -314,6 +316,11 @@ def is_in_use(cluster: Cluster) -> bool:
     return is_working or getattr(cluster.engine, "voter", None) is not None
 
 
+def unfinished_close(cluster: Cluster) -> asyncio.Task[None] | None:
+    """After closing, return the task that disconnects once the remaining work has stopped, if any remains."""
+    return context_of(cluster).closing
+
+
 def unconnected(ttl: float) -> tuple[Cluster, str]:
     """Return a cluster without an engine, on which elections and recipes can only be created, and its candidate's name."""
     context = SimpleNamespace(ttl=ttl, lease_ttl=ttl, closed=False, engine=None, tasks=None)
@@ -395,12 +402,12 @@ async def _connected(
             yield Cluster(context, campaigns, candidate or _new_candidate())
         finally:
             if os.getpid() == pid:
-                await _close(context, campaigns)
+                await _close(context, campaigns, stack)
             else:
                 stack.pop_all()  # a forked child: everything belongs to the parent
 
 
-async def _close(context: ClientContext, open_campaigns: set[CampaignRun]) -> None:
+async def _close(context: ClientContext, open_campaigns: set[CampaignRun], stack: AsyncExitStack) -> None:
     """End the terms, wait for their cancelled bodies, let the members leave, then end the sessions: in this order.
 
     A session that ended first would let a successor lead while a body still runs.
@@ -415,21 +422,48 @@ async def _close(context: ClientContext, open_campaigns: set[CampaignRun]) -> No
                 await campaign.wait_body_ended()
     except TimeoutError:
         log.error(
-            "the leader's work did not stop within %s s of being cancelled, so its successor has to wait for the TTL",
+            "the leader's work did not stop within %s s of being cancelled, so its successor has to wait for it",
             DRAIN_S_MAX,
         )
     finally:
+        if await _disconnect(context, campaigns):
+            began = asyncio.Event()  # a task that is cancelled before it begins would close nothing
+            rest = _close_after_work(context, campaigns, stack.pop_all(), began)
+            context.closing = start_task(rest, name="incumbent-close", context=Context())
+            _closing.add(context.closing)
+            context.closing.add_done_callback(_closing.discard)
+            await began.wait()
+
+
+async def _close_after_work(
+    context: ClientContext, campaigns: Sequence[CampaignRun], stack: AsyncExitStack, began: asyncio.Event
+) -> None:
+    async with stack:
         try:
-            await context.sessions.close()
+            began.set()
+            await context.sessions.wait_for_work()
         finally:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(context.ttl / LEAVING_PARTS):
-                    for campaign in campaigns:
-                        if not campaign.body_runs:
-                            await campaign.wait_gone()  # so that the history gets the end of its term
-            await context.history_writer.close()
+            await _disconnect(context, campaigns, is_final=True)
+
+
+async def _disconnect(
+    context: ClientContext, campaigns: Sequence[CampaignRun], *, is_final: bool = False
+) -> bool:
+    """Returns True if the background tasks continue, because they renew the session of running work."""
+    continues = False
+    try:
+        continues = await context.sessions.close() and not is_final
+    finally:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(context.ttl / LEAVING_PARTS):
+                for campaign in campaigns:
+                    if not campaign.body_runs:
+                        await campaign.wait_gone()  # so that the history gets the end of its term
+        await context.history_writer.close()
+        if not continues:
             await context.close_watchdog()
             await context.tasks.close()
+    return continues
 
 
 def _real_environment(stack: AsyncExitStack) -> Environment:
@@ -446,4 +480,5 @@ def _real_environment(stack: AsyncExitStack) -> Environment:
     deadlines = Deadlines(clock)
     stack.callback(deadlines.close)
     stack.push_async_callback(dispatcher.close)
-    return Environment(clock, deadlines, Random(os.urandom(16)), dispatcher.tell, wall_ms, process_identity)
+    # A seeded generator would repeat request IDs in each copy of a memory snapshot.
+    return Environment(clock, deadlines, SystemRandom(), dispatcher.tell, wall_ms, process_identity)

@@ -33,6 +33,7 @@ class ClientContext(CoreContext):
     url: str  # without its secrets; "" if an engine object was given
     lease_ttl: float  # for elections without their own; `ttl` limits the waits for the engine
     closed: bool = False
+    closing: asyncio.Task[None] | None = None  # disconnects after work that has outlasted `close`
     _watchdog: asyncio.Task[WatchdogClient] | None = None
     queue_locks: WeakValueDictionary[str, QueueLock] = field(default_factory=WeakValueDictionary)
 

@@ -151,7 +151,7 @@ class LastingMember:
             except TimeoutError:
                 # An operator may have removed this member. A claim finds that out and changes nothing.
                 await self._context.ask(lambda: engine.claim(member))
-        if not self._context.closed:  # else the session ends, and removes the member
+        if keepalive.over is None:  # otherwise the member ends with the session
             await self._context.ask(lambda: release(engine, member, ReleaseReason.NEVER_LED))
 
     async def _say(self, member: Member) -> None:

@@ -71,7 +71,7 @@ async def test_released_names_leave_little_in_the_namespace_and_in_memory(lab: K
     await until(lambda: len(engine._informer._known) <= KNOWN + 3)
     assert len(engine._informer._changed) <= 16
     assert sum(map(len, engine._left.values())) <= 4
-    assert len(engine._observed._seen) < NAMES / 2
+    assert len(engine._observed.sightings) < NAMES / 2
     assert await claimed(engine, held.member) == held
     assert await cycle(engine, session, "lock/0") > first
 
@@ -83,7 +83,7 @@ async def test_free_elections_with_cells_are_not_kept_in_memory(lab: KubernetesL
         await running.write_cells(f"lock/{number}", [CellWrite("incumbent.history", b"v", None)], None)
     for engine in (running, await lab.engine(timeout_s=30)):
         assert len(engine._informer._known) <= KNOWN
-        assert not engine._observed._seen
+        assert not engine._observed.sightings
         assert len(await listed(engine)) == 3 * KNOWN
     await cycle(running, await new_session(running), "lock/0")
 

@@ -2,8 +2,7 @@
 
 import pytest
 
-from incumbent.engines.kubernetes import client
-from incumbent.engines.kubernetes.observed import OUTAGES_MAX
+from incumbent.engines.expiry import OUTAGES_MAX
 from incumbent.testing.kubernetes import Fault, Harm
 from tests.engines.kubernetes.lab import TTL_S, claimed, joined, kubernetes_lab, leading, waits
 
@@ -18,7 +17,7 @@ async def lab(tmp_path):
 
 def outage(lab):
     lab.clock.move(3 * TTL_S)
-    lab.api.faults.append(Fault(Harm.DELAY, "list", seconds=client.OUTAGE_S_MIN))
+    lab.api.faults.append(Fault(Harm.STATUS, "list", status=503))
 
 
 async def waiter(lab):

@@ -10,6 +10,7 @@ from incumbent.engines import registry
 from incumbent.engines.mysql import pool
 from incumbent.engines.records import restores
 from incumbent.engines.records.model import epoch_of
+from incumbent.engines.reference import Reference
 from incumbent.errors import EngineError, EngineUnavailable
 from tests.engines.leading import lead, opened, until_reached
 from tests.engines.mysql.test_restores import codes
@@ -41,9 +42,9 @@ def server():
         yield server
 
 
-async def job(url):
+async def job(url, **options):
     """Take a lock with a new client, and return its token."""
-    async with opened(url) as engine:
+    async with opened(url, **options) as engine:
         session, claimed = await until_reached(lambda: lead(engine, ttl=SHORT_TTL_S))
         await engine.end_session(session.ref)
         return claimed.token
@@ -83,6 +84,25 @@ async def test_a_server_is_followed_only_at_the_address_of_an_unreachable_owner(
             await expect_rejection(url)
             await registry.bump(url)
         assert await job(url) > before
+
+
+@pytest.mark.parametrize("required", ["survives_partition", "linearizable", "fenced"])
+async def test_a_client_that_requires_one_leader_in_a_partition_follows_no_other_server(
+    server, url, required
+):
+    with balancer(server.addresses[PRIMARY]) as front:
+        await job(url := url.replace(server.host(), front.host))
+        server.until_replicated()
+        front.server = server.addresses[REPLICA]
+        if required == "fenced":
+            await job(url, require=[required])
+            return
+        with pytest.raises(EngineUnavailable, match="a replica or a copy"):
+            await registry.connect(url, require=[required])
+        await registry.bump(url)
+        async with opened(url, require=[required]) as engine:
+            session, _ = await until_reached(lambda: lead(engine, ttl=SHORT_TTL_S))
+        assert Reference.from_bytes(session.ref, "mysql").url.endswith("standby=none")  # for the guardian
 
 
 @pytest.mark.linux
@@ -173,12 +193,18 @@ def test_two_releases_share_a_table_through_a_switchover_without_overlap(standin
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_listed", [False, True])
-async def test_the_writable_side_of_a_mariadb_pair_leads_before_and_after_a_switchover(is_listed):
+async def test_a_side_of_a_mariadb_pair_leads_only_after_a_bump_or_once_it_stops_replicating(is_listed):
+    def rows(name):
+        return pair.ask(f"SELECT * FROM {direct.partition('table=')[2]}", name=name)
+
     with mysql(MARIADB, replica=True) as pair, balancer(pair.addresses[PRIMARY]) as front:
         pair.replicate_back()
         direct, unused = pair.new_url(), pair.new_url()
         url = direct.replace(pair.host(), f"{pair.host(REPLICA)},{pair.host()}" if is_listed else front.host)
         url += ASYNCHRONOUS if is_listed else ""
+        assert "mysql-replica" in await codes(url)
+        await expect_rejection(url, "a replica.*engine bump")
+        await registry.bump(url)
         assert "mysql-replica" not in await codes(url)
         before = await job(url)
         pair.until_replicated()
@@ -187,6 +213,13 @@ async def test_the_writable_side_of_a_mariadb_pair_leads_before_and_after_a_swit
             await expect_rejection(each.replace(pair.host(), pair.host(REPLICA)) + ASYNCHRONOUS, "a replica")
         pair.ask("SET GLOBAL read_only = ON")
         front.server = pair.addresses[REPLICA]
+        assert "mysql-replica" in await codes(url)
+        await expect_rejection(url, "a replica.*engine bump")
+        assert rows(REPLICA) == rows(PRIMARY)
+        if is_listed:
+            await registry.bump(url)
+        else:
+            pair.ask("STOP SLAVE", name=REPLICA)
         assert await job(url) > before
 
 

@@ -40,7 +40,7 @@ async def test_a_distant_member_has_the_queue_read_when_its_predecessor_misses_a
     try:
         answer = await waiter.claim(members[-1])
         assert (answer.is_distant, answer.retry_after) == (True, 30)
-        assert len(waiter._observed._seen) == 2 * queries.AHEAD_MAX
+        assert len(waiter._observed) == 2 * queries.AHEAD_MAX
         await engine.renew(sessions[-2])
         clock.seconds += 30
         assert (await waiter.claim(members[-1])).is_distant

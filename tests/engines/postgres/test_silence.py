@@ -1,4 +1,4 @@
-"""By what the PostgreSQL engine measures silence, and by what it knows that a server went back. No server, no time."""
+"""How the PostgreSQL engine recognises a loss of data, and translates errors. These tests need no server."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ import pytest
 
 from incumbent.engines.postgres.doctor import _judge
 from incumbent.engines.postgres.history import GROUPS_MAX, PostgresHistory
-from incumbent.engines.postgres.observed import SIGHTINGS_MAX, ObservedSessions, ServerRun
 from incumbent.engines.postgres.pool import PostgresHeader
 from incumbent.engines.postgres.refusals import refused, translated
 from incumbent.engines.postgres.settings import PostgresSettings
@@ -23,57 +22,7 @@ from incumbent.errors import (
     Overloaded,
 )
 
-SERVER = ServerRun("uuid", 1, "monday")
 HEAD = PostgresHeader("uuid", 0, 1, 1000, "monday")
-
-
-def test_who_sees_a_session_for_the_first_time_waits_for_all_of_it() -> None:
-    """P17, P45: however often it was renewed before."""
-    seen = ObservedSessions()
-    assert seen.see(b"s", 4711, SERVER, lasts_ns=100, now_ns=1000) == 1100
-    assert seen.due(1099) == []
-    assert [sighting.session for sighting in seen.due(1100)] == [b"s"]
-
-
-def test_the_holders_duration_counts() -> None:
-    """P15: it stands in the session's row; what the observer's own would be is not asked."""
-    seen = ObservedSessions()
-    seen.see(b"long", 1, SERVER, lasts_ns=900, now_ns=0)
-    seen.see(b"short", 1, SERVER, lasts_ns=100, now_ns=0)
-    assert [sighting.session for sighting in seen.due(899)] == [b"short"]
-
-
-def test_a_counter_that_stands_still_keeps_its_time_and_one_that_moves_begins_anew() -> None:
-    """P45: PostgreSQL: members lead in the order of their commits, and lost connections are noticed."""
-    seen = ObservedSessions()
-    seen.see(b"s", 1, SERVER, lasts_ns=100, now_ns=0)
-    assert seen.see(b"s", 1, SERVER, lasts_ns=100, now_ns=60) == 100
-    assert seen.see(b"s", 2, SERVER, lasts_ns=100, now_ns=70) == 170
-    assert seen.see(b"s", 1, SERVER, lasts_ns=100, now_ns=80) == 170  # an answer that came late
-    assert seen.due(169) == []
-
-
-@pytest.mark.parametrize(
-    "other", [replace(SERVER, timeline=2), replace(SERVER, started="tuesday"), replace(SERVER, uuid="other")]
-)
-def test_what_was_seen_of_another_run_of_the_server_proves_nothing(other: ServerRun) -> None:
-    """P45: a promoted standby may lack renewals, and then shows a counter that was seen long ago."""
-    seen = ObservedSessions()
-    seen.see(b"s", 1, SERVER, lasts_ns=100, now_ns=0)
-    assert seen.see(b"s", 1, other, lasts_ns=100, now_ns=90) == 190
-
-
-def test_what_is_forgotten_is_waited_for_again() -> None:
-    seen = ObservedSessions()
-    seen.see(b"s", 1, SERVER, lasts_ns=100, now_ns=0)
-    assert (seen.beats(b"s"), seen.server(b"s"), seen.next_ns) == (1, SERVER, 100)
-    seen.forget(b"s")
-    assert (seen.beats(b"s"), seen.server(b"s"), seen.next_ns) == (0, None, None)
-    assert seen.due(1000) == []
-    for number in range(SIGHTINGS_MAX + 1):
-        seen.see(b"%d" % number, 1, SERVER, lasts_ns=100, now_ns=0)
-    assert seen.beats(b"0") == 0
-    assert len(seen.due(100)) == SIGHTINGS_MAX
 
 
 @pytest.mark.parametrize(

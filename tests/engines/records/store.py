@@ -86,9 +86,10 @@ class SimStore:
             StoreResponse(records, server.name, server.run, server.address), EngineUnavailable
         )
 
-    async def scan(self, prefix, after, limit, bytes_max=None):
+    async def scan(self, prefix, after, limit, bytes_max=None, *, containing=b""):
         server = await self._arrive()
-        keys = sorted(key for key in server.records if key.startswith(prefix) and key > after)[:limit]
+        keys = sorted(key for key in server.records if key.startswith(prefix) and key > after)
+        keys = [key for key in keys if containing in server.records[key].content][:limit]
         records = {key: server.records[key] for key in keys}
         large = {
             key: each._replace(content=b"")

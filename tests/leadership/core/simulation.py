@@ -1,7 +1,7 @@
 """Checks the release rule on the real client, in simulated time: ``python -m tests.leadership.core.simulation``.
 
 Hosts compete for one lock while operators use every command. A block has several workers, which start and stop
-late, and each host's event loop is sometimes busy. The check records when the work runs, and ignores its term:
+late, and each host's event loop is sometimes busy. In every third seed, promotions end the terms. The check records when the work runs, and ignores its term:
 
 - Two holders never work at once, unless the earlier one's session has expired or it was removed by force.
 - Once a holder's work has ended, its member leaves.
@@ -23,7 +23,7 @@ from incumbent import recipes
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, OutcomeUnknown, Overloaded
 from incumbent.recipes import Lock
 from incumbent.sim.loop import SimDeadlines, simulate
-from tests.leadership.lab import TTL_S, Lab
+from tests.leadership.lab import TTL_S, Lab, PromotableEngine
 
 GROUP = "lock/e"
 NAMES = "abcc"  # two hosts share a name
@@ -88,7 +88,8 @@ async def acquired(lock):
 
 
 class Run:
-    def __init__(self, sim):
+    def __init__(self, sim, *, has_promotions):
+        self.has_promotions, self.engines = has_promotions, []
         self.lab, self.rng, self.loops = Lab(sim), sim.rng, HostLoops(sim.loop)
         self.violations, self.seen = [], Counter()
         self.working = Counter()  # by token
@@ -116,7 +117,7 @@ class Run:
             if self.rng.random() < 0.01 and not self.is_over:
                 raise error("dropped")
 
-        engine = self.lab.engine()
+        self.engines.append(engine := PromotableEngine(self.lab.store))
         engine.on_request, engine.on_reply = partial(delay, EngineUnavailable), partial(delay, OutcomeUnknown)
         return engine
 
@@ -211,6 +212,12 @@ class Run:
             await self.loops.block(host, self.rng.uniform(0, TTL_S * (1.5 if self.has_expiries else 0.4)))
             await asyncio.sleep(self.rng.expovariate(1 / 8))
 
+    async def _promote(self):
+        while not self.is_over:
+            for engine in self.engines:
+                engine.promote()
+            await asyncio.sleep(self.rng.expovariate(1 / 6))
+
     async def _operator(self, *, force=False):
         engine, rng = self._engine(), self.rng
         if force:
@@ -237,6 +244,8 @@ class Run:
         hosts = [self.loops.start(host, self._host(name, finished)) for host, name in enumerate(NAMES)]
         for host in range(len(hosts)):
             self._in_background(self._keep_busy(host))
+        if self.has_promotions:
+            self._in_background(self._promote())
         forces = [False, False, True] if self.uses_force else [False, False]
         await asyncio.gather(*(self._operator(force=force) for force in forces))
         self.is_over = True
@@ -256,7 +265,7 @@ def run_seed(seed):
     """Even seeds keep unused sessions, whose end would also remove a member that was left behind."""
     kept = patch("incumbent.leadership.core.pool.UNUSED_S_MAX", 100 * FREE_WITHIN_S)
     with kept if HAS_ALL_FORMS and seed % 2 == 0 else nullcontext():
-        return simulate(lambda sim: Run(sim).play(), seed=seed)
+        return simulate(lambda sim: Run(sim, has_promotions=seed % 3 == 2).play(), seed=seed)
 
 
 def main():

@@ -4,10 +4,12 @@ import asyncio
 import logging
 import re
 from contextlib import suppress
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
 
+from incumbent.engines.renewal_lanes import RenewalLanes, uses_own_connection
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost
 from incumbent.leadership.core.lease import outage_ns, stall_ns
 from incumbent.leadership.core.pool import TTLS_MAX
@@ -141,18 +143,57 @@ def test_with_two_ttls_on_one_name_a_lost_holder_is_replaced_after_its_own(holde
 
 def test_a_long_leases_renewal_that_hangs_on_a_shared_connection_costs_no_short_lease():
     async def scenario(_, cluster, __):
-        renew, connection, hangs = cluster.engine.renew, asyncio.Lock(), [asyncio.Event()]
+        renew, shared, hangs, lanes = cluster.engine.renew, asyncio.Lock(), [asyncio.Event()], RenewalLanes()
 
-        async def one_at_a_time(session):
-            async with connection:
+        async def send(session):
+            async with asyncio.Lock() if uses_own_connection.get() else shared:
                 if session.ttl == 60 and hangs:
                     await hangs.pop().wait()
                 await renew(session)
+
+        async def one_at_a_time(session):
+            await lanes.run(session.ttl, partial(send, session))
 
         async with Lock(cluster, "short").hold() as short, Lock(cluster, "long", ttl=60).hold() as long:
             cluster.engine.renew = one_at_a_time
             await asyncio.sleep(120)
             assert (hangs, short.is_valid, long.is_valid) == ([], True, True)
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("short_ttls", [[TTL_S], [1, TTL_S]])
+def test_short_leases_that_give_up_on_a_slow_server_cost_a_long_one_neither_connection_nor_renewals(
+    short_ttls,
+):
+    async def scenario(_, cluster, __):
+        renew, shared, lanes, closed = cluster.engine.renew, asyncio.Lock(), RenewalLanes(), []
+
+        async def send(session):
+            if uses_own_connection.get():
+                await asyncio.Event().wait()  # logging in takes too long
+            async with shared:
+                try:
+                    await asyncio.sleep(TTL_S / 2)
+                except asyncio.CancelledError:
+                    closed.append(session.ttl)
+                    raise
+                await renew(session)
+
+        async with Lock(cluster, "long", ttl=30).hold() as long:
+            lanes.saw(30)
+            leaders = [
+                asyncio.create_task(cluster.election(str(ttl), ttl=ttl).run(lambda _: asyncio.Event().wait()))
+                for ttl in short_ttls
+            ]
+            await asyncio.sleep(1)
+            cluster.engine.renew = lambda session: lanes.run(session.ttl, partial(send, session))
+            for _ in range(120):
+                await asyncio.sleep(1)
+                assert long.remaining() > 15
+            assert closed == []
+            for each in leaders:
+                each.cancel()
 
     play(scenario)
 

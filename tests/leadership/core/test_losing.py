@@ -767,7 +767,7 @@ def test_a_body_that_never_ends_keeps_its_session_from_being_ended() -> None:
             task = asyncio.create_task(lead(cluster))
             await until(lambda: terms)
         assert not terms[0].is_valid
-        assert len(lab.store.sessions) == 1, "left to its TTL"
+        assert len(lab.store.sessions) == 1, "still renewed"
         stubborn = False
         with pytest.raises(LeadershipLost, match="closed"):
             await task

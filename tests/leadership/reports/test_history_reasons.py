@@ -83,7 +83,7 @@ def server():
 async def test_postgres_tells_an_expiry_on_another_host_from_an_early_end(server, ttl, reason):
     url = server.new_url()
     async with opened(url) as engine:
-        engine._observed.due = lambda _: []  # or a slow start would expire its own session
+        engine._observed.due = lambda _: {}  # or a slow start would expire its own session
         session = await engine.open_session(ttl, token_hex(16))
         _, claimed = await engine.stand(session, "e", token_hex(16), member_value("old", b""))
         records = encode((Record(claimed.token, "old", 0, process="elsewhere:1:1"),))

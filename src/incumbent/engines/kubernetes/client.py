@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Any, Final
@@ -18,6 +18,7 @@ from incumbent.engines.kubernetes.access import reopen_access
 from incumbent.engines.kubernetes.credentials import ApiAccess
 from incumbent.engines.kubernetes.exec_plugin import PLUGIN_TIMEOUT_S, PluginCredential, PluginRunner
 from incumbent.engines.kubernetes.leases import API_VERSION, Lease, as_revision, name_of, new_lease, uid_of
+from incumbent.engines.kubernetes.observed import Observed
 from incumbent.engines.kubernetes.refusals import (
     Conflict,
     Exists,
@@ -37,13 +38,13 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.net.http import HttpClient, HttpResponse, ResponseHead, parse_retry_after
+from incumbent.system.clock import BoottimeClock
 from incumbent.text import get_logger
 
 __all__ = ["ApiServer", "Conflict", "Exists", "Gone", "Leases", "Listed", "NotThere"]
 
 PAGE: Final = 500
 RETRY_AFTER_DEFAULT_S: Final = 0.2
-OUTAGE_S_MIN: Final = 1.0
 READ_PAUSE_S: Final = 0.1
 GROUP_PATH: Final = "/apis/coordination.k8s.io/v1/namespaces/{}/leases"
 PROBE: Final = "incumbent-probe"
@@ -68,8 +69,7 @@ class ApiServer:
         self.access = access
         self.done: set[str] = set()
         """Verbs that were allowed before, in a namespace that existed."""
-        self.on_outage_end: Callable[[], None] = lambda: None
-        self._asked_s: float | None = None  # when the first request since the last success was sent
+        self.observed = Observed(BoottimeClock())  # learns of outages. An engine sets its own
         self._runner = None if access.plugin is None else PluginRunner(access.plugin)
         self._credential: PluginCredential | None = None  # the runner's, which `_http` is set up for
         self._unreadable = ""  # why the changed files could not be read, as it was last logged
@@ -109,21 +109,21 @@ class ApiServer:
         credential = await self._renew_access(timeout, afresh=afresh)
         data = b"" if body is None else json.dumps(body).encode()
         headers = self.headers()
-        sent_s = loop.time()
-        self._asked_s = self._asked_s or sent_s
+        sightings, now_ns = self.observed.sightings, self.observed.now_ns
+        sightings.asking(now_ns())
         try:
             reply = await self._http.request(method, target, headers, data, timeout=deadline_s - loop.time())
         except (EngineUnavailable, OutcomeUnknown):
             self.access.distrust()  # a proxy rejects an expired certificate in the TLS handshake
+            sightings.failed()
             raise
         if reply.status == 401:
             self._rejected(credential)
         elif reply.status >= 500:
             self._http.close_idle()  # behind a balancer, a new connection may reach an API server that has its etcd
+            sightings.failed()
         elif reply.status not in (403, 429):  # an API server also sends these while it starts
-            if loop.time() - min(sent_s, self._asked_s or sent_s) >= OUTAGE_S_MIN:
-                self.on_outage_end()
-            self._asked_s = None
+            sightings.responded(now_ns())
         return reply
 
     def _rejected(self, credential: PluginCredential | None) -> None:

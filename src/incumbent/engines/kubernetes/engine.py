@@ -115,8 +115,7 @@ class KubernetesEngine:
         self._server = server
         self._settings = settings
         self._calls = Calls(server, call_timeout_s)
-        self._observed = Observed(clock or BoottimeClock())
-        server.on_outage_end = self._observed.start_again
+        self._observed = server.observed = Observed(clock or BoottimeClock())
         self._history = KubernetesHistory(settings.url(server.access.namespace))
         self._informer = Informer(server, self._observed, self._history)
         self._cells = CellStore()

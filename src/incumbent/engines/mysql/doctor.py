@@ -44,12 +44,6 @@ async def examine(url: str) -> Examination:
         except InvalidInput as error:
             findings.append(Finding(Severity.FAULT, "mysql-name-clash", f"{error.problem}; {error.fix}"))
         is_replaced = address in meta.addresses
-        if (
-            is_replicating
-            and not findings
-            and (is_replaced or not meta.uuid or store.is_retired(meta.server))
-        ):
-            is_replicating = not await store.may_be_paired()
         cipher = (await store.pool.run("SHOW SESSION STATUS LIKE 'Ssl_cipher'")).rows
         limits = (await store.pool.run(f"SHOW SESSION VARIABLES WHERE Variable_name IN {_LIMITS}")).rows
     finally:
@@ -105,7 +99,8 @@ def _of_data(meta: MetaRecord, identity: str, *, follows: bool, is_replicating: 
     is_owner = bool(meta.uuid) and meta.server == identity
     if is_replicating and not is_owner:
         words = (
-            "this server is a replica that accepts writes; set read_only on it, and connect to the primary"
+            "this server is a replica that accepts writes; set read_only on it, and connect to the primary. If this "
+            "is the primary, and it also replicates from another server, run `incumbent engine bump URL`"
         )
         yield Finding(Severity.FAULT, "mysql-replica", words)
     elif meta.uuid and not is_owner and not follows:

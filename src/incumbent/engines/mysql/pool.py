@@ -25,6 +25,7 @@ from incumbent.engines.mysql.connection import (
 )
 from incumbent.engines.mysql.guarantees import MysqlServer
 from incumbent.engines.mysql.settings import PORT, MysqlSettings
+from incumbent.engines.renewal_lanes import uses_own_connection
 from incumbent.engines.url import Host
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput
 from incumbent.net.address import is_loopback
@@ -81,6 +82,10 @@ class MysqlPool:
     ) -> MysqlResult:
         """`writes_on` is the identity of the server that may run this write, or "" for any. A conflict changes no row."""
         self._owner.check()
+        if urgent and uses_own_connection.get():
+            with closing(MysqlPool(self.settings)) as own:
+                own._hosts = self._hosts  # noqa: SLF001  - so that both learn which host has failed
+                return await own.run(statement, writes_on=writes_on)
         async with self._queues[urgent].turn():
             connection = await self._connections.take(urgent=urgent)
             if self._idle[urgent].closed or (writes_on and writes_on != connection.identity):

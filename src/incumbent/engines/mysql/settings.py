@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -116,6 +116,12 @@ class MysqlSettings:
             accepts_advisory=_one_of(options, "accept", ("", "advisory")) == "advisory",
             options=options,
         )
+
+    def requiring(self, guarantees: Collection[str]) -> MysqlSettings:
+        """A takeover can't rule out that the old server still has a leader, so these guarantees turn it off."""
+        if "standby" in self.options or not {"survives_partition", "linearizable"} & {*guarantees}:
+            return self
+        return self.parse(f"{self.url}{'&' if '?' in self.url else '?'}standby=none")  # also for the guardian
 
     def completed(self) -> MysqlSettings:
         """Fill in what the URL omits, from the option file and the defaults. Raises InvalidInput."""

@@ -125,9 +125,17 @@ class MysqlStore:
         return servers.popitem()[1]._replace(records=records)
 
     async def scan(
-        self, prefix: bytes, after: bytes, limit: int, bytes_max: int | None = None
+        self,
+        prefix: bytes,
+        after: bytes,
+        limit: int,
+        bytes_max: int | None = None,
+        *,
+        containing: bytes = b"",
     ) -> StoreResponse:
         start = f"record_key > X'{after.hex()}'" if after else f"record_key >= X'{prefix.hex()}'"
+        if containing:
+            start += f" AND LOCATE(X'{containing.hex()}', content)"
         content = "content" if bytes_max is None else f"IF(LENGTH(content) > {bytes_max}, '', content)"
         return await self._select(
             content, f"{start} AND record_key < X'{prefix.hex()}ff' ORDER BY record_key LIMIT {limit}"
@@ -168,25 +176,14 @@ class MysqlStore:
         return deleted
 
     async def check_primary(self) -> bool:
-        is_replicating = await self.is_replicating()
-        if is_replicating and not await self.may_be_paired():
+        """Also rejects one side of a pair. It can't tell a failed link from a stopped partner, whose writes would conflict."""
+        if await self.is_replicating():
             self.reconnect()
             raise EngineUnavailable(
                 f"{self._settings.shown}: the server is a replica, although it accepts writes; connect to the primary. "
                 "If this is the primary, and it also replicates from another server, run `incumbent engine bump URL`"
             )
-        return is_replicating or self.pool.server.is_multi_primary
-
-    async def may_be_paired(self) -> bool:
-        """Whether a replicating MariaDB has a replica itself. Without elections, its last write must be its own too."""
-        status = (await self.pool.run("SHOW GLOBAL STATUS LIKE 'Slaves_connected'")).rows
-        if all(value == b"0" for _, value in status):
-            return False
-        with suppress(IncarnationChanged):
-            if (await self.scan(META, b"", 1)).records:
-                return True
-        own = "SELECT 1 FROM DUAL WHERE @@gtid_current_pos REGEXP CONCAT('^[0-9]+-', @@server_id, '-[0-9]+$')"
-        return bool((await self.pool.run(own)).rows)
+        return self.pool.server.is_multi_primary
 
     def is_retired(self, server: str) -> bool:
         """A group's minority can't commit, and its majority shares every write."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from contextvars import Context
 from dataclasses import replace
 from functools import lru_cache, partial
 from random import Random
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from incumbent.engines.api import (
     GROUPS_PER_PAGE_MAX,
@@ -27,13 +27,14 @@ from incumbent.engines.api import (
     Waiting,
 )
 from incumbent.engines.checked import checked
+from incumbent.engines.expiry import Sighting, Sightings
 from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.postgres import queries
 from incumbent.engines.postgres.batches import BatchingPool
+from incumbent.engines.postgres.functions import WITH_WRITE_CHECK
 from incumbent.engines.postgres.guarantees import without_timeline
 from incumbent.engines.postgres.history import PostgresHistory
 from incumbent.engines.postgres.hosts import PostgresHosts, short_connection
-from incumbent.engines.postgres.observed import ObservedSessions
 from incumbent.engines.postgres.pool import CONNECTIONS_MAX, PostgresPool, PostgresQuery, PostgresReply
 from incumbent.engines.postgres.refusals import LoginRejected
 from incumbent.engines.postgres.schema import add_optional, require, settle
@@ -42,6 +43,7 @@ from incumbent.engines.postgres.standbys import Standbys
 from incumbent.engines.postgres.sweeper import PostgresSweeper
 from incumbent.engines.postgres.wakeups import GroupAnnouncer, wakeups
 from incumbent.engines.reference import Reference, check_url, session_id
+from incumbent.engines.renewal_lanes import RenewalLanes
 from incumbent.engines.wakeups import PlaceCursor
 from incumbent.errors import (
     EngineUnavailable,
@@ -97,7 +99,9 @@ class PostgresEngine:
         self._session_id = lru_cache(SESSION_IDS_MAX)(lambda ref: Reference.from_bytes(ref, SCHEME).session)
         self._history = PostgresHistory()
         self._standbys = Standbys(self._settings, clock)
-        self._observed = ObservedSessions()
+        self._observed = Sightings[bytes, int, queries.ServerRun]()  # of renewal counters
+        hosts.on_lost = self._observed.failed
+        self._lanes = RenewalLanes()
         self._next_expiry_ns: int | None = (
             None  # when the expiry task looks next; None = no session was observed yet
         )
@@ -120,7 +124,7 @@ class PostgresEngine:
                 engine._unused = await settle(link, settings)
         if engine._standbys.decides_guarantees:
             try:
-                await engine._standbys.read(engine._call)
+                await engine._standbys.read(engine._call, to_lead=False)
             except BaseException:
                 await engine.close()
                 raise
@@ -140,6 +144,7 @@ class PostgresEngine:
         ttl_ns, delay_ns = math.ceil(ttl * NS), math.ceil(release_delay * NS)
         query = queries.open_session(session, ttl_ns, delay_ns)
         self._standbys.saw_session(ttl_ns + delay_ns)
+        self._lanes.saw(ttl)
         try:
             await self._call(query)
         except NotAllowed:
@@ -148,12 +153,22 @@ class PostgresEngine:
         return Session(Reference(SCHEME, session, self._settings.url).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
+        await self._lanes.run(session.ttl, partial(self._renew, self._session_id(session.ref)))
+
+    async def _renew(self, own: bytes) -> None:
+        await self._end_silent_sessions(own)  # it may have expired, although no other client has ended it yet
+        await self._call_to_lead(
+            queries.renew(own, self._observed.get(own), self._history.need), self._renewals
+        )
+
+    async def retain(self, session: Session) -> None:
         own = self._session_id(session.ref)
-        await self._end_silent_sessions(
-            own
-        )  # our own session may have expired, and no other client has ended it yet
-        beats, server = self._observed.beats(own), self._observed.server(own)
-        await self._call_to_lead(queries.renew(own, beats, server, self._history.need), self._renewals)
+        self._observed.forget(own)  # its counter may have fallen
+        await self._lanes.run(session.ttl, partial(self._ask, queries.retain(own), self._renewals))
+
+    async def leave_others(self, session: Session, groups: Collection[str]) -> None:
+        while await self._call(queries.leave_others(self._session_id(session.ref), groups)):
+            pass
 
     async def end_session(self, ref: Ref) -> bool:
         reference = Reference.from_bytes(ref, SCHEME)
@@ -203,15 +218,18 @@ class PostgresEngine:
         looks = LOOKS_PER_TTL if len(found.ahead) == 1 else LOOKS_PER_TTL_BEHIND
         now_ns = self._clock.now_ns()
         again_ns = min(
-            min(self._observed.ends_ns(beat.session, now_ns) - now_ns, beat.lasts_ns // looks)
-            for beat in found.ahead
+            min(self._left_ns(beat.session, now_ns), beat.lasts_ns // looks) for beat in found.ahead
         )
         last, again_s = found.ahead[-1], max(again_ns, 1_000_000) / NS
-        left_ns = self._observed.ends_ns(last.session, now_ns) - now_ns - last.lasts_ns // looks
+        left_ns = self._left_ns(last.session, now_ns) - last.lasts_ns // looks
         if len(found.ahead) == 1:  # another client may have seen the last renewal one look earlier
             return Waiting(found.behind, found.cursor, again_s, left_ns / NS)
         # If the member in front has missed a renewal, many may have died. Reading the queue starts the time for them all.
         return Waiting(found.behind, found.cursor, again_s, is_distant=left_ns > 0)
+
+    def _left_ns(self, session: bytes, now_ns: int) -> int:
+        seen = self._observed.get(session)
+        return 0 if seen is None else seen.ends_ns - now_ns
 
     async def update(self, member: Member, value: bytes) -> None:
         if not queries.is_named(member):
@@ -234,13 +252,13 @@ class PostgresEngine:
         roster, sessions = await self._call(queries.roster(group))
         now_ns, members, token = self._clock.now_ns(), list[Entry](), roster.token
         for entry, session in zip(roster.members, sessions, strict=True):
-            if self._observed.is_expired(session.id, asked_ns):
+            seen = self._observed.get(session.id)
+            if seen is not None and seen.is_abandoned and asked_ns >= seen.ends_ns:
                 token = token if members else None
-            elif session.recently_renewed or self._observed.was_renewed(session.id):
+            elif session.recently_renewed or (seen is not None and seen.was_renewed):
                 members.append(entry)
             else:
-                left_ns = max(0, self._observed.ends_ns(session.id, now_ns) - now_ns)
-                members.append(replace(entry, expires_in=left_ns / NS))
+                members.append(replace(entry, expires_in=max(0, self._left_ns(session.id, now_ns)) / NS))
         return Roster(roster.cursor, tuple(members), token)
 
     # --- cells ----------------------------------------------------------------------------------------------------
@@ -325,12 +343,14 @@ class PostgresEngine:
     def _disconnect(self) -> None:
         if self._expiry_task is not None:
             self._expiry_task.cancel()
+        self._observed.failed()  # without a connection, an outage would go unnoticed
         self._wakeups.disconnect()
         self._calls.forget()
         self._renewals.forget()
 
     async def close(self) -> None:
         self.idle.close()
+        self._lanes.close()
         if self._expiry_task is not None:
             self._expiry_task.cancel()
         try:
@@ -385,7 +405,7 @@ class PostgresEngine:
     ) -> T:
         floor = self._history.position
         try:
-            reply = await pool.ask(query)
+            reply = await self._send(query, pool)
         except IncarnationChanged:  # the schema is gone
             # Harmless if this engine created the schema and never read it: like a process that starts now, it knows of no token
             # and no leader. Otherwise another process may still lead by its lease from the lost tables.
@@ -411,12 +431,31 @@ class PostgresEngine:
         self._learn(reply)
         return answer
 
+    async def _send(self, query: PostgresQuery[Any], pool: PostgresPool) -> PostgresReply:
+        """Reports outages. A plain read doesn't end one, because a server that rejects renewals may respond to it."""
+        needs_primary = query.writes or query.operation.endswith(WITH_WRITE_CHECK)
+        if needs_primary:
+            self._observed.asking(self._clock.now_ns())
+        try:
+            reply = await pool.ask(query)
+        except (EngineUnavailable, OutcomeUnknown, Overloaded, LoginRejected):
+            self._observed.failed()
+            raise
+        except NotAllowed:
+            self._observed.responded(self._clock.now_ns())
+            raise
+        if needs_primary:
+            self._observed.responded(self._clock.now_ns())
+        return reply
+
     def _learn(self, reply: PostgresReply) -> None:
         self._history.learn(reply.head)
         if reply.seen:
             now_ns, server = self._clock.now_ns(), queries.server_of(reply.head)
             for beat in reply.seen:
-                ends_ns = self._observed.see(beat.session, beat.beats, server, beat.lasts_ns, now_ns)
+                known = self._observed.get(beat.session)  # responses can arrive in any order
+                beats = max(beat.beats, known.state if known and known.place == server else 0)
+                ends_ns = self._observed.see(beat.session, beats, server, beat.lasts_ns, now_ns).ends_ns
                 if self._next_expiry_ns is None or ends_ns < self._next_expiry_ns:
                     self._due_earlier.set()
         for group, changes in reply.changes.items():
@@ -426,19 +465,31 @@ class PostgresEngine:
 
     async def _end_silent_sessions(self, own: bytes | None = None) -> None:
         """End the sessions whose counter did not change for their whole time. With `own`: only that one, before its renewal."""
-        due = [each for each in self._observed.due(self._clock.now_ns()) if own in (None, each.session)]
-        if not due:
+        pool = self._calls if own is None else self._renewals
+        if self._due(own) and not self._observed.is_in_contact(self._clock.now_ns()):
+            try:
+                await self._ask(queries.probe(), pool)
+            except LoginRejected:
+                raise
+            except NotAllowed:
+                pass  # the next request finds that too
+        if not (due := self._due(own)):
             return
         try:
-            if await self._ask(queries.end_silent(due), self._calls if own is None else self._renewals):
+            if await self._ask(queries.end_silent(due), pool):
                 self._sweeper.sessions_ended()
         except LoginRejected:
             raise
         except NotAllowed:  # a read-only client leaves them out of its rosters instead
-            for sighting in due:
-                self._observed.mark_expired(sighting)
-        for sighting in due:  # ended, or renewed: then its counter is observed from the next look on
-            self._observed.forget(sighting.session)
+            for seen in due.values():
+                seen.is_abandoned = True
+            return
+        for session in due:  # ended, or renewed: then its counter is observed from the next look on
+            self._observed.forget(session)
+
+    def _due(self, own: bytes | None) -> dict[bytes, Sighting[int, queries.ServerRun]]:
+        due = self._observed.due(self._clock.now_ns())
+        return {session: seen for session, seen in due.items() if own in (None, session)}
 
     def _start_expiry(self) -> None:
         self._expiry_task = start_task(self._run_expiry(), name="incumbent-silence", context=Context())

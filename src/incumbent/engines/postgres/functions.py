@@ -479,3 +479,14 @@ def create() -> str:
 
 ANY: Final = function("stand")
 """If this function exists, all do: they are created in one transaction."""
+LEFT_PER_QUERY_MAX: Final = 256
+LEAVE_OTHERS: Final = select_with_header(
+    f"""(
+    SELECT count(*) FROM (
+        SELECT team, revision FROM member
+        WHERE session = %s AND team <> ALL(%s::text[]) AND team <> '' AND NOT starts_with(team, {LEFT_PREFIX})
+        ORDER BY team LIMIT {LEFT_PER_QUERY_MAX}
+    ) AS others, {function("remove")}(team, revision)
+)"""
+).encode()
+"""Removes a session's members outside the given groups, and returns how many it found."""

@@ -36,6 +36,7 @@ class PostgresHosts:
         self.settings = settings
         self.generation = 0
         self.hides_wal = False  # on the latest connection
+        self.on_lost: Callable[[], object] = bool  # called if the server has closed an idle connection
         self._worked: HostParameters | None = None
         self._suspected: HostParameters = {}
         self._pooled = False

@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from incumbent.engines.api import Cell, CellWrite, Claimed, Entry, Member, Roster, StoredGroup
+from incumbent.engines.expiry import Sighting
 from incumbent.engines.postgres import cleanup_sql
 from incumbent.engines.postgres.functions import (
     IF_UNCHANGED,
+    LEAVE_OTHERS,
     WITH_GROUP_LOCK,
     WITH_PROMOTION,
     WITH_TIMESTAMP,
     WITH_WRITE_CHECK,
 )
 from incumbent.engines.postgres.history import HistoryNeed
-from incumbent.engines.postgres.observed import ObservedSession, ServerRun
 from incumbent.engines.postgres.pool import (
     PostgresHeader,
     PostgresQuery,
@@ -43,6 +44,14 @@ COUNTER_BITS: Final = 40
 TIMELINE_MAX: Final = (1 << 16) - 1
 AHEAD_MAX: Final = 8
 """Of the members in front, a claim reads this many at the head of the queue, and this many right before its own."""
+
+
+class ServerRun(NamedTuple):
+    """One run of one server. A recovery from a backend's crash doesn't change it."""
+
+    uuid: str
+    timeline: int
+    started: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,10 +124,9 @@ def open_session(session: bytes, ttl_ns: int, delay_ns: int) -> PostgresQuery[No
     return PostgresQuery("open_session" + WITH_TIMESTAMP, (session, ttl_ns, delay_ns), read)
 
 
-def renew(
-    session: bytes, beats_before: int, server_before: ServerRun | None, need: HistoryNeed
-) -> PostgresQuery[None]:
-    """`…_before`: what this process saw of the session last."""
+def renew(session: bytes, before: Sighting[int, ServerRun] | None, need: HistoryNeed) -> PostgresQuery[None]:
+    """`before`: what this process last saw of the session."""
+    beats_before, server_before = (0, None) if before is None else (before.state, before.place)
 
     def read(reply: PostgresReply) -> None:
         if reply.said == "session":
@@ -134,17 +142,39 @@ def renew(
     return PostgresQuery("renew" + WITH_TIMESTAMP, (session, *need.values), read)
 
 
+def retain(session: bytes) -> PostgresQuery[None]:
+    """A renewal that any server accepts, whatever it has lost."""
+
+    def read(reply: PostgresReply) -> None:
+        if reply.said:
+            raise SessionGone("the session has ended, or the incarnation was raised")
+        reply.seen.append(RenewalCount(session, *map(_number, reply.found)))
+
+    return PostgresQuery("renew" + WITH_TIMESTAMP, (session, "", 0, 0, 0), read)
+
+
+def leave_others(session: bytes, groups: Collection[str]) -> PostgresQuery[bool]:
+    """Returns False if there was nothing left to remove."""
+    return PostgresQuery(
+        "leave_others", (session, list(groups)), lambda reply: _number(reply.found[0]) > 0, sql=LEAVE_OTHERS
+    )
+
+
+def probe() -> PostgresQuery[None]:
+    """Fails unless the server accepts writes."""
+    return PostgresQuery("peek" + WITH_WRITE_CHECK, ("",), lambda _: None, writes=False)
+
+
 def end_session(session: bytes) -> PostgresQuery[bool]:
     return PostgresQuery(
         "end_sessions", ([session], [None], [None]), lambda reply: _number(reply.found[0]) > 0
     )
 
 
-def end_silent(silent: Sequence[ObservedSession]) -> PostgresQuery[bool]:
+def end_silent(silent: Mapping[bytes, Sighting[int, ServerRun]]) -> PostgresQuery[bool]:
     """End the sessions whose counter is still the same, on the same server run."""
-    sessions = [sighting.session for sighting in silent]
-    beats = [sighting.beats for sighting in silent]
-    servers = [f"{seen.server.uuid} {seen.server.timeline} {seen.server.started}" for seen in silent]
+    sessions, beats = list(silent), [seen.state for seen in silent.values()]
+    servers = [" ".join(map(str, seen.place)) for seen in silent.values()]
     return PostgresQuery(
         "end_sessions" + IF_UNCHANGED, (sessions, beats, servers), lambda reply: _number(reply.found[0]) > 0
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from operator import attrgetter
@@ -28,6 +28,7 @@ from incumbent.engines.records.cleanup import RecordCleanup
 from incumbent.engines.records.groups import GroupVersion, RecordGroups
 from incumbent.engines.records.model import (
     CELLS_SHARE,
+    GROUPS,
     GroupRecord,
     QueuePlace,
     decoded,
@@ -40,6 +41,7 @@ from incumbent.engines.records.restores import ATTEMPTS_MAX, RecordHost, Verifie
 from incumbent.engines.records.sessions import RecordSessions, SessionSighting
 from incumbent.engines.records.store import RecordStore
 from incumbent.engines.reference import Reference, session_id
+from incumbent.engines.renewal_lanes import RenewalLanes
 from incumbent.engines.trips import claim_joined
 from incumbent.engines.url import scheme_of
 from incumbent.engines.wakeups import FRONT_MAX
@@ -71,6 +73,7 @@ class RecordEngine:
         self._sessions, self._groups = RecordSessions(self.store), RecordGroups(self.store)
         self._poller = GroupPoller(self.store, self._sessions, self._groups, poll_s)
         self._cleanup = RecordCleanup(self.store, self._sessions)
+        self._lanes = RenewalLanes()
         self._owner = OwningProcess()
         self.idle = IdleTimer(self._disconnect)
 
@@ -86,6 +89,7 @@ class RecordEngine:
         self.idle.close()
         if not self._owner.is_current:
             return  # in a forked child, everything belongs to the parent
+        self._lanes.close()
         try:
             await self._poller.close()
             await self._cleanup.close()
@@ -97,10 +101,23 @@ class RecordEngine:
     async def open_session(self, ttl: float, request_id: str, *, release_delay: float = 0.0) -> Session:
         session = await self._sessions.open(session_id(request_id), math.ceil((ttl + release_delay) * 1e9))
         self._cleanup.session_opened()
+        self._lanes.saw(ttl)
         return Session(Reference(self._scheme, session, self._url).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
-        await self._sessions.renew(self._id(session.ref))
+        await self._lanes.run(session.ttl, partial(self._sessions.renew, self._id(session.ref)))
+
+    async def retain(self, session: Session) -> None:
+        await self._lanes.run(session.ttl, partial(self._sessions.retain, self._id(session.ref)))
+
+    async def leave_others(self, session: Session, groups: Collection[str]) -> None:
+        own, after = self._id(session.ref), b""
+        step = partial(GroupRecord.without, ended={own})
+        while page := (await self.store.raw.scan(GROUPS, after, GROUPS_PER_PAGE, containing=own)).records:
+            after = max(page)
+            for name in (decoded(found.content, GroupRecord).name for found in page.values()):
+                if name not in groups:
+                    await self._cleanup.note(await self._groups.change(name, step, is_idempotent=True))
 
     async def end_session(self, ref: Ref) -> bool:
         return await self._sessions.end(self._id(ref))

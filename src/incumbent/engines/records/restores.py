@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
+from incumbent.engines.expiry import Sightings
 from incumbent.engines.history import History, Position
 from incumbent.engines.known_wait import known_wait
 from incumbent.engines.records.model import (
@@ -34,7 +35,7 @@ from incumbent.engines.records.store import (
     StoreResponse,
     VersionedRecord,
 )
-from incumbent.errors import EngineError, EngineUnavailable, IncarnationChanged, Unsupported
+from incumbent.errors import EngineError, EngineUnavailable, IncarnationChanged, IncumbentError, Unsupported
 from incumbent.ids import TOKEN_INCARNATION_MAX
 from incumbent.ports import Clock
 from incumbent.system.backoff import Backoff
@@ -119,7 +120,9 @@ class VerifiedStore:
         self.raw = store
         self.host = host or RecordHost()
         self.latest = StoreView(MetaRecord(), None, "", is_owner=False)  # of the highest era
-        self.restarted_ns = 0  # when the newest run of a server first responded
+        self.sightings = Sightings[
+            bytes, tuple[bytes, SessionRecord], object
+        ]()  # of sessions and their versions
         self._runs = Recent[bytes, None](RUNS_MAX)
         self._latest_since_ns = 0
         self._history = History()
@@ -150,9 +153,16 @@ class VerifiedStore:
         for _ in range(ATTEMPTS_MAX):
             asked_ns, latest, history = self.host.clock.now_ns(), self.latest, self._history
             floor, was_lost, acknowledgements = history.position, history.refused, self._acknowledgements
-            response = await self.raw.read([*keys, META], known or {}, urgent=urgent)
+            self.sightings.asking(asked_ns)
+            try:
+                response = await self.raw.read([*keys, META], known or {}, urgent=urgent)
+            except IncumbentError:
+                self.sightings.failed()
+                raise
+            self.sightings.responded(self.host.clock.now_ns())
             if response.run not in self._runs:
-                self._runs[response.run], self.restarted_ns = None, self.host.clock.now_ns()
+                self._runs[response.run] = None
+                self.sightings.restarted(self.host.clock.now_ns())
             if history is not self._history:
                 continue  # the response may be from before the recovery
             view = self._verify(_view(response), latest, floor)

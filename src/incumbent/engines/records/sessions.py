@@ -13,8 +13,6 @@ from incumbent.engines.records.restores import ATTEMPTS_MAX, StoreReading, Store
 from incumbent.errors import IncarnationChanged, InvalidInput, NotAllowed, SessionGone
 from incumbent.system.recent import Recent
 
-SIGHTINGS_MAX: Final = 16_384
-"""Sessions that are observed. A forgotten one is timed again from the next read."""
 OWN_MAX: Final = 1024
 ADDRESS_CHECK_SHARE: Final = 2 / 3
 """Of a session's length. With the time to the next renewal, a holder leaves a replaced server within one length."""
@@ -37,7 +35,7 @@ class RecordSessions:
         self._was_far_back = False  # at the latest claim
         self._store = store
         self._now_ns = store.host.clock.now_ns
-        self._seen = Recent[bytes, SessionSighting](SIGHTINGS_MAX)
+        self._seen = store.sightings
 
     async def open(self, request: bytes, lasts_ns: int) -> bytes:
         """Return the session's ID. The record is created empty, so that a late copy of that write revives nothing."""
@@ -79,6 +77,18 @@ class RecordSessions:
                 return
         raise contended()
 
+    async def retain(self, session: bytes) -> None:
+        """Extend a session of an earlier epoch. It keeps that epoch, so it still can't lead."""
+        key = session_key(session)
+        for _ in range(ATTEMPTS_MAX):
+            seen = self._see(await self._store.read([key], to_write=True, urgent=True), key)
+            if seen is None or seen.record.id != session or seen.record.era[0] != seen.view.meta.incarnation:
+                raise SessionGone("the session has ended, or the incarnation was raised")
+            self._check_address(seen)
+            if await self._extend(seen):
+                return
+        raise contended()
+
     async def end(self, session: bytes) -> bool:
         for _ in range(ATTEMPTS_MAX):
             seen = (await self.live([session])).get(session)
@@ -87,7 +97,7 @@ class RecordSessions:
             if not seen.view.is_owner:
                 await self._store.read(to_write=True)
             elif await self._store.raw.delete(seen.view.server, {session_key(session): seen.version}):
-                self._seen.pop(session_key(session), None)
+                self._seen.forget(session_key(session))
                 self.own.pop(session, None)
                 return True
         raise contended()
@@ -159,7 +169,7 @@ class RecordSessions:
 
     def _own_left_s(self, session: bytes) -> float:
         seen = self._seen.get(session_key(session))
-        return self.left_s(seen) if seen and seen.record.id == session else 0
+        return max(0, seen.ends_ns - self._now_ns()) / 1e9 if seen and seen.state[1].id == session else 0
 
     async def _extend(self, seen: SessionSighting) -> bool:
         store, key, version = self._store, session_key(seen.record.id), self._store.new_version()
@@ -172,26 +182,18 @@ class RecordSessions:
             if found is None or found.version != version or reading.view.place != seen.view.place:
                 return False
         self.own[record.id] = None
-        ends_ns = self._now_ns() + record.lasts_ns
-        self._seen[key] = SessionSighting(record, version, seen.view, ends_ns, was_renewed=True)
+        self._seen.see(key, (version, record), seen.view.place, record.lasts_ns, self._now_ns())
         return True
 
     def _see(self, reading: StoreReading, key: bytes) -> SessionSighting | None:
         """The time counts from after the response, and therefore from after the holder sent that write."""
-        before, found, view = self._seen.pop(key, None), reading.records.get(key), reading.view
+        before, found, view = self._seen.get(key), reading.records.get(key), reading.view
         if found is None:
+            self._seen.forget(key)
             return None
-        if before is not None and before.view.place != view.place:
-            before = None  # renewals may have been lost in between
-        if before is not None and before.ends_ns - before.record.lasts_ns < self._store.restarted_ns:
-            before = None  # nobody could renew while the server was down
-        if before is not None and before.version == found.version:
-            seen = before._replace(view=view)
-        else:
-            record = decoded(found.content, SessionRecord)
-            ends_ns = self._now_ns() + record.lasts_ns
-            seen = SessionSighting(record, found.version, view, ends_ns, was_renewed=before is not None)
-        self._store.longest_ns = max(self._store.longest_ns, seen.record.lasts_ns)
-        self._store.compare(reading, seen.record.id, seen.record.renewals)
-        self._seen[key] = seen
-        return seen
+        is_known = before is not None and before.state[0] == found.version
+        record = before.state[1] if before and is_known else decoded(found.content, SessionRecord)
+        seen = self._seen.see(key, (found.version, record), view.place, record.lasts_ns, self._now_ns())
+        self._store.longest_ns = max(self._store.longest_ns, record.lasts_ns)
+        self._store.compare(reading, record.id, record.renewals)
+        return SessionSighting(record, found.version, view, seen.ends_ns, seen.was_renewed)

@@ -76,11 +76,17 @@ class RecordStore(Protocol):
         ...
 
     async def scan(
-        self, prefix: bytes, after: bytes, limit: int, bytes_max: int | None = None
+        self,
+        prefix: bytes,
+        after: bytes,
+        limit: int,
+        bytes_max: int | None = None,
+        *,
+        containing: bytes = b"",
     ) -> StoreResponse:
         """Return the first records whose keys have the prefix and sort after `after`. No key contains 0xff.
 
-        Contents larger than `bytes_max` are left empty.
+        Contents larger than `bytes_max` are left empty. Records whose contents lack `containing` are skipped.
         """
         ...
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from functools import lru_cache, partial
 from typing import Any, Final, NoReturn
 
@@ -36,6 +36,7 @@ from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wakeups import next_change, subscribe, wakeups
 from incumbent.engines.redis.wire import Word
 from incumbent.engines.reference import Reference, check_url, session_id
+from incumbent.engines.renewal_lanes import RenewalLanes, uses_own_connection
 from incumbent.engines.wakeups import PlaceCursor
 from incumbent.errors import (
     EngineError,
@@ -81,6 +82,7 @@ class RedisEngine:
         self._renewals.share_with(self._calls)
         self._wakeups = wakeups(self._calls, settings)
         self._replicas = ReplicaCount()
+        self._lanes = RenewalLanes()
         self._recovery = Recovery(settings.shown)
         self._session_id = lru_cache(SESSION_IDS_MAX)(lambda ref: Reference.from_bytes(ref, SCHEME).session)
         self.idle = IdleTimer(self._disconnect)
@@ -127,14 +129,34 @@ class RedisEngine:
             )
         _check(said)
         self._recovery.saw_session(lasts_ms)
+        self._lanes.saw(ttl)
         return Session(Reference(SCHEME, session, self._settings.url).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
-        own = self._session_id(session.ref)
-        ttl_ms = math.ceil(session.ttl * 1000)
-        said, *_ = await self._extend(
-            session.ttl, scripts.RENEW, own.hex(), ttl_ms, to_lead=True, pool=self._renewals
-        )
+        await self._lanes.run(session.ttl, partial(self._renew, session, to_lead=True))
+
+    async def retain(self, session: Session) -> None:
+        try:
+            await self._lanes.run(session.ttl, partial(self._renew, session, to_lead=False))
+        except IncarnationChanged as error:
+            raise SessionGone(str(error)) from error
+
+    async def leave_others(self, session: Session, groups: Collection[str]) -> None:
+        own, is_left = self._session_id(session.ref).hex(), True
+        while is_left:
+            _, (is_left,) = await self._run(scripts.LEAVE_OTHERS, own, *groups)
+
+    async def _renew(self, session: Session, *, to_lead: bool) -> None:
+        own, ttl_ms, pool = self._session_id(session.ref), math.ceil(session.ttl * 1000), self._renewals
+        if uses_own_connection.get():
+            pool = RedisPool(self._settings, 1, self._calls.sentinels)
+        try:
+            said, *_ = await self._extend(
+                session.ttl, scripts.RENEW, own.hex(), ttl_ms, to_lead=to_lead, pool=pool
+            )
+        finally:
+            if pool is not self._renewals:
+                pool.disconnect()
         _check(said)
 
     async def _extend(
@@ -150,6 +172,7 @@ class RedisEngine:
         if (
             answer[0] == b"ok"
             and self._settings.sentinel is None
+            and not uses_own_connection.get()
             and self._replicas.needs_check(answer[1])
             and await self._renewals.reconnect(ttl / RECONNECT_PARTS)
         ):
@@ -343,6 +366,7 @@ class RedisEngine:
 
     async def close(self) -> None:
         self.idle.close()
+        self._lanes.close()
         await self._wakeups.close()
         await self._calls.close()
         await self._renewals.close()

@@ -430,6 +430,26 @@ return answer(call('DEL', key))
     "s",
 )
 
+# session, and the groups in which it stays. Returns 1 if it must be run again
+LEAVE_OTHERS: Final = _script(
+    f"local DROPPED_MAX = {DROPPED_MAX}"
+    """
+revive()
+local fields, kept, dropped = call('HGETALL', KEYS[2]), {}, 0
+for at = 3, #ARGV do kept[ARGV[at]] = true end
+for at = 1, #fields, 2 do
+    local group = string.match(fields[at], '^g:(.*)$')
+    if group and not kept[group] then
+        if dropped == DROPPED_MAX then return answer(1) end
+        drop(group, pad(fields[at + 1]) .. ':' .. ARGV[2], true)
+        dropped = dropped + 1
+    end
+end
+return answer(0)
+""",
+    "s",
+)
+
 # session, group, value, and the highest revision that the client knows
 JOIN: Final = _script(
     _JOIN

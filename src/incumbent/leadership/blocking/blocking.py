@@ -99,9 +99,10 @@ class Cluster:
         self.close()
 
     def close(self) -> None:
-        """End this process's terms, wait for their blocks to finish, and disconnect.
+        """End this process's terms, wait up to 30 seconds for other threads' blocks to finish, and disconnect.
 
-        A term that the calling thread holds ends with this call. Calling it again is harmless.
+        A block that is still running keeps others out until it ends. What the calling thread got from ``acquire()``
+        is released. Calling it again is harmless.
 
         Raises:
             Unsupported: It would block an event loop whose tasks still hold a lock.
@@ -196,9 +197,13 @@ def _close(connection: Connection, within_s: float | None) -> None:
             "close() would block the event loop, on which a task still holds a lock; "
             "use `await asyncio.to_thread(cluster.close)`"
         )
-    for held, block in here:  # they can't end while this thread waits
-        block.has_left = True
-        held.outlasted.changed()
+    connection.closed_in += here
+    for held, block in connection.closed_in:
+        if block.is_in_this_thread:  # it can't end while this thread waits
+            block.on_closed_here(at_exit=within_s is not None)
+            held.outlasted.changed()
+            if block.has_left:
+                held.workers.finish(block)
     connection.close(within_s)
 
 

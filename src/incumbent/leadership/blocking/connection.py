@@ -15,7 +15,9 @@ from typing import Any, Final, Protocol, Self
 
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership.campaign.wait_limit import POSTPONE_S_MIN, WaitLimit
-from incumbent.leadership.connect import Cluster, is_in_use, unconnected
+from incumbent.leadership.connect import Cluster, is_in_use, unconnected, unfinished_close
+from incumbent.leadership.hosts.block import Block
+from incumbent.leadership.hosts.shared_hold import SharedAcquisition
 from incumbent.leadership.support.engine_status import EngineStatus, in_words
 from incumbent.leadership.support.environment import TRANSIENT, log, until_answered
 from incumbent.system import native
@@ -109,6 +111,7 @@ class Connection:
         self.status = EngineStatus(BoottimeClock())
         self.placeholder, self._candidate = unconnected(ttl)
         self.closed = False
+        self.closed_in: list[tuple[SharedAcquisition, Block]] = []  # the blocks that called `close`
         self._opener = opener
         self._portals: dict[None, Portal] = {}
         self._attempt: asyncio.Future[Cluster] | None = None
@@ -179,18 +182,22 @@ class Connection:
         return max(0.0, self._responded_s - began_s)
 
     def close(self, within_s: float | None = None) -> None:
-        """End the terms, wait for their blocks, and disconnect."""
+        """End the terms, wait for their blocks, and disconnect. `within_s` is for the end of the program.
+
+        Otherwise the event loop continues for as long as a block runs, and renews its session.
+        """
         was_closed, self.closed = self.closed, True
-        if was_closed or not self.is_started:
+        if not self.is_started or self.portal.closed or (was_closed and within_s is None):
             return
         try:
-            job = self.portal.begin(self._disconnect())
+            job = self.portal.begin(self._disconnect(at_exit=within_s is not None))
             job.wait(timeout_s=within_s)
             if job.has_ended and not self.portal.closed:
                 job.result()
         finally:
-            self.portal.close()
-            _open.discard(self)
+            if within_s is not None or self.cluster is None or unfinished_close(self.cluster) is None:
+                self.portal.close()
+                _open.discard(self)
 
     def close_when_unused(self) -> None:
         """On the portal's event loop. It doesn't set `closed`, so the end of the program still waits for it."""
@@ -235,7 +242,17 @@ class Connection:
         finally:
             attempt.cancel()
 
-    async def _disconnect(self) -> None:
+    async def _disconnect(self, *, at_exit: bool) -> None:
         self._closing.set()
-        if self._serving is not None and self.cluster is not None:
-            await self._serving
+        if self._serving is None or self.cluster is None:
+            return
+        await self._serving
+        if (rest := unfinished_close(self.cluster)) is None:
+            return
+        if at_exit:
+            await asyncio.wait([rest])
+            return
+        rest.add_done_callback(self._stop)
+        for job in tuple(self.portal.jobs):  # the end of the event loop would have ended these calls
+            if not isinstance(job, SharedAcquisition):
+                job.cancel()

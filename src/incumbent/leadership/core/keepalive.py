@@ -80,7 +80,8 @@ class SessionKeepalive:
             sent_ns=sent_ns,
             rng=environment.rng,
         )
-        self.workers = set[Workers]()  # of its terms, until they may be released
+        self.workers = dict[Workers, str]()  # of its terms, with their groups, until they may be released
+        self.changed = asyncio.Event()  # set when it is over, and whenever a member leaves after that
         self.lapse = LapseCause(environment.clock, self.lease.ttl_ns)
         self._engine, self._sessions = engine, sessions
         self._environment = environment
@@ -106,6 +107,8 @@ class SessionKeepalive:
     def detach(self, observer: SessionObserver) -> None:
         self._observers.pop(observer, None)
         self._used_ns = self._environment.clock.now_ns()
+        if self.over is not None:
+            self.changed.set()
 
     def unused_s(self) -> float:
         """For how long nothing has held or awaited anything on this session."""
@@ -165,6 +168,7 @@ class SessionKeepalive:
         self._overdue.cancel()
         self.lapse.stop()
         self._nudge.set()
+        self.changed.set()
         self._tell_news()
         for observer in list(self._observers):
             observer.on_session_over(reason)
@@ -201,10 +205,10 @@ class SessionKeepalive:
         clock = self._environment.clock
         sent_ns = clock.now_ns()  # before the request leaves
         number = self.lease.renewal_sent(sent_ns)
-        # Sessions share a connection. A renewal that hangs delays the others, and one that gives up closes it.
-        # So the leases that are in use decide for all.
-        in_use = [each.lease for each in self._sessions() if each.is_in_use(sent_ns)] or [self.lease]
-        timeout_s = min(lease.attempt_ns(sent_ns) for lease in in_use) / NS_PER_S
+        # Giving up can close a connection, so a session that nothing relies on is as patient as those in use.
+        in_use = [each for each in self._sessions() if each.is_in_use(sent_ns)]
+        deciding = [self] if self in in_use or not in_use else in_use
+        timeout_s = max(each.lease.attempt_ns(sent_ns) for each in deciding) / NS_PER_S
         try:
             async with ResponseTimeout(timeout_s):
                 await self._engine.renew(self.session)

@@ -142,7 +142,7 @@ class OwnMember:
         keepalive, now_ns = self.keepalive, self._now_ns()
         if not (self.may_begin(now_ns) and self.workers.add(self._owner)):
             return None
-        keepalive.workers.add(self.workers)
+        keepalive.workers[self.workers] = self._member.group
         self._limit_ns = None if max_hold is None else now_ns + round(max_hold * NS_PER_S)
         self._lease.elected(self.asked_ns, now_ns, self._limit_ns)
         keepalive.reschedule()
@@ -181,7 +181,7 @@ class OwnMember:
                 self._reason = ReleaseReason.FORCED
             if self._term is not None and self._lease.leads:
                 self._term.end(Reason.BODY_ENDED)
-            self.keepalive.workers.discard(self.workers)
+            self.keepalive.workers.pop(self.workers, None)
         return self._reason
 
     async def leave(self) -> bool:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from typing import Final, Protocol
 
-from incumbent.engines.api import Engine, Ref, Session
+from incumbent.engines.api import Engine, Ref, RetainingEngine, Session
 from incumbent.errors import IncarnationChanged, InvalidInput, NotAllowed, Unsupported
 from incumbent.leadership.core.keepalive import SessionKeepalive
 from incumbent.leadership.core.lease import NS_PER_S, hold_ns
 from incumbent.leadership.core.release import ReleaseReason, release
-from incumbent.leadership.core.workers import Workers
+from incumbent.leadership.core.retention import Retention
+from incumbent.leadership.core.workers import LOOK_S, Workers
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import Environment, Tasks, after_known_wait, log, until_answered
@@ -62,6 +64,9 @@ class SessionPool:
         self._ttl = ttl
         self._death_watches = death_watches
         self._openings: dict[tuple[float, float], asyncio.Task[SessionKeepalive]] = {}
+        self._endings: dict[
+            SessionKeepalive, asyncio.Task[None]
+        ] = {}  # also of replaced sessions whose work runs
         self._after_reset = self._new_pauses()
 
     async def live(self, release_delay: float, ttl: float | None = None) -> SessionKeepalive:
@@ -117,24 +122,41 @@ class SessionPool:
             sent_ns,
             self._all_live,
         )
+        ending = self._end_when_done(keepalive, (ttl, release_delay), asyncio.current_task())
+        self._endings[keepalive] = self._tasks.spawn(ending, "incumbent-end-session")
         for watch in self._death_watches:
-            if former is not None and not former.cancelled() and former.exception() is None:
-                await watch.forget(former.result().session.ref)
             await watch.watch(session.ref, release_delay, ttl)
-        self._tasks.spawn(self._end_when_unused(keepalive, (ttl, release_delay)), "incumbent-unused-session")
         return keepalive
 
-    async def _end_when_unused(self, keepalive: SessionKeepalive, key: tuple[float, float]) -> None:
-        opening = self._openings.get(key)
-        while keepalive.unused_s() < UNUSED_S_MAX:  # noqa: ASYNC110 - a timer would have to move with every lock
-            await asyncio.sleep(UNUSED_S_MAX / UNUSED_CHECKS)
-        if self._openings.get(key) is opening:
-            keepalive.end(Reason.CLOSED)
-            await self._end(keepalive)
-            for watch in self._death_watches:
-                await watch.forget(keepalive.session.ref)
-            if self._openings.get(key) is opening:
-                del self._openings[key]
+    async def _end_when_done(
+        self, keepalive: SessionKeepalive, key: tuple[float, float], opening: object
+    ) -> None:
+        """End the session once it is over or unused, and its work has stopped."""
+        while keepalive.over is None and keepalive.unused_s() < UNUSED_S_MAX:
+            with suppress(TimeoutError):  # one timer would have to move with every lock
+                async with asyncio.timeout(UNUSED_S_MAX / UNUSED_CHECKS):
+                    await keepalive.changed.wait()
+        keepalive.end(Reason.CLOSED)
+        await self._retain(keepalive)
+        await self._end(keepalive)
+        if keepalive.over is Reason.CLOSED and self._openings.get(key) is opening:
+            del self._openings[key]
+
+    async def _retain(self, keepalive: SessionKeepalive) -> None:
+        """Wait until the work of its terms has stopped. The engine may still have their places, which keep others out."""
+        tasks = []
+        is_kept = keepalive.over in (Reason.ENGINE_RESET, Reason.REFUSED) and _has_work(keepalive)
+        if is_kept and isinstance(self._engine, RetainingEngine):
+            retention = Retention(self._engine, keepalive, self._environment.clock)
+            tasks = [
+                self._tasks.spawn(each, "incumbent-retain-session")
+                for each in (retention.renew(), retention.remove_idle_members())
+            ]
+        try:
+            await _until_work_ends(keepalive)
+        finally:
+            for task in tasks:
+                task.cancel()
 
     def _all_live(self) -> list[SessionKeepalive]:
         return [each.result() for each in self._openings.values() if each.done() and _is_live(each)]
@@ -142,7 +164,7 @@ class SessionPool:
     async def give_up(self, keepalive: SessionKeepalive) -> None:
         """End that session and everything that it holds."""
         keepalive.end(Reason.SESSION_GONE)
-        await self._end(keepalive)
+        await self._release(keepalive.session.ref, ReleaseReason.NO_WORKERS, keepalive.workers)
 
     def _new_pauses(self) -> Backoff:
         return Backoff(self._environment.rng, min_s=RESET_PAUSE_S_MIN, max_s=RESET_PAUSE_S_MAX)
@@ -150,35 +172,39 @@ class SessionPool:
     async def _pause_after(self, former: asyncio.Task[SessionKeepalive]) -> None:
         if former.exception() is None:
             keepalive = former.result()
-            # The engine may still have that session, and its members would block the queue.
-            self._tasks.spawn(self._end(keepalive), "incumbent-end-session")
             if self._environment.clock.now_ns() - keepalive.opened_ns > 2 * RESET_PAUSE_S_MAX * NS_PER_S:
                 self._after_reset = self._new_pauses()  # the session worked for a while
         if not self._engine_status.known_wait_s():  # the callers' own pauses are shorter
             await self._after_reset.pause()
 
-    async def close(self) -> None:
-        """End all sessions. One whose work still runs is only no longer renewed, and expires after its TTL."""
-        openings = tuple(self._openings.values())
+    async def close(self) -> bool:
+        """End the sessions without running work. Returns whether any other is still being renewed."""
+        for opening in self._openings.values():
+            opening.cancel()
         self._openings.clear()
-        for opening in openings:
-            # At its end `asyncio.run` cancels the renewals too, maybe before it gets here. Then the session is closed in this process,
-            # and still open in the engine.
-            if not opening.done() or not (_is_live(opening) or _is_closed(opening)):
-                opening.cancel()
-                continue
-            keepalive = opening.result()
-            keepalive.end(Reason.CLOSED)
-            if all(workers.close_if_idle() for workers in keepalive.workers):
+        is_renewing = False
+        for keepalive, ending in tuple(self._endings.items()):
+            if _has_work(keepalive):
+                # At its end, `asyncio.run` cancels every task. The session then expires after its TTL.
+                is_renewing |= keepalive.over is not Reason.CLOSED and not ending.cancelling()
+            else:
+                keepalive.end(Reason.CLOSED)
+                ending.cancel()
                 await self._end(keepalive)
-                for watch in self._death_watches:
-                    await watch.forget(keepalive.session.ref)
+        return is_renewing
+
+    async def wait_for_work(self) -> None:
+        """After `close`, wait until no work is left."""
+        for keepalive in tuple(self._endings):
+            await _until_work_ends(keepalive)
 
     async def _end(self, keepalive: SessionKeepalive) -> None:
-        """End a session that is over in this process, once the work of its terms has stopped."""
-        for workers in tuple(keepalive.workers):
-            await workers.close()
-        await self._release(keepalive.session.ref, ReleaseReason.NO_WORKERS, keepalive.workers)
+        """End a session that is over in this process, and whose work has stopped."""
+        if keepalive.over is not Reason.SESSION_GONE:
+            await self._release(keepalive.session.ref, ReleaseReason.NO_WORKERS, keepalive.workers)
+        for watch in self._death_watches:
+            await watch.forget(keepalive.session.ref)
+        self._endings.pop(keepalive, None)
 
     async def _release(self, ref: Ref, reason: ReleaseReason, workers: Collection[Workers] = ()) -> None:
         rng, status = self._environment.rng, self._engine_status
@@ -213,5 +239,11 @@ def _is_live(opening: asyncio.Task[SessionKeepalive]) -> bool:
     return not opening.cancelled() and opening.exception() is None and opening.result().over is None
 
 
-def _is_closed(opening: asyncio.Task[SessionKeepalive]) -> bool:
-    return not opening.cancelled() and opening.exception() is None and opening.result().over is Reason.CLOSED
+def _has_work(keepalive: SessionKeepalive) -> bool:
+    return not all(workers.close_if_idle() for workers in keepalive.workers)
+
+
+async def _until_work_ends(keepalive: SessionKeepalive) -> None:
+    for workers in tuple(keepalive.workers):
+        while workers in keepalive.workers and not await workers.close(LOOK_S):
+            pass  # `max_hold` can release a record that never closes

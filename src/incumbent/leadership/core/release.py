@@ -1,12 +1,12 @@
-"""The only function that removes a member or ends a session, which lets the next holder begin."""
+"""The only functions that remove a member or end a session, which lets the next holder begin."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Collection
+from collections.abc import Awaitable, Collection, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from incumbent.engines.api import Engine, Member, Ref
+from incumbent.engines.api import Engine, Member, Ref, RetainingEngine, Session
 from incumbent.errors import invariant
 from incumbent.leadership.core.workers import Workers
 
@@ -38,3 +38,10 @@ def release(
     if isinstance(target, Member):
         return engine.leave(target)
     return engine.remove(*target) if isinstance(target, OtherMember) else engine.end_session(target)
+
+
+def release_others(
+    engine: RetainingEngine, session: Session, workers: Mapping[Workers, str]
+) -> Awaitable[None]:
+    """Remove every member that has no unreleased work. The session must be over, so that none of them begins a term."""
+    return engine.leave_others(session, frozenset(workers.values()))

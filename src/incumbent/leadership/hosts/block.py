@@ -19,6 +19,7 @@ class Block:
     """
 
     has_left = is_async = in_generator = is_detached = False
+    has_closed = False  # its thread has closed the cluster, so it only delays the release
     is_marked = False  # whether ``on_stuck="raise"`` applies to its thread
     thread: ThreadOrGreenlet | None = None
     task: asyncio.Task[Any] | None = None  # only of an async block
@@ -44,6 +45,12 @@ class Block:
     def detach(self) -> None:
         """For `acquire`: the work can be anywhere, so only a release ends it, and no task is cancelled."""
         self.is_detached, self.is_async = True, False
+
+    def on_closed_here(self, *, at_exit: bool) -> None:
+        """Its own thread closes the cluster. That is its release only if there is no block left to finish."""
+        is_dropped = self.statement is None and self._manager is not None and not self._manager
+        self.has_left |= at_exit or self.is_detached or is_dropped
+        self.has_closed = True
 
     @property
     def is_in_this_thread(self) -> bool:
@@ -75,4 +82,4 @@ class ClosingGenerator:
 
 
 def holding_blocks(workers: Workers) -> list[HoldingBlock]:
-    return list(filter(Block.is_running, workers.unfinished(HoldingBlock)))
+    return [each for each in workers.unfinished(HoldingBlock) if each.is_running() and not each.has_closed]

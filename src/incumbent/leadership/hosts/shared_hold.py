@@ -78,7 +78,7 @@ class SharedAcquisition(Job[None]):
             self.entered = (value,)
             self.notify()
             await self.outlasted.wait()
-            if not all(block.has_left for block in workers.unfinished(HoldingBlock)):
+            if not all(block.has_left or block.has_closed for block in workers.unfinished(HoldingBlock)):
                 log.error(DROPPED, self.name)
                 raise BodyDied
             if self.failed:

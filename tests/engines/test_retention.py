@@ -1,0 +1,94 @@
+"""After a promotion, each engine that follows one can keep a session, and remove its other members."""
+
+import asyncio
+import secrets
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from incumbent.engines import registry
+from incumbent.engines.records import restores
+from incumbent.errors import EngineUnavailable, IncarnationChanged, OutcomeUnknown, SessionGone
+from tests.engines.leading import lead, opened, until_reached
+from tests.engines.topologies.balancer import balancer
+from tests.servers import mysql, postgres, redis
+
+pytestmark = [pytest.mark.slow, pytest.mark.linux, pytest.mark.timeout(120)]
+TTL_S = 4.0
+
+
+@contextmanager
+def replicated(engine, directory):
+    """Yields the URL, a function that stops the replication, and one that fails over."""
+    start = {
+        "postgresql": lambda: postgres.postgres(standby="asynchronous", fsync="off"),
+        "mysql": lambda: mysql.mysql(replica=True),
+        "redis": lambda: redis.redis(
+            directory, "--repl-diskless-sync-delay", "0", persistent=False, replica=True
+        ),
+    }[engine]
+    with start() as server, balancer(server.addresses["primary"]) as front:
+
+        def fail_over():
+            server.kill()
+            server.promote()
+            front.server = server.addresses["standby" if engine == "postgresql" else "replica"]
+
+        stop = {"postgresql": "part", "mysql": "stop_replicating", "redis": "stop_replication"}[engine]
+        yield (
+            server.url().replace("{}:{}".format(*front.server), front.host),
+            getattr(server, stop),
+            fail_over,
+        )
+
+
+async def ids(engine, group):
+    return [each.id for each in (await engine.roster(group)).members]
+
+
+@pytest.mark.parametrize("name", ["postgresql", "mysql", "redis"])
+async def test_a_session_is_kept_on_a_replica_that_lost_writes_until_a_bump(name, tmp_path, monkeypatch):
+    monkeypatch.setattr(restores, "QUIET_NS_MIN", 10**8)
+
+    async def join(engine, session, group):
+        return await engine.join(session, group, secrets.token_hex(16), b"")
+
+    async def keep_for(seconds):
+        for _ in range(round(seconds / 0.25)):
+            await holder.retain(session)
+            await observer.roster("kept")
+            await asyncio.sleep(0.25)
+
+    with replicated(name, tmp_path) as (url, stop_replicating, fail_over):
+        async with opened(url) as holder, opened(url) as observer:
+            session = await holder.open_session(TTL_S * (1 if name == "mysql" else 2), secrets.token_hex(16))
+            kept, left = [await join(holder, session, group) for group in ("kept", "left")]
+            await holder.renew(session)
+            stop_replicating()
+            await holder.leave(left)
+            await holder.renew(session)
+            fail_over()
+            with pytest.raises(IncarnationChanged):
+                async with asyncio.timeout(60):
+                    while True:
+                        with suppress(EngineUnavailable, OutcomeUnknown):
+                            await holder.renew(session)
+                        await asyncio.sleep(0.1)
+            await until_reached(lambda: holder.retain(session))
+            assert await until_reached(lambda: ids(observer, "left")) == [left.id]
+
+            await keep_for(session.ttl + 1)
+            stranger = await until_reached(lambda: observer.open_session(TTL_S, secrets.token_hex(16)))
+            other = await join(observer, stranger, "left")
+            await holder.leave_others(session, {"kept"})
+            assert (await ids(observer, "kept"), await ids(observer, "left")) == ([kept.id], [other.id])
+
+            await registry.bump(url)
+            with pytest.raises(SessionGone):
+                await holder.retain(session)
+            async with asyncio.timeout(60):
+                while await ids(observer, "kept"):
+                    with suppress(SessionGone):
+                        await holder.retain(session)
+                    await asyncio.sleep(0.25)
+            await lead(observer, "kept")
