@@ -21,25 +21,20 @@ take = ProcessLock.take
 ProcessLock.take = lambda path: ((lock := take(path)) and lock.release()) or lock
 """
 CLOSES_WHILE_IT_WORKS = f"""
-import asyncio, importlib, os, time, incumbent
-importlib.import_module("incumbent.leadership.connect").DRAIN_S_MAX = 0.1
-async def work(cluster, started):
-    async with cluster.election("jobs", fenced=True).campaign():
+import asyncio, os, threading, incumbent
+def work(term, started):
+    with term.in_this_thread():
         started.set()
-        while True:
-            try:
-                await asyncio.sleep(99)
-            except asyncio.CancelledError:
-                pass
+        threading.Event().wait()
 async def main():
     async with incumbent.connect(os.environ["INCUMBENT_URL"], ttl={TTL_S}) as cluster:
-        task = asyncio.create_task(work(cluster, started := asyncio.Event()))
-        await started.wait()
-        while not os.path.exists(os.environ["CLOSE"]):
-            await asyncio.sleep(0.01)
-    print("closed", flush=True)
-    await task
-asyncio.run(main())
+        async with cluster.election("jobs", fenced=True).campaign() as term:
+            threading.Thread(target=work, args=(term, started := threading.Event())).start()
+            started.wait()
+            while not os.path.exists(os.environ["CLOSE"]):
+                await asyncio.sleep(0.01)
+asyncio.run(main())  # its end also ends the renewals, and gives up the files
+print("closed", flush=True)
 """
 
 
