@@ -238,8 +238,8 @@ async def test_a_warning_about_something_else_is_none_of_ours(
 
 
 async def test_a_standby_that_is_promised_has_to_be_there(url: str) -> None:
-    with pytest.raises(Unsupported, match="synchronous_standby_names"):
-        await connect(f"{url}&standby=synchronous")
+    with pytest.raises(Unsupported, match="survives_failover"):
+        await registry.connect(f"{url}&standby=synchronous", require=["survives_failover"])
     with pytest.raises(Unsupported, match="survives_failover"):
         await registry.connect(url, require=["survives_failover"])
     with pytest.raises(Unsupported, match="survives_partition"):

@@ -20,6 +20,7 @@ from tests.mutants.catalogue.leaders import LEADERS
 from tests.mutants.catalogue.leases import LEASES
 from tests.mutants.catalogue.logs import LOGS
 from tests.mutants.catalogue.memberships import MEMBERSHIPS
+from tests.mutants.catalogue.outlasting import OUTLASTING
 from tests.mutants.catalogue.paxos import PAXOS
 from tests.mutants.catalogue.postgres import POSTGRES
 from tests.mutants.catalogue.programs import PROGRAMS
@@ -53,6 +54,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *LEADERS,
     *BLOCKS,
     *RELEASES,
+    *OUTLASTING,
     *DJANGO,
     *PROGRAMS,
     *PROGRESS,

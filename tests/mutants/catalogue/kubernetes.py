@@ -21,13 +21,13 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "an API server's downtime counts against a Lease",
         PLACE + "client.py",
-        "self.on_outage_end()",
+        "sightings.responded(now_ns())",
         "pass",
         (suite("tests/engines/kubernetes/test_outages.py"),),
     ),
     Mutant(
         "a bad connection always counts as the server's downtime",
-        PLACE + "observed.py",
+        "engines/expiry.py",
         "outages + 1",
         "outages",
         (suite("tests/engines/kubernetes/test_outages.py"),),
@@ -98,8 +98,8 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "what is seen for the first time is taken for ancient",
         PLACE + "observed.py",
-        "        self._seen[name] = (record, self._clock.now_ns(), known is not None, 0)",
-        "        self._seen[name] = (record, self._clock.now_ns() if known else 0, known is not None, 0)",
+        "duration_ns(lease), self.now_ns())",
+        "duration_ns(lease), self.now_ns() if self.sightings.get(name_of(lease)) else 0)",
         (ENGINE,),
         promises=("P17",),
     ),

@@ -322,8 +322,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "listeners are called on the loop",
         CONNECT,
-        "Random(os.urandom(16)), dispatcher.tell, wall_ms, process_identity)",
-        "Random(os.urandom(16)), wall_ms=wall_ms, process=process_identity)",
+        "SystemRandom(), dispatcher.tell, wall_ms, process_identity)",
+        "SystemRandom(), wall_ms=wall_ms, process=process_identity)",
         (suite(TELLING),),
         promises=("P21",),
     ),

@@ -159,7 +159,7 @@ PROGRESS = (
     Mutant(
         "progress: an old timestamp ends a PostgreSQL session",
         "engines/postgres/engine.py",
-        "                members.append(replace(entry, expires_in=left_ns / NS))",
+        "                members.append(replace(entry, expires_in=max(0, self._left_ns(session.id, now_ns)) / NS))",
         "                await self._call(queries.end_session(session.id))",
         (suite(WRONG_CLOCK + "[postgresql-2001]"),),
         promises=("P17",),

@@ -161,11 +161,13 @@ RECORDS = (
         ),
     ),
     Mutant(
-        "recovery: every MariaDB replica is half of a pair",
+        "recovery: a MySQL server that still replicates takes over",
         "engines/mysql/store.py",
-        'if all(value == b"0" for _, value in status):',
+        "if await self.is_replicating():",
         "if False:",
-        on_mysql("switchovers.py::test_a_server_that_still_replicates_is_rejected_even_at_the_same_address"),
+        on_mysql(
+            "switchovers.py::test_a_side_of_a_mariadb_pair_leads_only_after_a_bump_or_once_it_stops_replicating"
+        ),
     ),
     Mutant(
         "recovery: a MySQL server that left its group still belongs to it",
@@ -176,9 +178,9 @@ RECORDS = (
     ),
     Mutant(
         "a server's downtime counts against a session's record",
-        SESSIONS,
-        "< self._store.restarted_ns",
-        "< 0",
+        RESTORES,
+        "self.sightings.restarted(self.host.clock.now_ns())",
+        "pass",
         RARE_ORDERS,
     ),
     Mutant(
@@ -198,16 +200,16 @@ RECORDS = (
     Mutant(
         "an observer of records ends a session after half its TTL",
         SESSIONS,
-        "            ends_ns = self._now_ns() + record.lasts_ns\n            seen",
-        "            ends_ns = self._now_ns() + record.lasts_ns // 2\n            seen",
+        "record), view.place, record.lasts_ns, self._now_ns())",
+        "record), view.place, record.lasts_ns // 2, self._now_ns())",
         SIMULATION,
         promises=("P10",),
     ),
     Mutant(
         "an observer of records times a session from before its read",
         SESSIONS,
-        "            ends_ns = self._now_ns() + record.lasts_ns\n            seen",
-        "            ends_ns = reading.asked_ns + record.lasts_ns\n            seen",
+        "record), view.place, record.lasts_ns, self._now_ns())",
+        "record), view.place, record.lasts_ns, reading.asked_ns)",
         SIMULATION,
         promises=("P10",),
     ),

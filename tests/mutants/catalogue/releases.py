@@ -119,7 +119,7 @@ RELEASES = (
     mutant(
         "a session ends while its work runs",
         "core/member",
-        "        keepalive.workers.add(self.workers)\n",
+        "        keepalive.workers[self.workers] = self._member.group\n",
         "",
         f"{RELEASE}test_a_distrusted_session_is_ended_only_after_its_work_has_stopped",
     ),
@@ -156,7 +156,7 @@ RELEASES = (
     mutant(
         "a stop outlasts its lease",
         "campaign/stop_timer",
-        "limit.reschedule(0)",
+        "each.cancel()",
         "pass",
         f"{RELEASE}test_a_stop_that_waits_for_tasks_is_cancelled_once_the_lease_is_gone",
     ),

@@ -407,45 +407,42 @@ return answer('ok', replicas())
     alone=True,
 )
 
-# session
-END: Final = _script(
+_DROP_MEMBERS: Final = (
     f"local DROPPED_MAX, EVERY_GROUP = {DROPPED_MAX}, '{EVERY_GROUP}'"
     """
 revive()
-call('HDEL', KEYS[1], 's:' .. ARGV[2])
-local key, dropped = KEYS[2], 0
-local fields = call('HGETALL', key)
-for at = 1, #fields, 2 do
-    local group = string.match(fields[at], '^g:(.*)$')
-    if group and dropped == DROPPED_MAX then
-        wake(EVERY_GROUP)
-        break
-    elseif group then
-        drop(group, pad(fields[at + 1]) .. ':' .. ARGV[2], true)
-        dropped = dropped + 1
+local function drop_members(kept)  -- of the session, outside these groups. Returns true if it has reached the limit
+    local fields, dropped = call('HGETALL', KEYS[2]), 0
+    for at = 1, #fields, 2 do
+        local group = string.match(fields[at], '^g:(.*)$')
+        if group and not kept[group] then
+            if dropped == DROPPED_MAX then return true end
+            drop(group, pad(fields[at + 1]) .. ':' .. ARGV[2], true)
+            dropped = dropped + 1
+        end
     end
 end
-return answer(call('DEL', key))
+"""
+)
+
+# session
+END: Final = _script(
+    _DROP_MEMBERS
+    + """
+call('HDEL', KEYS[1], 's:' .. ARGV[2])
+if drop_members({}) then wake(EVERY_GROUP) end
+return answer(call('DEL', KEYS[2]))
 """,
     "s",
 )
 
 # session, and the groups in which it stays. Returns 1 if it must be run again
 LEAVE_OTHERS: Final = _script(
-    f"local DROPPED_MAX = {DROPPED_MAX}"
-    """
-revive()
-local fields, kept, dropped = call('HGETALL', KEYS[2]), {}, 0
+    _DROP_MEMBERS
+    + """
+local kept = {}
 for at = 3, #ARGV do kept[ARGV[at]] = true end
-for at = 1, #fields, 2 do
-    local group = string.match(fields[at], '^g:(.*)$')
-    if group and not kept[group] then
-        if dropped == DROPPED_MAX then return answer(1) end
-        drop(group, pad(fields[at + 1]) .. ':' .. ARGV[2], true)
-        dropped = dropped + 1
-    end
-end
-return answer(0)
+return answer(drop_members(kept) and 1 or 0)
 """,
     "s",
 )

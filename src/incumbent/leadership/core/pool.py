@@ -7,13 +7,13 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Final, Protocol
 
-from incumbent.engines.api import Engine, Ref, RetainingEngine, Session
+from incumbent.engines.api import Engine, Ref, Session
 from incumbent.errors import IncarnationChanged, InvalidInput, NotAllowed, Unsupported
 from incumbent.leadership.core.keepalive import SessionKeepalive
 from incumbent.leadership.core.lease import NS_PER_S, hold_ns
 from incumbent.leadership.core.release import ReleaseReason, release
-from incumbent.leadership.core.retention import Retention
-from incumbent.leadership.core.workers import LOOK_S, Workers
+from incumbent.leadership.core.retention import has_work, retain_for_work, until_work_ends
+from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.support.environment import Environment, Tasks, after_known_wait, log, until_answered
@@ -137,26 +137,10 @@ class SessionPool:
                 async with asyncio.timeout(UNUSED_S_MAX / UNUSED_CHECKS):
                     await keepalive.changed.wait()
         keepalive.end(Reason.CLOSED)
-        await self._retain(keepalive)
+        await retain_for_work(self._engine, keepalive, self._environment.clock, self._tasks)
         await self._end(keepalive)
         if keepalive.over is Reason.CLOSED and self._openings.get(key) is opening:
             del self._openings[key]
-
-    async def _retain(self, keepalive: SessionKeepalive) -> None:
-        """Wait until the work of its terms has stopped. The engine may still have their places, which keep others out."""
-        tasks = []
-        is_kept = keepalive.over in (Reason.ENGINE_RESET, Reason.REFUSED) and _has_work(keepalive)
-        if is_kept and isinstance(self._engine, RetainingEngine):
-            retention = Retention(self._engine, keepalive, self._environment.clock)
-            tasks = [
-                self._tasks.spawn(each, "incumbent-retain-session")
-                for each in (retention.renew(), retention.remove_idle_members())
-            ]
-        try:
-            await _until_work_ends(keepalive)
-        finally:
-            for task in tasks:
-                task.cancel()
 
     def _all_live(self) -> list[SessionKeepalive]:
         return [each.result() for each in self._openings.values() if each.done() and _is_live(each)]
@@ -184,7 +168,7 @@ class SessionPool:
         self._openings.clear()
         is_renewing = False
         for keepalive, ending in tuple(self._endings.items()):
-            if _has_work(keepalive):
+            if has_work(keepalive):
                 # At its end, `asyncio.run` cancels every task. The session then expires after its TTL.
                 is_renewing |= keepalive.over is not Reason.CLOSED and not ending.cancelling()
             else:
@@ -196,7 +180,7 @@ class SessionPool:
     async def wait_for_work(self) -> None:
         """After `close`, wait until no work is left."""
         for keepalive in tuple(self._endings):
-            await _until_work_ends(keepalive)
+            await until_work_ends(keepalive)
 
     async def _end(self, keepalive: SessionKeepalive) -> None:
         """End a session that is over in this process, and whose work has stopped."""
@@ -237,13 +221,3 @@ def _was_reset(opening: asyncio.Task[SessionKeepalive]) -> bool:
 
 def _is_live(opening: asyncio.Task[SessionKeepalive]) -> bool:
     return not opening.cancelled() and opening.exception() is None and opening.result().over is None
-
-
-def _has_work(keepalive: SessionKeepalive) -> bool:
-    return not all(workers.close_if_idle() for workers in keepalive.workers)
-
-
-async def _until_work_ends(keepalive: SessionKeepalive) -> None:
-    for workers in tuple(keepalive.workers):
-        while workers in keepalive.workers and not await workers.close(LOOK_S):
-            pass  # `max_hold` can release a record that never closes
