@@ -15,7 +15,7 @@ import pytest
 
 import incumbent
 from incumbent import _moved, recipes
-from tests.releases.trees import ROOT, released_env
+from tests.releases.trees import ROOT, released_env, releases
 
 OLD_IMPORTS = """
 from incumbent.leadership.roll import UNKNOWN
@@ -80,7 +80,7 @@ def test_every_released_path_has_a_stub():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", ["0.1.0", "0.2.0", "0.3.0", "0.4.0"])
+@pytest.mark.parametrize("version", releases())
 def test_pickles_of_earlier_releases_load(version, tmp_path):
     command = [sys.executable, "-c", PICKLE_VALUES, f"local://{tmp_path}"]
     pickled = subprocess.check_output(command, env=released_env(version))
