@@ -3,8 +3,8 @@
     python -m tests.releases.behaviour.selection VERSION CHECKOUT
 
 A test stays if it uses no internal class or function, also not through the fixtures and helpers of a test module,
-and if its own code doesn't patch the product, read its source or touch a private attribute. Other modules only set
-the scene.
+and if its own code doesn't patch the product, read its source or that of the tests, or touch a private attribute.
+Other modules only set the scene.
 
 The rule doesn't look at today's source, so no change to the product can remove a test from the selection.
 """
@@ -23,8 +23,8 @@ from types import ModuleType
 from tests.releases.trees import RECORDED
 
 FOLDERS = (
-    "cli", "contrib", "dashboard", "fencing", "hosts", "leadership", "recipes", "run", "server", "sidecar",
-    "surroundings", "testing",
+    "cli", "contrib", "dashboard", "fencing", "guardian/sidecar", "hosts", "leadership", "recipes", "run",
+    "server", "sidecar", "surroundings", "testing",
 )  # fmt: skip
 """The tests of the API, the command line and the integrations."""
 TOOLS = {"main", "simulate", "Simulation", "MemoryEngine", "children", "descendants"}
@@ -82,6 +82,8 @@ def reaches_inside(node):
             return ast.unparse(owner) not in ("self", "os", "sys")
         case ast.Call(func=ast.Attribute(attr="setattr"), args=[ast.Constant(value=str(target)), *_]):
             return target.startswith("incumbent.")
+        case ast.BinOp(op=ast.Div(), right=ast.Constant(value="tests")):  # the selection changes those files
+            return True
         case ast.Constant(value=str(text)):
             return text.partition("/")[0] == "src"
     return False
@@ -172,7 +174,7 @@ class Selection:
         paths = [
             path
             for path in tests.rglob("*.py")
-            if path.relative_to(tests).parts[0] in FOLDERS or not path.name.startswith("test_")
+            if any(path.is_relative_to(tests / each) for each in FOLDERS) or not path.name.startswith("test_")
         ]
         for path, text in [(path, self.reduced(path)) for path in paths]:
             path.write_text(text)

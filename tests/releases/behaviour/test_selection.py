@@ -32,6 +32,8 @@ def reduced(directory, fixtures, body):
         ("monkeypatch", "monkeypatch.setattr(election, 'RELEASE_DELAY_S', 0)", False),
         ("monkeypatch", "monkeypatch.setattr('incumbent.cli.EXIT_ERROR', 0)", False),
         ("", "open('src/incumbent/errors.py')", False),
+        ("", "open(ROOT / 'tests' / 'test_api.py')", False),
+        ("", "{'tests': []}", True),
     ],
 )
 def test_a_test_is_kept_only_if_it_uses_nothing_internal(tmp_path, fixtures, body, is_kept):
