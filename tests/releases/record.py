@@ -19,7 +19,18 @@ from tempfile import TemporaryDirectory
 
 from packaging.version import Version
 
-from tests.releases import deployment, failures, formats, inspection, names, outputs, systems, workloads
+from tests.releases import (
+    deployment,
+    extensions,
+    failures,
+    formats,
+    inspection,
+    names,
+    operating,
+    outputs,
+    systems,
+    workloads,
+)
 from tests.releases.archives import hide_host_name, write_archive
 from tests.releases.interface import interface
 from tests.releases.processes import free_address, python, worker
@@ -58,6 +69,9 @@ async def record_store(name, target, directory, tree):
         expected = await call(workloads.write_state, url)
         if name in workloads.FENCED_STORES:
             await call(workloads.raise_fence, url, workloads.FENCE_TOKEN)
+        if (tree / "src/incumbent/recipes/sequence.py").exists():  # since 0.5.0
+            expected["numbers"] = await call(extensions.write_values, url)
+        # Last, so that nothing else raises the engine's counters above the tokens of the removed names.
         if (await call(outputs.command, "prune", "--help"))[0] == 0:  # since 0.3.0
             expected["removed"] = await call(formats.use_names, url)
     save_data(target, directory, expected)
@@ -88,13 +102,14 @@ async def record_call(function, arguments, target, directory, tree):
     save_data(target, directory, expected)
 
 
+SCENARIOS = outputs.SCENARIOS | inspection.SCENARIOS | deployment.SCENARIOS | operating.SCENARIOS
 ENDPOINT_SLICE = {"kind": "EndpointSlice", "metadata": {"name": "web"}, "addressType": "IPv4"}
 PARTS = [  # file, first release that has it, recorder
     ("names.json", "0.1.0", record_names),
     ("interface.json", "0.1.0", partial(record_facts, interface)),
     *(
         (f"output-{each.__name__}.json", first, partial(record_facts, each))
-        for each, first in (outputs.SCENARIOS | inspection.SCENARIOS | deployment.SCENARIOS).items()
+        for each, first in SCENARIOS.items()
     ),
     ("files.tar.gz", "0.1.0", record_files),
     *((f"{name}.tar.xz", first_release(name), partial(record_store, name)) for name in STORES),
@@ -111,6 +126,15 @@ PARTS = [  # file, first release that has it, recorder
     ("failures.tar.xz", "0.4.0", partial(record_call, failures.write_failures, [])),
     ("recorder.tar.xz", "0.4.0", partial(record_call, failures.write_recorder_history, [])),
     ("guard.tar.xz", "0.4.0", partial(record_call, failures.write_guard_directory, [])),
+    (
+        "sharded-standby.tar.xz",
+        "0.5.0",
+        partial(record_replicas, extensions.start_sharded, extensions.send_keyed),
+    ),
+    ("bumped-local.tar.xz", "0.5.0", partial(record_call, extensions.write_bumped_directory, [])),
+    ("bumped-cluster.tar.xz", "0.5.0", partial(record_call, extensions.write_bumped_cluster, [])),
+    ("replaced-mysql.tar.xz", "0.5.0", partial(record_call, extensions.write_replaced_mysql, [])),
+    ("idle-and-evicted.tar.xz", "0.5.0", partial(record_call, extensions.write_idle_and_evicted, [])),
 ]
 
 

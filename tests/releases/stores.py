@@ -92,15 +92,15 @@ async def _postgresql(directory, env=None):
 
 
 @asynccontextmanager
-async def _mysql(directory, env=None):
-    """The table belongs to one `server_uuid`, so every server here gets the same. MariaDB has none."""
+async def _mysql(directory, env=None, uuid=MYSQL_UUID):
+    """The table belongs to one `server_uuid`, so servers get the same by default. MariaDB has none."""
 
     def literal(value):
         return f"X'{value.hex()}'" if isinstance(value, bytes) else escape_item(value, "utf8mb4")
 
     with closing(mysql.Mysql(mysql.NEWEST if mysql.VERSION == mysql.MARIADB else mysql.VERSION)) as server:
         server.make()
-        (server.data() / "auto.cnf").write_text(f"[auto]\nserver-uuid={MYSQL_UUID}\n")
+        (server.data() / "auto.cnf").write_text(f"[auto]\nserver-uuid={uuid}\n")
         server.start()
         server.add_user()
         for statement in _load(directory, []):

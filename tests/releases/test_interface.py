@@ -12,11 +12,10 @@ import pytest
 from incumbent.engines import local
 from incumbent.node import limits
 from incumbent.server import terms
-from tests.releases import deployment, inspection, outputs
+from tests.releases import outputs
 from tests.releases.interface import differences, interface
+from tests.releases.record import SCENARIOS
 from tests.releases.trees import RECORDED, ROOT, released_tree, releases
-
-SCENARIOS = outputs.SCENARIOS | inspection.SCENARIOS | deployment.SCENARIOS
 
 
 def breaks(name, current, since="0.1.0"):

@@ -6,7 +6,7 @@ import pytest
 
 from incumbent.leadership.pruning import PruneOptions, prune
 from incumbent.system.clock import wall_ms
-from tests.releases import workloads
+from tests.releases import extensions, workloads
 from tests.releases.processes import background, worker
 from tests.releases.stores import STORES, first_release
 from tests.releases.trees import released_env, releases, unpack
@@ -27,6 +27,7 @@ async def pruned(cluster, **options):
 async def test_stored_data_is_listed_and_pruned(store, version, tmp_path):
     expected = unpack(version, store, tmp_path)
     expected.pop("removed", None)
+    sequences = {extensions.VALUES} if expected.pop("numbers", None) else set()  # they are never pruned
     async with STORES[store](tmp_path) as url, workloads.connect(url) as cluster:
         found = {one.name: one for one in await cluster.elections()}
         kept = {
@@ -42,11 +43,11 @@ async def test_stored_data_is_listed_and_pruned(store, version, tmp_path):
         assert found["schedule/report"].jobs[0].last_run_ms == round(expected["last tick"] * 1000)
         if version not in releases("0.3.0"):  # later releases keep no history of a slot
             assert "semaphore/workers/0" in found
-        assert await pruned(cluster) >= found.keys() - kept.keys()
-        assert {one.name for one in await cluster.elections()} == set(kept)
+        assert await pruned(cluster) >= found.keys() - kept.keys() - sequences
+        assert {one.name for one in await cluster.elections()} == {*kept, *sequences}
         assert await workloads.read_state(url) == expected
         assert await pruned(cluster, include_settings=True, include_data=True) == set(kept)
-        assert await cluster.elections() == ()
+        assert {one.name for one in await cluster.elections()} == sequences
         assert await workloads.lead_once(url, "new") > expected["history"][-1][0]
 
 

@@ -13,7 +13,7 @@ import pytest
 from incumbent import LeadershipLost, Preference
 from incumbent.recipes.standby import StandbyClient
 from tests.engines.fleet import fleet
-from tests.releases import formats, systems, workloads
+from tests.releases import extensions, formats, systems, workloads
 from tests.releases.outputs import TIMEOUT, command
 from tests.releases.processes import WAIT_S, free_address, until, voter, worker
 from tests.releases.stores import STORES, first_release, protocol_flags
@@ -315,6 +315,26 @@ async def test_standby_replicates_between_releases_in_both_directions(version, t
             for client in (old, new):
                 text += "abcdef"
                 assert await client(systems.send, addresses, "abcdef") == text
+
+
+@pytest.mark.parametrize("version", releases("0.5.0"))
+async def test_sharded_standby_has_leaders_and_clients_of_both_releases(version, tmp_path):
+    addresses, text = [free_address(), free_address()], ""
+    async with worker(released_env(version)) as old, worker() as new:
+        for node, call, address in zip("ab", (old, new), addresses, strict=True):
+            await call(extensions.start_sharded, tmp_path, node, address)
+
+        async def both_lead():
+            return (await old(extensions.active_shards, "a"), await new(extensions.active_shards, "b")) == (
+                2,
+                1,
+            )
+
+        await until(both_lead)
+        for client in (old, new, old):
+            text += "abcdef"
+            keys = await client(extensions.send_keyed, addresses, "abcdef")
+            assert {each for _, each in keys.values()} == {text}
 
 
 @pytest.mark.parametrize("version", releases("0.2.0"))

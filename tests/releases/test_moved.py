@@ -44,6 +44,14 @@ async def values():
 
 sys.stdout.buffer.write(pickle.dumps(asyncio.run(values())))
 """
+PICKLE_LOCKS = """
+import pickle, sys
+from incumbent import blocking, errors, recipes
+
+cluster = blocking.connect(sys.argv[1], ttl=30, guardian=False)
+values = cluster, recipes.Lock(cluster, "order", fenced=True), errors.LockTaken("order")
+sys.stdout.buffer.write(pickle.dumps(values))
+"""
 
 
 @pytest.mark.parametrize(
@@ -93,6 +101,16 @@ def test_pickles_of_earlier_releases_load(version, tmp_path):
     assert all(isinstance(each, incumbent.Record) for each in history)
     assert unknown is incumbent.UNKNOWN
     assert lost.reason is incumbent.Reason.EVICTED
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", releases("0.5.0"))
+def test_pickled_cluster_lock_and_error_of_earlier_releases_work(version, tmp_path):
+    command = [sys.executable, "-c", PICKLE_LOCKS, f"local://{tmp_path}"]
+    cluster, lock, error = pickle.loads(subprocess.check_output(command, env=released_env(version)))
+    with cluster, lock.hold() as term:
+        assert cluster.election("lock/order").leader().token == term.token
+    assert (type(error), error.name) == (incumbent.LockTaken, "order")
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import pytest
 
 from incumbent.errors import InvalidInput, Overloaded
 from incumbent.recipes.semaphore import Semaphore
-from tests.releases import formats, workloads
+from tests.releases import extensions, formats, workloads
 from tests.releases.processes import free_address
 from tests.releases.stores import STORES, first_release
 from tests.releases.trees import releases, unpack
@@ -21,6 +21,7 @@ async def test_stored_data_is_read_and_extended(store, version, tmp_path):
     expected = unpack(version, store, tmp_path)
     assert [candidate for _, candidate, _ in expected["history"]] == ["a", "b"]
     removed = expected.pop("removed") if version in releases("0.3.0") else {}
+    numbers = expected.pop("numbers") if version in releases("0.5.0") else {}
     async with STORES[store](tmp_path) as url:
         if removed:  # first, so that nothing else has raised the engine's counters
             tokens = await formats.use_names(url)
@@ -34,6 +35,8 @@ async def test_stored_data_is_read_and_extended(store, version, tmp_path):
             with pytest.raises(InvalidInput, match="slots"):  # the stored size is 2
                 async with Semaphore(cluster, "workers", 3, fenced=True).hold():
                     pass
+        if numbers:
+            await extensions.check_values(url, numbers)
         if store in workloads.FENCED_STORES:
             assert workloads.raise_fence(url, workloads.FENCE_TOKEN + 1) == workloads.FENCE_TOKEN
 
