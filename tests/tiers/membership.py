@@ -106,9 +106,13 @@ DEFERRED = (
     *(f"node/test_chaos.py::*[{seed}]" for seed in range(2, 10)),
     "recipes/test_partition_chance.py::*[1000]",
     # The same checks run with other releases.
-    "releases/test_listing.py::*[0.2.0",
+    "engines/*[0.3.0]",
+    *(f"releases/test_listing.py::*[{version}" for version in ("0.2.0", "0.3.0", "0.4.0")),
     "releases/test_lock_names_etcd_zookeeper.py::*0.2.0]",
-    "releases/test_mixed.py::*0.2.0]",
+    *(f"releases/test_mixed.py::*{version}]" for version in ("0.2.0", "0.3.0", "0.4.0")),
+    "releases/test_mixed_failures.py::*[0.4.0",
+    "releases/test_stored_engines.py::*0.3.0]",
+    "releases/test_stored_recipes.py::*0.3.0",
     # The fault-injection tests run the same demos.
     "recipes/partition_logs/test_message_log.py::test_no_message_is_lost_or_doubled_while_brokers_fail",
     "recipes/partition_logs/test_tutorial.py",
