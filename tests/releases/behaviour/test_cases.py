@@ -1,4 +1,4 @@
-"""Programs of 0.3.0 that 0.4.0 broke. They use only the public API of 0.3.0, and pass with its source too."""
+"""Programs of one release that the next one broke. They use only its public API, and pass with its source too."""
 
 import asyncio
 import json
@@ -6,7 +6,7 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from unittest.mock import Mock
 
 import pytest
@@ -182,3 +182,26 @@ def test_first_job_after_the_upgrade_runs_on_a_redis_that_was_once_promoted(tmp_
         for env in (released_env("0.3.0"), None):
             command = [sys.executable, "-c", SKIPPING_JOB, server.url(REPLICA)]
             assert subprocess.check_output(command, env=env) == b"ran\n"
+
+
+async def test_slow_stop_finishes_after_its_leader_was_removed(url):
+    log = []
+
+    @asynccontextmanager
+    async def consume(term):
+        log.append("start")
+        yield
+        await asyncio.sleep(2)
+        log.append("stop")
+
+    async with incumbent.connect(url, ttl=3) as cluster, asyncio.timeout(30):
+        election = cluster.election("orders", candidate="a")
+        running = asyncio.create_task(election.run(consume))
+        while not log:
+            await asyncio.sleep(0.01)
+        await election.operations.evict("a", force=True)
+        while len(log) < 2:
+            await asyncio.sleep(0.01)
+        assert log[:2] == ["start", "stop"]
+        running.cancel()
+        await asyncio.wait([running])
