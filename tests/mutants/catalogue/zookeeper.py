@@ -194,4 +194,20 @@ ZOOKEEPER: Final[tuple[Mutant, ...]] = (
         "False",
         (on_zookeeper("limits.py::test_pins_are_limited_and_their_room_is_reused"),),
     ),
+    Mutant(
+        "a new session on ZooKeeper passes for the one that was to be continued",
+        "engines/zookeeper/session_connection.py",
+        "    if session and attached.session != session:",
+        "    if False:",
+        (on_zookeeper("new_sessions.py::test_no_term_begins_on_a_server_that_cannot_continue_a_session"),),
+        promises=("P10",),
+    ),
+    Mutant(
+        "a term on ZooKeeper begins before the server has continued a session",
+        "engines/zookeeper/sessions.py",
+        "        self._has_renewed = False\n",
+        "        self._has_renewed = True\n",
+        (on_zookeeper("new_sessions.py::test_no_term_begins_on_a_server_that_cannot_continue_a_session"),),
+        promises=("P10",),
+    ),
 )

@@ -6,6 +6,7 @@ import asyncio
 import re
 import secrets
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,7 +16,7 @@ from incumbent.engines.zookeeper import wire
 from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.session_connection import attach, dial
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings, parse
-from incumbent.errors import EngineUnavailable, SessionGone
+from incumbent.errors import EngineUnavailable, SessionGone, Unsupported
 from incumbent.net.address import Address
 
 ASK_TIMEOUT_S: Final = 3.0
@@ -47,6 +48,7 @@ class ServerReport:
     granted_ms: tuple[int, int] | None = None  # the shortest session, and the longest
     local_sessions: bool = False  # in which no candidate can stand
     delete_denied: bool = False  # below the URL's path
+    cannot_renew: str = ""  # the reason
 
     @property
     def name(self) -> str:
@@ -145,6 +147,9 @@ def _about_sessions(told: list[ServerReport], shortest_ms: int, longest_ms: int)
     if any(one.local_sessions for one in told):
         words = str(refusal(wire.EPHEMERAL_ON_LOCAL_SESSION))
         findings.append(Finding(Severity.FAULT, "local-sessions", words))
+    findings += [
+        Finding(Severity.FAULT, "cannot-renew", one.cannot_renew) for one in told if one.cannot_renew
+    ]
     if len({one.granted_ms for one in told if one.granted_ms is not None}) > 1:
         words = (
             "the servers have different min/maxSessionTimeout settings, and a session can only be renewed "
@@ -209,7 +214,24 @@ async def _ask(settings: ZooKeeperSettings, address: Address) -> ServerReport:
         granted_ms=granted_ms,
         local_sessions=local_sessions,
         delete_denied=delete_denied,
+        cannot_renew=await _why_no_renewal(settings, address) if granted_ms else "",
     )
+
+
+async def _why_no_renewal(settings: ZooKeeperSettings, address: Address) -> str:
+    """Continue an empty session on a new connection, as a renewal does. Returns "" unless the server cannot do that."""
+    timeout_ms = int(TTL_USUAL_S * 1000)
+    with suppress(EngineUnavailable, SessionGone, TimeoutError):
+        async with asyncio.timeout(ASK_TIMEOUT_S):
+            first = await attach(settings, address, timeout_ms, 0, wire.NOBODY)
+            try:
+                granted = first.attached
+                (await attach(settings, address, timeout_ms, granted.session, granted.password)).end()
+            except Unsupported as error:
+                return str(error)
+            finally:
+                first.end()
+    return ""
 
 
 async def _word(settings: ZooKeeperSettings, address: Address, word: bytes) -> str | None:

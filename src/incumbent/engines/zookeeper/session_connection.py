@@ -19,7 +19,7 @@ from incumbent.engines.zookeeper import wire
 from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.settings import Address, ZooKeeperSettings
-from incumbent.errors import EngineUnavailable, OutcomeUnknown, ProtocolViolation, SessionGone
+from incumbent.errors import EngineUnavailable, OutcomeUnknown, ProtocolViolation, SessionGone, Unsupported
 from incumbent.net.dialing import open_streams
 from incumbent.net.sockets import configure_socket, limit_reads
 
@@ -117,7 +117,7 @@ async def attach(
 ) -> SessionConnection:
     """Connect to that server and attach to the session, or open a new one when `session` is 0. `xids` are the session's request numbers.
 
-    Raises EngineUnavailable when it could not attach, SessionGone when there is no such session.
+    Raises EngineUnavailable when it could not attach, SessionGone when there is no such session, Unsupported.
     """
     return await attach_over(
         await dial(settings, address), settings, address, timeout_ms, session, password, xids
@@ -150,7 +150,14 @@ async def attach_over(
         raise SessionGone("the session has ended")
     if login is not None:  # sent after the attachment: servers on Netty may answer out of order
         writer.write(wire.framed(wire.login(login)))
-    return SessionConnection(address, reader, writer, attached, fresh_xids() if xids is None else xids, login)
+    made = SessionConnection(address, reader, writer, attached, fresh_xids() if xids is None else xids, login)
+    if session and attached.session != session:
+        made.end()
+        raise Unsupported(
+            f"{address[0]}:{address[1]} opens a new session when it is asked to continue one, so no lease can be "
+            "renewed; use Apache ZooKeeper (ClickHouse Keeper has this limitation)"
+        )
+    return made
 
 
 async def dial(

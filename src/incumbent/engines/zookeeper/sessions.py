@@ -26,6 +26,7 @@ from incumbent.errors import (
     OutcomeUnknown,
     Overloaded,
     SessionGone,
+    Unsupported,
 )
 from incumbent.ports import report_retry
 
@@ -39,11 +40,12 @@ class ZooKeeperSessions:
         self._store = store
         self._requests: dict[int, SessionRequests] = {}
         self._breaks: dict[int, int] = {}  # by session: `history.breaks` when it was opened or first used
+        self._has_renewed = False
 
     # --- opening --------------------------------------------------------------------------------------------------
 
     async def open(self, ttl: float, request_id: str, release_delay: float) -> Session:
-        """Raises InvalidInput when ZooKeeper does not grant the TTL exactly, EngineUnavailable, OutcomeUnknown."""
+        """Raises InvalidInput when ZooKeeper does not grant the TTL exactly, Unsupported, EngineUnavailable, OutcomeUnknown."""
         store = self._store
         store.check_open()
         node = store.paths.session(request_id)
@@ -56,6 +58,8 @@ class ZooKeeperSessions:
                 made = await self._make(node, ttl, release_delay, deadline_s)
                 if made is None:
                     continue  # another attempt of this request has created it
+                if not self._has_renewed and not await self._try_renewal(made):
+                    continue
                 return Session(made.to_bytes(), ttl)
             if isinstance(found, Exception):
                 raise unexpected(found)
@@ -75,6 +79,16 @@ class ZooKeeperSessions:
                 await self.end(reference)
                 continue
             return Session(reference.to_bytes(), ttl)
+
+    async def _try_renewal(self, made: ZooKeeperReference) -> bool:
+        """Find out before any term begins whether the server can renew. Returns False if the session is lost already."""
+        try:
+            await self.renew(made)
+        except (SessionGone, IncarnationChanged):
+            return False
+        except EngineUnavailable as error:
+            raise OutcomeUnknown(f"the session was opened, but not confirmed: {error}") from error
+        return True
 
     async def _make(
         self, node: str, ttl: float, release_delay: float, deadline_s: float
@@ -161,14 +175,15 @@ class ZooKeeperSessions:
     # --- living ---------------------------------------------------------------------------------------------------
 
     async def renew(self, reference: ZooKeeperReference) -> None:
-        """Raises SessionGone, IncarnationChanged, EngineUnavailable, OutcomeUnknown."""
+        """Raises SessionGone, IncarnationChanged, Unsupported, EngineUnavailable, OutcomeUnknown."""
         requests = self.requests_of(reference)
         asked_after = self._store.history.newest
         try:
             (answer,) = await requests.do(wire.set_data(reference.node, reference.to_store()), anew=True)
-        except SessionGone:
+        except (SessionGone, Unsupported):
             await self.forget(reference.session)
             raise
+        self._has_renewed = True
         if answer.error == wire.NO_NODE:
             await self.forget(reference.session)
             raise SessionGone("the session has ended")
