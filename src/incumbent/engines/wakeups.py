@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 from weakref import WeakValueDictionary
 
-from incumbent.errors import EngineError, IncumbentError, WatchLost
+from incumbent.errors import IncumbentError, WatchLost
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
@@ -25,7 +25,7 @@ Ready: TypeAlias = Callable[[], None]
 Wake: TypeAlias = Callable[[str], None]
 Listen: TypeAlias = Callable[[Ready, Wake], Awaitable[None]]
 """Listens for changes. Calls `Ready` once every later commit will be noticed, and `Wake` for each group that changed. Raises
-EngineError when the connection is lost. Returns at once if the server cannot notify: then watches look every `poll_s` seconds."""
+IncumbentError when the connection is lost. Returns at once if the server cannot notify: then watches look every `poll_s` seconds."""
 
 
 class PlaceCursor(NamedTuple):
@@ -142,7 +142,7 @@ class Wakeups:
             await listen(on_ready, self._wake)
             self._listen = None
             on_ready()
-        except EngineError as error:
+        except IncumbentError as error:
             logger.info("the connection for notifications was lost: %s", error)
             if not ready.done():
                 ready.set_exception(WatchLost(f"no connection for notifications: {error}"))

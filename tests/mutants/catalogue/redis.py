@@ -228,4 +228,11 @@ REDIS: Final[tuple[Mutant, ...]] = (
             ),
         ),
     ),
+    Mutant(
+        "a response that a Redis proxy lost is reported as a failure",
+        "engines/redis/connection.py",
+        'not in ("ERR", "upstream")',
+        '!= "ERR"',
+        (on_redis("proxies.py::test_a_response_that_envoy_lost_is_an_unknown_outcome"),),
+    ),
 )

@@ -33,6 +33,9 @@ _REFUSED_IN_SCRIPT: Final = (
 _NOT_IN_SCRIPTS: Final = re.compile(
     r"command is not allowed from script|Unknown (\w+ )?command called from|Invalid command passed to"
 )
+_UNAVAILABLE_COMMAND: Final = ("ERR", "NOPERM", "unsupported")  # the last is from earlier versions of Envoy
+CLOSES_MAX: Final = 2
+"""A command counts as unavailable after it has closed this many connections in a row. One could be a coincidence."""
 
 
 class RedisConnection:
@@ -100,6 +103,24 @@ class RedisConnection:
             self.close()
             raise OutcomeUnknown(self._lost(error)) from error
 
+    async def ask_optional(self, *words: Word) -> Any:
+        """Send a command that changes no data. Returns None if the server, the user or a proxy lacks it.
+
+        twemproxy closes the connection instead of responding. It is then opened again. Raises what `open` raises.
+        """
+        for _ in range(CLOSES_MAX):
+            try:
+                return await self.ask(*words)
+            except ErrorReply as error:
+                if error.code in _UNAVAILABLE_COMMAND:
+                    return None
+                raise translated(error, self._settings) from error
+            except OutcomeUnknown as error:
+                if not isinstance(error.__cause__, ConnectionResetError):
+                    raise EngineUnavailable(str(error)) from error
+            await self.open()
+        return None
+
     async def hear(self, timeout_s: float) -> Any:
         """The next message from the server. None: there was none in that time. Raises EngineUnavailable."""
         try:
@@ -154,10 +175,15 @@ def translated(error: ErrorReply, settings: RedisSettings) -> IncumbentError:
         return NotAllowed(f"{words}; grant the user these permissions: {needed(settings)}")
     if error.code == "OOM":
         return Overloaded(f"the server's memory is full: {words}")
-    if error.code != "ERR":
+    if error.code not in ("ERR", "upstream"):  # Envoy reports a lost response as "upstream failure"
         return EngineUnavailable(words)
     if error.text.startswith("unknown command"):
         return Unsupported(f"{words}; the engine needs Lua scripts")
+    if "accessing undeclared key" in error.text:
+        return Unsupported(
+            f"{words}; the engine's scripts need keys that they don't declare, so start Dragonfly with "
+            "--default_lua_flags=allow-undeclared-keys, or use Redis or Valkey"
+        )
     if _NOT_IN_SCRIPTS.search(error.text):
         return Unsupported(f"{words}; use a server whose scripts can call {', '.join(IN_SCRIPTS).upper()}")
     return OutcomeUnknown(words)  # a script may have failed halfway, and Redis does not roll back

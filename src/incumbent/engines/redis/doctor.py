@@ -5,17 +5,17 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.examination import Examination, Finding, Severity, lowest_limit, plain_text
-from incumbent.engines.redis.connection import RedisConnection, translated
+from incumbent.engines.redis.connection import RedisConnection
 from incumbent.engines.redis.pool import RedisPool
 from incumbent.engines.redis.rights import IN_SCRIPTS, needed
-from incumbent.engines.redis.scripts import LIST, TRIAL, TRIAL_OF_INFO
+from incumbent.engines.redis.scripts import LIST, TRIAL, TRIAL_OF_INFO, Script
 from incumbent.engines.redis.settings import RedisSettings
-from incumbent.engines.redis.wire import ErrorReply
-from incumbent.errors import EngineError, EngineUnavailable, NotAllowed, OutcomeUnknown, Unsupported
+from incumbent.engines.redis.wakeups import POLL_S, subscribe
+from incumbent.errors import EngineError, IncumbentError, NotAllowed, OutcomeUnknown, Unsupported
 
 VERSION_MIN: Final = (6, 0)
 SETTINGS: Final = ("maxmemory-policy", "appendonly", "appendfsync", "min-replicas-to-write", "maxclients")
@@ -24,6 +24,7 @@ _CLOCK: Final = (
     "can both believe that they lead; if it jumps backwards, failover is delayed. Configure the clock to "
     "slew, and use fencing"
 )
+_INFO: Final = Script("return {'- 1 0 0 0 0 0 0', redis.call('INFO')}", (), alone=True)
 
 
 async def examine(url: str) -> Examination:
@@ -32,16 +33,18 @@ async def examine(url: str) -> Examination:
     pool = RedisPool(settings, 1)
     link = RedisConnection(settings, *pool.address)
     try:
-        refusal = await _refusal(pool, settings) or (*await _listing(pool), *await _blindness(pool))
+        refusal = await _refusal(pool, settings) or (
+            *await _listing(pool),
+            *await _blindness(pool),
+            *await _polling(pool, settings),
+        )
         if pool.sentinels is not None:
             link = await pool.connect()
         else:  # in a Redis Cluster, the node that has the elections
             link = RedisConnection(settings, *pool.address)
             await link.open()
-        info = await _info(link, settings)
+        info = await _info(link, pool)
         config = await _config(link)
-    except OutcomeUnknown as error:  # of a command that only reads
-        raise EngineUnavailable(str(error)) from error
     finally:
         link.close()
         await pool.close()
@@ -91,25 +94,33 @@ async def _blindness(pool: RedisPool) -> tuple[Finding, ...]:
     return ()
 
 
-async def _info(link: RedisConnection, settings: RedisSettings) -> dict[str, str]:
-    """Empty if the command was renamed, or this user may not run it."""
+async def _polling(pool: RedisPool, settings: RedisSettings) -> tuple[Finding, ...]:
     try:
-        text: bytes = await link.ask("INFO")
-    except ErrorReply as error:
-        if error.code == "NOPERM" or "unknown command" in error.text:
-            return {}
-        raise translated(error, settings) from error
+        (await subscribe(pool, settings)).close()
+    except Unsupported as error:
+        words = (
+            f"{error}, so waiting candidates poll every {POLL_S} s. A proxy's routing cannot be checked: if it "
+            "replaces a failed server with any but its promoted replica, two holders can overlap"
+        )
+        return (Finding(Severity.WARNING, "redis-polls", words),)
+    return ()
+
+
+async def _info(link: RedisConnection, pool: RedisPool) -> dict[str, str]:
+    """Empty if the command was renamed, or this user may not run it."""
+    text: bytes = await link.ask_optional("INFO") or b""
+    if b"\nrole:" not in text:  # a proxy rejects INFO or summarizes it, but passes a script to the server
+        with suppress(IncumbentError):
+            _, (text,) = await pool.run(_INFO, reads=True)
     lines = (line.partition(":") for line in text.decode().splitlines())
     return {name: value for name, separator, value in lines if separator}
 
 
 async def _config(link: RedisConnection) -> dict[str, str]:
-    """Empty if a hosting service hides it, or this user may not read it."""
+    """Empty if a hosting service or a proxy hides it, or this user may not read it."""
     found: dict[str, str] = {}
     for name in SETTINGS:
-        try:
-            answer: list[Any] = await link.ask("CONFIG", "GET", name)
-        except ErrorReply:
+        if (answer := await link.ask_optional("CONFIG", "GET", name)) is None:
             return {}
         found.update(
             {key.decode(): value.decode() for key, value in zip(answer[::2], answer[1::2], strict=True)}
@@ -142,12 +153,15 @@ def _judge(
             "the server's certificate is not fully verified, so another host could pose as the server; "
 "specify its CA with tls_ca, and remove the option that turns the check off",
         )  # fmt: skip
-    if not info or not config:
+    if "role" not in info or not config:
+        unknown = (
+            "" if "role" in info else ", and whether there is a replica that may be promoted without them"
+        )
         yield Finding(
             Severity.INFO, "redis-untold",
-            "this user cannot read all of the server's settings, so findings may be missing; grant +info "
-"and +config|get, or check with the server's operator that noeviction and appendfsync always "
-"are set",
+            f"some of the server's settings cannot be read, so it is unknown whether a restart keeps all writes{unknown}; "
+"grant +info and +config|get and connect without a proxy, or check with the server's operator that "
+"noeviction and appendfsync always are set",
         )  # fmt: skip
     if info:
         yield from _judge_server(info, config, replicas)
@@ -155,11 +169,11 @@ def _judge(
 
 def _judge_server(info: dict[str, str], config: dict[str, str], replicas: int) -> Iterator[Finding]:
     version = tuple(int(part) for part in re.findall(r"\d+", info.get("redis_version", "0.0"))[:3])
-    if version < VERSION_MIN:
+    if "redis_version" in info and version < VERSION_MIN:
         yield Finding(
             Severity.FAULT, "redis-old", f"Redis {info.get('redis_version')} is not tested; use 6.2 or newer"
         )
-    if info.get("role") != "master":
+    if info.get("role", "master") != "master":
         yield Finding(Severity.FAULT, "redis-replica", "this server is a replica; specify the primary")
     policy = config.get("maxmemory-policy", info.get("maxmemory_policy", "noeviction"))
     if policy != "noeviction":
@@ -168,7 +182,7 @@ def _judge_server(info: dict[str, str], config: dict[str, str], replicas: int) -
             f"maxmemory-policy is {policy}, so the server can evict live sessions when its memory is full; "
 "use noeviction",
         )  # fmt: skip
-    kept = config.get("appendonly", "yes" if info.get("aof_enabled") == "1" else "no") == "yes"
+    kept = config.get("appendonly", "no" if info.get("aof_enabled") == "0" else "yes") == "yes"
     if not kept or config.get("appendfsync", "always") != "always":
         yield Finding(
             Severity.WARNING, "redis-forgets",

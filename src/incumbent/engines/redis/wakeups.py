@@ -4,21 +4,29 @@ from __future__ import annotations
 
 from typing import Final
 
-from incumbent.engines.redis.connection import RedisConnection, translated
+from incumbent.engines.redis.connection import RedisConnection
 from incumbent.engines.redis.pool import RedisPool
 from incumbent.engines.redis.scripts import EVERY_GROUP
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply
-from incumbent.engines.wakeups import LOOK_EVERY_S, Ready, Wake, Wakeups
-from incumbent.errors import EngineUnavailable, OutcomeUnknown
+from incumbent.engines.wakeups import Ready, Wake, Wakeups
+from incumbent.errors import EngineUnavailable, OutcomeUnknown, Unsupported
+from incumbent.text import get_logger
 
+logger: Final = get_logger(__name__)
+POLL_S: Final = 0.25
+"""How often a watch looks if SUBSCRIBE is not available."""
 PROBE_EVERY_S: Final = 1.0
 """How often the subscribed connection is tested: a lost server would never wake a watch."""
 
 
 def wakeups(pool: RedisPool, settings: RedisSettings) -> Wakeups:
     async def listen(ready: Ready, wake: Wake) -> None:
-        link = await subscribe(pool, settings)
+        try:
+            link = await subscribe(pool, settings)
+        except Unsupported as error:
+            logger.info("%s; polling for changes every %s s", error, POLL_S)
+            return
         try:
             ready()
             while True:
@@ -26,20 +34,22 @@ def wakeups(pool: RedisPool, settings: RedisSettings) -> Wakeups:
         finally:
             link.close()
 
-    return Wakeups(listen, poll_s=LOOK_EVERY_S)
+    return Wakeups(listen, poll_s=POLL_S)
 
 
 async def subscribe(pool: RedisPool, settings: RedisSettings) -> RedisConnection:
-    """Open a connection that receives every later change. The caller closes it. Raises EngineUnavailable, NotAllowed."""
+    """Open a connection that receives every later change. The caller closes it.
+
+    Raises EngineUnavailable, NotAllowed, Unsupported.
+    """
     link = await pool.connect()
     try:
-        await link.ask("SUBSCRIBE", "{" + settings.namespace + "}wake")
-    except OutcomeUnknown as error:
-        raise EngineUnavailable(str(error)) from error
-    except BaseException as error:
+        if await link.ask_optional("SUBSCRIBE", "{" + settings.namespace + "}wake") is None:
+            raise Unsupported(
+                f"{settings.shown}: SUBSCRIBE is rejected, by a proxy or because the user lacks +subscribe"
+            )
+    except BaseException:
         link.close()
-        if isinstance(error, ErrorReply):
-            raise translated(error, settings) from error
         raise
     return link
 
