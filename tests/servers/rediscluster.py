@@ -1,10 +1,12 @@
-"""A Redis Cluster of three nodes, between which slots are moved as `redis-cli --cluster reshard` does it."""
+"""A Redis Cluster, by default of three nodes, between which slots are moved as `redis-cli --cluster reshard` does it."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from binascii import crc_hqx
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from itertools import cycle
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +16,7 @@ from tests.servers.sentinels import until
 
 NODES: Final = ("a", "b", "c")
 SLOTS: Final = 16384
+DEFAULT_SLOT: Final = crc_hqx(b"incumbent", 0) % SLOTS
 FORMING_TIMEOUT_S: Final = 30.0
 KEYS_MAX: Final = 1000
 MIGRATE_TIMEOUT_MS: Final = "2000"
@@ -28,10 +31,14 @@ class RedisCluster:
         self._buses = buses
         self._ids = {name: node.ask("CLUSTER", "MYID").decode() for name, node in nodes.items()}
 
-    def form(self) -> None:
+    def form(self, shards: Sequence[str] = "a") -> None:
+        """`shards` are the nodes that get slots. The default namespace is on the first."""
         first = self.nodes["a"]
-        for begin in range(0, SLOTS, 4096):
-            first.ask("CLUSTER", "ADDSLOTS", *map(str, range(begin, begin + 4096)))
+        begins = range(0, SLOTS, 4096)
+        for owner, begin in zip(
+            cycle(shards), sorted(begins, key=lambda at: at != DEFAULT_SLOT // 4096 * 4096)
+        ):
+            self.nodes[owner].ask("CLUSTER", "ADDSLOTS", *map(str, range(begin, begin + 4096)))
         # With equal epochs the nodes settle on an order later, and `a` could then take back a slot that has moved.
         for epoch, node in enumerate(self.nodes.values(), 1):
             node.ask("CLUSTER", "SET-CONFIG-EPOCH", str(epoch))
@@ -62,8 +69,9 @@ class RedisCluster:
         for other in self.nodes.keys() - {name}:
             self.nodes[name].ask("CLUSTER", "FORGET", self._ids[other])
 
-    def url(self, name: str = "b") -> str:
-        return self.nodes[name].url()
+    def url(self, name: str = "b", *more: str) -> str:
+        hosts = ("{}:{}".format(*self.nodes[each].addresses[PRIMARY]) for each in (name, *more))
+        return f"redis://{','.join(hosts)}/0"
 
     def begin_move(self, key: str, source: str, target: str) -> str:
         """The key's slot, which moves from now on: keys that are not at the source are asked for at the target."""
@@ -86,16 +94,18 @@ class RedisCluster:
 
 
 @contextmanager
-def redis_cluster(directory: Path, *more: str) -> Iterator[RedisCluster]:
+def redis_cluster(
+    directory: Path, *more: str, names: Sequence[str] = NODES, shards: Sequence[str] = "a"
+) -> Iterator[RedisCluster]:
     """Running and formed; gone afterwards. `more`: options for every node."""
     with ExitStack() as running:
         nodes = {}
         # By default it is the client's port and 10,000, which an outgoing connection of any program may have.
-        buses = {name: port for name, (_, port) in free_addresses(*NODES).items()}
-        for name in NODES:
+        buses = {name: port for name, (_, port) in free_addresses(*names).items()}
+        for name in names:
             (directory / name).mkdir()
             options = ("--cluster-enabled", "yes", "--cluster-port", str(buses[name]), *more)
             nodes[name] = running.enter_context(redis(directory / name, *options))
         cluster = RedisCluster(nodes, buses)
-        cluster.form()
+        cluster.form(shards)
         yield cluster

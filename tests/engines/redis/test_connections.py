@@ -11,6 +11,8 @@ import trustme
 
 from incumbent.engines.redis import sentinels
 from incumbent.engines.redis.connection import RedisConnection
+from incumbent.engines.redis.pool import RedisPool
+from incumbent.engines.redis.scripts import HELLO
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.errors import EngineUnavailable, NotAllowed
 from tests.engines.leading import lead, opened
@@ -82,7 +84,7 @@ async def test_a_renewal_that_gave_up_on_a_silent_node_starts_again_from_the_url
     with redis(tmp_path, persistent=False) as server, socket.create_server(("127.0.0.1", 0)) as silent:
         async with opened(f"{server.url()}?timeout=30") as engine:
             session, _ = await lead(engine)
-            engine._renewals.address = silent.getsockname()  # as after a redirection
+            engine._renewals._moved_to = silent.getsockname()  # as after a redirection
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(engine.renew(session), 0.05)
             await asyncio.wait_for(engine.renew(session), 10)
@@ -108,3 +110,15 @@ async def test_a_forgotten_connection_to_a_sentinel_is_replaced(
             assert not forgotten.is_open
         finally:
             await finder.close()
+
+
+async def test_closing_a_further_pool_leaves_the_shared_sentinels_open(tmp_path: Path) -> None:
+    with redis(tmp_path, persistent=False) as server:
+        start_sentinel(server, "s")
+        async with opened(sentinel_url(server, "s")) as engine:
+            further = RedisPool(engine._settings, 1, engine._calls.sentinels)
+            await further.run(HELLO)
+            await further.close()
+            session, _ = await lead(engine)
+            engine._disconnect()
+            await engine.renew(session)

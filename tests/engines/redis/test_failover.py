@@ -41,8 +41,7 @@ def url(server: Redis) -> str:
 
 def move_name(engine: RedisEngine, address: Address) -> None:
     """New connections lead there, and open ones stay."""
-    for pool in (engine._calls, engine._renewals):
-        pool._named = pool.address = address
+    engine._calls.sentinels._named = (address,)
 
 
 def promote(server: Redis) -> None:

@@ -183,8 +183,7 @@ async def test_a_replica_that_lacks_what_was_acknowledged(tmp_path: Path) -> Non
                 server.ask("HDEL", "{incumbent}meta", "wait_until", name=REPLICA)
                 _, new = await lead(newcomer, "late")
                 assert new.token > claimed.token
-            for pool in (engine._renewals, engine._calls):  # a name that moved
-                pool._named = pool.address = server.addresses[REPLICA]
+            engine._calls.sentinels._named = (server.addresses[REPLICA],)  # a name that moved
             with pytest.raises((IncarnationChanged, SessionGone)):
                 await until_reached(lambda: engine.renew(session))
             with pytest.raises((IncarnationChanged, MemberGone)):

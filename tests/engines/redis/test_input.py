@@ -63,7 +63,6 @@ def test_the_doctor_knows_the_faults_of_versions(version: str, says: list[str]) 
         ("redis://h?accept=anything", "accept"),
         ("redis://h?namespace={x}", "namespace"),
         ("redis://h/words", "database"),
-        ("redis://a,b", "hosts"),
         ("redis://", "hosts"),
         ("redis://h?timeout=0", "timeout"),
         ("redis://h?tls=maybe", "tls"),

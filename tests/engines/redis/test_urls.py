@@ -105,7 +105,6 @@ def test_other_forms_of_sentinel_urls(url: str) -> None:
         ("sentinel://a;redis://b?master_name=m", "another scheme"),
         ("redis+sentinel://a/one?master_name=two", "twice"),
         ("redis://a?sentinel_password=x", "master_name"),
-        ("redis://a,b", "master_name"),
     ],
 )
 def test_unclear_sentinel_urls_are_rejected(url: str, says: str) -> None:

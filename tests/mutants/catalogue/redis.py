@@ -7,6 +7,8 @@ from typing import Final
 from tests.mutants.mutant import Mutant, Suite, suite
 
 SCRIPTS: Final = "engines/redis/scripts.py"
+NODES: Final = "engines/redis/nodes.py"
+TAKEN: Final = "nodes.py::test_a_learned_address_that_another_server_has_taken_is_not_used"
 
 
 def on_redis(*tests: str) -> Suite:
@@ -234,5 +236,90 @@ REDIS: Final[tuple[Mutant, ...]] = (
         'not in ("ERR", "upstream")',
         '!= "ERR"',
         (on_redis("proxies.py::test_a_response_that_envoy_lost_is_an_unknown_outcome"),),
+    ),
+    Mutant(
+        "independent Redis servers pass for nodes of one cluster",
+        NODES,
+        "            if not is_only_host:\n",
+        "            if False:\n",
+        (on_redis("nodes.py::test_hosts_that_are_not_one_cluster_are_rejected[independent]"),),
+        promises=("P46",),
+    ),
+    Mutant(
+        "only the first of the Redis nodes in a URL is checked",
+        NODES,
+        "self._is_compared = len(self._named) == 1",
+        "self._is_compared = True",
+        (on_redis("nodes.py::test_hosts_that_are_not_one_cluster_are_rejected[mixed]"),),
+        promises=("P46",),
+    ),
+    Mutant(
+        "Redis nodes of two clusters pass for one",
+        NODES,
+        "(ids and self._ids and not is_only_host)",
+        "False",
+        (
+            on_redis(
+                "nodes.py::test_hosts_that_are_not_one_cluster_are_rejected[clusters]",
+                f"{TAKEN}[True-default-redirects]",
+            ),
+        ),
+        promises=("P46",),
+    ),
+    Mutant(
+        "any cluster at a learned address passes for the known Redis nodes",
+        NODES,
+        "bool(ids & self._ids) if ids",
+        "True if ids",
+        (on_redis(f"{TAKEN}[True-default-lost]"),),
+        promises=("P46",),
+    ),
+    Mutant(
+        "without CLUSTER SLOTS, any data at a learned address passes for the known Redis nodes",
+        NODES,
+        " and uuid == self._uuid",
+        "",
+        (on_redis(f"{TAKEN}[True-restricted-lost]"),),
+        promises=("P46",),
+    ),
+    Mutant(
+        "the Redis nodes that a process has learned are forgotten",
+        NODES,
+        "(*self._named, *self._learned)",
+        "self._named",
+        (
+            on_redis(
+                "nodes.py::test_without_cluster_slots_a_process_returns_to_the_node_that_it_was_redirected_to"
+            ),
+        ),
+        promises=("P46",),
+    ),
+    Mutant(
+        "renewals wait for an unresponsive one of the Redis nodes",
+        NODES,
+        "timeout=NEXT_NODE_S",
+        "timeout=None",
+        (
+            on_redis(
+                "nodes.py::test_a_process_and_its_guardian_continue_after_the_loss_of_the_only_node_in_the_url[stop]"
+            ),
+        ),
+        promises=("P46",),
+    ),
+    Mutant(
+        "a holder loses its connection while all Redis nodes are down",
+        "engines/redis/pool.py",
+        '"READONLY", ',
+        '"READONLY", "CLUSTERDOWN", ',
+        (on_redis("nodes.py::test_a_holder_keeps_its_connection_while_the_whole_cluster_is_down"),),
+        promises=("P46",),
+    ),
+    Mutant(
+        "a holder stays on a partitioned one of the Redis nodes",
+        "engines/redis/pool.py",
+        "await self._leave_if_partitioned(link)",
+        "pass",
+        (on_redis("nodes.py::test_a_holder_leaves_a_node_that_alone_reports_the_cluster_as_down"),),
+        promises=("P46",),
     ),
 )

@@ -35,10 +35,10 @@ async def examine(url: str) -> Examination:
     try:
         refusal = await _refusal(pool, settings) or (
             *await _listing(pool),
-            *await _blindness(pool),
+            *await _blindness(pool, settings),
             *await _polling(pool, settings),
         )
-        if pool.sentinels is not None:
+        if settings.sentinel is not None:
             link = await pool.connect()
         else:  # in a Redis Cluster, the node that has the elections
             link = RedisConnection(settings, *pool.address)
@@ -82,10 +82,10 @@ async def _listing(pool: RedisPool) -> tuple[Finding, ...]:
     return ()
 
 
-async def _blindness(pool: RedisPool) -> tuple[Finding, ...]:
+async def _blindness(pool: RedisPool, settings: RedisSettings) -> tuple[Finding, ...]:
     with suppress(EngineError):
         _, (allowed,) = await pool.run(TRIAL_OF_INFO, reads=True)
-        if not allowed and pool.sentinels is None:
+        if not allowed and settings.sentinel is None:
             words = (
                 "scripts cannot run INFO, so they cannot detect a restart or that a replica was promoted, "
                 "and two holders can overlap; grant +info"

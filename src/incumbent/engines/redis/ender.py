@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Final
 
 from incumbent.engines.api import Ref
 from incumbent.engines.base_ender import BaseEnder
+from incumbent.engines.redis.nodes import ClusterNodes
 from incumbent.engines.redis.pool import RedisPool
 from incumbent.engines.redis.scripts import END
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.reference import Reference
 
 _NOBODY: Final = "0" * 32
+URLS_MAX: Final = 16
+
+
+@lru_cache(URLS_MAX)
+def _nodes(url: str) -> ClusterNodes:
+    """The guardian prepares with one ender and ends with another, when the node in the URL may be gone."""
+    return ClusterNodes(RedisSettings.parse(url))
 
 
 def make_ender() -> RedisEnder:
@@ -29,7 +38,8 @@ class RedisEnder(BaseEnder[Reference, RedisPool]):
         return reference.url
 
     def _open(self, reference: Reference) -> RedisPool:
-        return RedisPool(RedisSettings.parse(reference.url), 1)
+        settings = RedisSettings.parse(reference.url)
+        return RedisPool(settings, 1, None if settings.sentinel else _nodes(reference.url))
 
     async def _warm_up(self, pool: RedisPool, _: Reference) -> None:
         await pool.run(END, _NOBODY, reads=True)  # also loads the script into the server

@@ -13,11 +13,13 @@ import msgspec
 
 from incumbent.engines.call_queue import CallQueue
 from incumbent.engines.redis.connection import RedisConnection, translated
+from incumbent.engines.redis.nodes import ClusterNodes, node_address
 from incumbent.engines.redis.scripts import HELLO, MARKS_MAX, Script
 from incumbent.engines.redis.sentinels import Sentinels
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply, Word
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
+from incumbent.net.address import Address
 from incumbent.net.pool import ConnectionPool
 from incumbent.net.shared_connections import ConnectionShortage
 from incumbent.system.fork import OwningProcess
@@ -25,7 +27,7 @@ from incumbent.system.fork import OwningProcess
 IN_FLIGHT_MAX: Final = MARKS_MAX
 """Calls that are sent and not answered yet. With more, a join could be overtaken by more leaves than a session remembers."""
 REDIRECTIONS_MAX: Final = 3
-_ELSEWHERE: Final = ("MOVED", "READONLY", "CLUSTERDOWN", "MASTERDOWN", "LOADING", "NOREPLICAS")
+_ELSEWHERE: Final = ("MOVED", "READONLY", "MASTERDOWN", "LOADING", "NOREPLICAS")
 """Error codes of a server that does not have the data, or that may have been replaced."""
 _LOGGED_OUT: Final = ("NOAUTH", "WRONGPASS")
 """Error codes on a connection whose credentials have expired. A new one reads the password file again."""
@@ -48,13 +50,21 @@ class RedisHeader(msgspec.Struct, frozen=True):
 
 
 class RedisPool:
-    """Sends up to `size` calls at once, on a connection that is opened when needed. Closing it also closes `sentinels`."""
+    """Sends up to `size` calls at once, on a connection that is opened when needed.
 
-    def __init__(self, settings: RedisSettings, size: int, sentinels: Sentinels | None = None) -> None:
+    Pass the first pool's `sentinels` to the other pools of an engine, so that they share what is known about the servers.
+    Only the first pool closes it.
+    """
+
+    def __init__(
+        self, settings: RedisSettings, size: int, sentinels: ClusterNodes | Sentinels | None = None
+    ) -> None:
         self._settings = settings
-        self.sentinels = sentinels or (Sentinels(settings) if settings.sentinel else None)
+        self.sentinels = sentinels or (Sentinels(settings) if settings.sentinel else ClusterNodes(settings))
+        self._is_first = sentinels is None
         self._prefix = "{" + settings.namespace + "}"
-        self._named = self.address = (settings.host, settings.port)
+        self.address = (settings.host, settings.port)  # of the last connection for calls
+        self._moved_to: Address | None = None  # only for the next connection
         self._size = size
         self._queue = CallQueue(size)
         self._connecting = asyncio.Lock()
@@ -113,8 +123,8 @@ class RedisPool:
                     link.close()
 
     async def connect(self) -> RedisConnection:
-        """Open a connection for another purpose, to the host in the URL or its primary. The caller closes it."""
-        link = await self._open(self._named)
+        """Open a connection for another purpose, to the primary or any node of a Redis Cluster. The caller closes it."""
+        link = await self.sentinels.connect()
         self._lent.add(link)
         return link
 
@@ -138,28 +148,27 @@ class RedisPool:
         """Replace the connection with a new one. Returns False, and keeps the old one, if none can be opened in that time."""
         with suppress(IncumbentError, TimeoutError, ErrorReply):
             async with asyncio.timeout(timeout_s), self._queue.turn():
-                link = await self._working_link(self._named)
+                link = await self._working_link()
                 self.disconnect()
-                self.address = link.address
                 self._idle.give_back(link)
                 return True
         return False
 
-    async def _working_link(self, address: tuple[str, int]) -> RedisConnection:
+    async def _working_link(self, moved_to: Address | None = None) -> RedisConnection:
         """A new connection that can run our scripts. A server at `maxclients` accepts one, and then closes it."""
-        link = await self._open(address)
+        link = await self.sentinels.connect(moved_to)
         try:
             await self._evaluated(link, HELLO, ())
         except BaseException as error:
             link.close()
-            if isinstance(error, ErrorReply) and error.code == "MOVED" and address is self._named:
+            if isinstance(error, ErrorReply) and error.code == "MOVED" and moved_to is None:
                 return await self._working_link(_node(error, link))
             raise
         return link
 
     def disconnect(self) -> None:
         """Close all connections, including those that `connect` returned. The next call starts from the address in the URL."""
-        self.address = self._named
+        self._moved_to = None
         self._idle.clear()
         for link in self._lent:
             link.close()
@@ -169,7 +178,7 @@ class RedisPool:
     async def close(self) -> None:
         self._idle.close()
         self.disconnect()
-        if self.sentinels is not None:
+        if self._is_first:
             await self.sentinels.close()
 
     def _note_failure(self, error: Exception) -> None:
@@ -211,11 +220,12 @@ class RedisPool:
                 raise
             except ErrorReply as error:
                 if error.code in _ELSEWHERE or error.code in _LOGGED_OUT:
-                    link.close()
-                    self.address = self._named  # the name may lead to another server by now
+                    link.close()  # the name may lead to another server by now
+                elif error.code == "CLUSTERDOWN":
+                    await self._leave_if_partitioned(link)
                 match error.code:
                     case "MOVED":
-                        self.address = _node(error, link)
+                        self._moved_to = _node(error, link)
                         continue
                     case "ASK" if script.alone:
                         answer = await self._asked(_node(error, link), script, arguments)
@@ -231,10 +241,16 @@ class RedisPool:
             return head, rest
         raise EngineUnavailable("the nodes of the Redis Cluster redirected the request too many times")
 
-    async def _asked(self, address: tuple[str, int], script: Script, arguments: tuple[Argument, ...]) -> Any:
+    async def _leave_if_partitioned(self, link: RedisConnection) -> None:
+        """Keep the connection unless another node works. Usually all are waiting for the failover of another shard."""
+        if not self._connecting.locked():
+            async with self._connecting:
+                self._idle.give_back(await self.sentinels.connect())
+                link.close()
+
+    async def _asked(self, address: Address, script: Script, arguments: tuple[Argument, ...]) -> Any:
         """Ask the node that the slot is moving to. The session's key has arrived there, so it can be renewed during the move."""
-        link = RedisConnection(self._settings, *address)
-        await link.open()
+        link = await self.sentinels.connect(address)
         try:
             await link.ask("ASKING")
             text = f"ARGV.importing = true {script.text}"  # sessions that are missing here have not expired
@@ -258,27 +274,20 @@ class RedisPool:
         return [
             len(keys),
             *keys,
-            self._candidate if self.sentinels is None else f"{self._candidate}{self.sentinels.epoch}",
+            f"{self._candidate}{self.sentinels.epoch}",
             *[each() if callable(each) else each for each in arguments],
         ]
 
     async def _connect(self) -> RedisConnection:
-        # Start again from the address in the URL unless this succeeds. A renewal gives up before the timeout.
-        address, self.address = self.address, self._named
         try:
             with self.shortage.connecting():
-                link = await self._open(address)
+                link = await self.sentinels.connect(self._moved_to)
         except EngineUnavailable as error:
             self._note_failure(error)
             raise
-        self.address = address
-        return link
-
-    async def _open(self, address: tuple[str, int]) -> RedisConnection:
-        if self.sentinels is not None:
-            return await self.sentinels.connect()
-        link = RedisConnection(self._settings, *address)
-        await link.open()
+        finally:
+            self._moved_to = None  # also if a renewal gives up, since only another node knows the successor
+        self.address = link.address
         return link
 
 
@@ -293,7 +302,7 @@ def _read(answer: Any) -> tuple[RedisHeader, list[Any]]:
         raise OutcomeUnknown(f"the server is not Redis: it responded with {answer!r:.100}") from error
 
 
-def _node(error: ErrorReply, link: RedisConnection) -> tuple[str, int]:
-    """The address in "MOVED 3999 10.0.0.7:6379" or "ASK …". A node that does not know its own host leaves it out."""
+def _node(error: ErrorReply, link: RedisConnection) -> Address:
+    """The address in "MOVED 3999 10.0.0.7:6379" or "ASK …"."""
     host, _, port = error.text.rpartition(" ")[2].rpartition(":")
-    return (host if host not in ("", "?") else link.address[0], int(port))
+    return node_address(host, int(port), link)

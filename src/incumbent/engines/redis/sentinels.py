@@ -50,8 +50,8 @@ class Sentinels:
         self._follower: asyncio.Task[None] | None = None
         self._closed = False
 
-    async def connect(self) -> RedisConnection:
-        """Open a connection to the primary. Raises EngineUnavailable, NotAllowed, InvalidInput."""
+    async def connect(self, _moved_to: Address | None = None, /) -> RedisConnection:
+        """Open a connection to the primary, whatever a redirection says. Raises EngineUnavailable, NotAllowed, InvalidInput."""
         for pool in self._pools.values():
             pool.clear()  # whatever broke the caller's last connection may have broken these too
         link = RedisConnection(self._settings, *await self._find_primary())

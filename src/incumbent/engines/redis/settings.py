@@ -70,7 +70,8 @@ class RedisSettings:
 
     url: str = field(repr=False)
     shown: str  # the URL without its secrets
-    host: str
+    addresses: tuple[Address, ...]  # the hosts in the URL: a server, nodes of a Redis Cluster, or Sentinels
+    host: str  # of the first one
     port: int
     database: int
     user: str | None = field(repr=False)  # may be a password that lacks its colon
@@ -79,17 +80,12 @@ class RedisSettings:
     timeout_s: float
     advisory: bool  # the caller accepts weak promises, and checks tokens
     tls: ClientTls | None
-    sentinel: SentinelSettings | None  # if set, `host` and `port` are those of the first Sentinel
+    sentinel: SentinelSettings | None
 
     @property
     def password(self) -> str | None:
         """The password in the URL."""
         return self.login.text
-
-    @property
-    def addresses(self) -> tuple[Address, ...]:
-        """The hosts in the URL."""
-        return self.sentinel.addresses if self.sentinel else ((self.host, self.port),)
 
     @classmethod
     def parse(cls, url: str | EngineUrl) -> RedisSettings:
@@ -97,9 +93,8 @@ class RedisSettings:
         parsed = read_url(url)
         parsed.allow_options(OPTIONS)
         sentinel = _sentinel(parsed)
-        if not parsed.hosts or (len(parsed.hosts) > 1 and sentinel is None):
-            fix = "use redis://host:6379/0, or add master_name if the hosts are Sentinels"
-            raise InvalidInput("url", f"contains {len(parsed.hosts)} hosts", fix)
+        if not parsed.hosts:
+            raise InvalidInput("url", "contains 0 hosts", "use redis://host:6379/0")
         database = parsed.either("db", parsed.path.strip("/")) or "0"
         if not (database.isascii() and database.isdigit() and len(database) < 6):
             raise InvalidInput("url", "the path or db is not a database number", "use redis://host:6379/0")
@@ -111,10 +106,11 @@ class RedisSettings:
         accept = parsed.options.get("accept", "")
         if accept not in ("", ADVISORY):
             raise InvalidInput("url", f"accept={accept!r} is not a valid value", f"use accept={ADVISORY}")
-        host, port = parsed.hosts[0].name, parsed.hosts[0].port or (SENTINEL_PORT if sentinel else 6379)
+        hosts = dict.fromkeys((host.name, host.port or 6379) for host in parsed.hosts)
+        addresses = sentinel.addresses if sentinel else tuple(hosts)
         user, password = parsed.either("username", parsed.user), parsed.either("password", parsed.password)
         return cls(
-            _with_absolute_files(parsed), str(parsed), host, port, int(database), user,
+            _with_absolute_files(parsed), str(parsed), addresses, *addresses[0], int(database), user,
             Password.from_url(parsed, password), namespace, parsed.seconds("timeout", TIMEOUT_S),
             accept == ADVISORY, _tls(parsed), sentinel,
         )  # fmt: skip
