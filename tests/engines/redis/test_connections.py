@@ -116,7 +116,7 @@ async def test_closing_a_further_pool_leaves_the_shared_sentinels_open(tmp_path:
     with redis(tmp_path, persistent=False) as server:
         start_sentinel(server, "s")
         async with opened(sentinel_url(server, "s")) as engine:
-            further = RedisPool(engine._settings, 1, engine._calls.sentinels)
+            further = RedisPool(engine._settings, 1, engine._calls.servers)
             await further.run(HELLO)
             await further.close()
             session, _ = await lead(engine)

@@ -41,7 +41,7 @@ def url(server: Redis) -> str:
 
 def move_name(engine: RedisEngine, address: Address) -> None:
     """New connections lead there, and open ones stay."""
-    engine._calls.sentinels._named = (address,)
+    engine._calls.servers._named = (address,)
 
 
 def promote(server: Redis) -> None:

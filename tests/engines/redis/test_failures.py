@@ -183,7 +183,7 @@ async def test_a_replica_that_lacks_what_was_acknowledged(tmp_path: Path) -> Non
                 server.ask("HDEL", "{incumbent}meta", "wait_until", name=REPLICA)
                 _, new = await lead(newcomer, "late")
                 assert new.token > claimed.token
-            engine._calls.sentinels._named = (server.addresses[REPLICA],)  # a name that moved
+            engine._calls.servers._named = (server.addresses[REPLICA],)  # a name that moved
             with pytest.raises((IncarnationChanged, SessionGone)):
                 await until_reached(lambda: engine.renew(session))
             with pytest.raises((IncarnationChanged, MemberGone)):

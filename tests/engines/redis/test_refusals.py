@@ -254,7 +254,7 @@ async def test_a_demoted_server_is_left_for_the_one_that_its_name_leads_to(tmp_p
             with pytest.raises(EngineUnavailable):
                 await engine.open_session(60.0, secrets.token_hex(16))
             assert list(engine._calls._idle) == []
-            engine._calls.sentinels._named = (new.addresses[PRIMARY],)
+            engine._calls.servers._named = (new.addresses[PRIMARY],)
             await engine.open_session(60.0, secrets.token_hex(16))
 
 

@@ -78,7 +78,7 @@ class RedisEngine:
         self._guarantees = guarantees(advisory=settings.advisory, sentinel=settings.sentinel is not None)
         self._calls = RedisPool(settings, IN_FLIGHT_MAX)
         # Renewals have a connection of their own, so no other call delays them.
-        self._renewals = RedisPool(settings, 1, self._calls.sentinels)
+        self._renewals = RedisPool(settings, 1, self._calls.servers)
         self._renewals.share_with(self._calls)
         self._wakeups = wakeups(self._calls, settings)
         self._replicas = ReplicaCount()
@@ -149,7 +149,7 @@ class RedisEngine:
     async def _renew(self, session: Session, *, to_lead: bool) -> None:
         own, ttl_ms, pool = self._session_id(session.ref), math.ceil(session.ttl * 1000), self._renewals
         if uses_own_connection.get():
-            pool = RedisPool(self._settings, 1, self._calls.sentinels)
+            pool = RedisPool(self._settings, 1, self._calls.servers)
         try:
             said, *_ = await self._extend(
                 session.ttl, scripts.RENEW, own.hex(), ttl_ms, to_lead=to_lead, pool=pool

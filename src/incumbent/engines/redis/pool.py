@@ -52,16 +52,16 @@ class RedisHeader(msgspec.Struct, frozen=True):
 class RedisPool:
     """Sends up to `size` calls at once, on a connection that is opened when needed.
 
-    Pass the first pool's `sentinels` to the other pools of an engine, so that they share what is known about the servers.
+    Pass the first pool's `servers` to the other pools of an engine, so that they share what is known.
     Only the first pool closes it.
     """
 
     def __init__(
-        self, settings: RedisSettings, size: int, sentinels: ClusterNodes | Sentinels | None = None
+        self, settings: RedisSettings, size: int, servers: ClusterNodes | Sentinels | None = None
     ) -> None:
         self._settings = settings
-        self.sentinels = sentinels or (Sentinels(settings) if settings.sentinel else ClusterNodes(settings))
-        self._is_first = sentinels is None
+        self.servers = servers or (Sentinels(settings) if settings.sentinel else ClusterNodes(settings))
+        self._is_first = servers is None
         self._prefix = "{" + settings.namespace + "}"
         self.address = (settings.host, settings.port)  # of the last connection for calls
         self._moved_to: Address | None = None  # only for the next connection
@@ -124,7 +124,7 @@ class RedisPool:
 
     async def connect(self) -> RedisConnection:
         """Open a connection for another purpose, to the primary or any node of a Redis Cluster. The caller closes it."""
-        link = await self.sentinels.connect()
+        link = await self.servers.connect()
         self._lent.add(link)
         return link
 
@@ -156,7 +156,7 @@ class RedisPool:
 
     async def _working_link(self, moved_to: Address | None = None) -> RedisConnection:
         """A new connection that can run our scripts. A server at `maxclients` accepts one, and then closes it."""
-        link = await self.sentinels.connect(moved_to)
+        link = await self.servers.connect(moved_to)
         try:
             await self._evaluated(link, HELLO, ())
         except BaseException as error:
@@ -179,7 +179,7 @@ class RedisPool:
         self._idle.close()
         self.disconnect()
         if self._is_first:
-            await self.sentinels.close()
+            await self.servers.close()
 
     def _note_failure(self, error: Exception) -> None:
         self._failures += 1
@@ -245,12 +245,12 @@ class RedisPool:
         """Keep the connection unless another node works. Usually all are waiting for the failover of another shard."""
         if not self._connecting.locked():
             async with self._connecting:
-                self._idle.give_back(await self.sentinels.connect())
+                self._idle.give_back(await self.servers.connect())
                 link.close()
 
     async def _asked(self, address: Address, script: Script, arguments: tuple[Argument, ...]) -> Any:
         """Ask the node that the slot is moving to. The session's key has arrived there, so it can be renewed during the move."""
-        link = await self.sentinels.connect(address)
+        link = await self.servers.connect(address)
         try:
             await link.ask("ASKING")
             text = f"ARGV.importing = true {script.text}"  # sessions that are missing here have not expired
@@ -274,14 +274,14 @@ class RedisPool:
         return [
             len(keys),
             *keys,
-            f"{self._candidate}{self.sentinels.epoch}",
+            f"{self._candidate}{self.servers.epoch}",
             *[each() if callable(each) else each for each in arguments],
         ]
 
     async def _connect(self) -> RedisConnection:
         try:
             with self.shortage.connecting():
-                link = await self.sentinels.connect(self._moved_to)
+                link = await self.servers.connect(self._moved_to)
         except EngineUnavailable as error:
             self._note_failure(error)
             raise
