@@ -2,7 +2,6 @@
 
 import asyncio
 import secrets
-from contextlib import suppress
 from types import SimpleNamespace
 
 import pytest
@@ -70,12 +69,12 @@ async def hangs(lab):
 async def only_allows_reads(lab):
     lab.server.make_read_only()
     await expect_failure(lab)
-    for _ in range(8):
+    for _ in range(4):
+        await lab.engine.roster("g")
         lab.clock.move(TTL_S / 4)
-        with suppress(EngineUnavailable):
-            await lab.engine.roster("g")
     lab.server.ask("ALTER SYSTEM RESET default_transaction_read_only")
     lab.server.ask("SELECT pg_reload_conf()")
+    lab.server.until("SELECT 1 WHERE current_setting('default_transaction_read_only') = 'off'")
 
 
 async def is_not_watched(lab):
