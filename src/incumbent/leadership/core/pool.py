@@ -137,7 +137,7 @@ class SessionPool:
                 async with asyncio.timeout(UNUSED_S_MAX / UNUSED_CHECKS):
                     await keepalive.changed.wait()
         keepalive.end(Reason.CLOSED)
-        await retain_for_work(self._engine, keepalive, self._environment.clock, self._tasks)
+        await retain_for_work(self._engine, keepalive, self._environment, self._tasks)
         await self._end(keepalive)
         if keepalive.over is Reason.CLOSED and self._openings.get(key) is opening:
             del self._openings[key]

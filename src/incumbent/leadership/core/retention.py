@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 
 from incumbent.engines.api import Engine, RetainingEngine
 from incumbent.errors import SessionGone
 from incumbent.leadership.core.keepalive import SessionKeepalive
-from incumbent.leadership.core.lease import FRESH_PARTS, LEADING_PARTS, NS_PER_S, RETRY_NS_MAX, RETRY_PARTS
+from incumbent.leadership.core.lease import FRESH_PARTS, LEADING_PARTS, NS_PER_S, RETRY_NS_MAX
 from incumbent.leadership.core.release import release_others
 from incumbent.leadership.core.workers import LOOK_S
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
-from incumbent.leadership.support.environment import CALL_S_MAX, TRANSIENT, Tasks, log
-from incumbent.ports import Clock
+from incumbent.leadership.support.environment import CALL_S_MAX, TRANSIENT, Environment, Tasks, log
+from incumbent.system.backoff import Backoff
 from incumbent.system.response_timeout import ResponseTimeout
 
 
@@ -28,12 +30,14 @@ async def until_work_ends(keepalive: SessionKeepalive) -> None:
             pass  # `max_hold` can release a record that never closes
 
 
-async def retain_for_work(engine: Engine, keepalive: SessionKeepalive, clock: Clock, tasks: Tasks) -> None:
+async def retain_for_work(
+    engine: Engine, keepalive: SessionKeepalive, environment: Environment, tasks: Tasks
+) -> None:
     """Wait for the work of a session that is over in this process. The engine may still have its places."""
     running = []
     is_kept = keepalive.over in (Reason.ENGINE_RESET, Reason.REFUSED) and has_work(keepalive)
     if is_kept and isinstance(engine, RetainingEngine):
-        retention = Retention(engine, keepalive, clock)
+        retention = Retention(engine, keepalive, environment)
         steps = (retention.renew(), retention.remove_idle_members())
         running = [tasks.spawn(each, "incumbent-retain-session") for each in steps]
     try:
@@ -46,47 +50,53 @@ async def retain_for_work(engine: Engine, keepalive: SessionKeepalive, clock: Cl
 class Retention:
     """The two loops are separate, so that a slow removal delays no renewal."""
 
-    def __init__(self, engine: RetainingEngine, keepalive: SessionKeepalive, clock: Clock) -> None:
+    def __init__(
+        self, engine: RetainingEngine, keepalive: SessionKeepalive, environment: Environment
+    ) -> None:
         self._engine, self._keepalive, self._ttl = engine, keepalive, keepalive.session.ttl
-        self._retry_s = min(self._ttl / RETRY_PARTS, RETRY_NS_MAX / NS_PER_S)
-        self._status = EngineStatus(clock)  # no caller waits for these requests
+        self._rng = environment.rng
+        self._status = EngineStatus(environment.clock)  # no caller waits for these requests
 
     async def renew(self) -> None:
-        attempts = RetryReport(self._status)
-        while True:
-            try:
-                async with ResponseTimeout(self._ttl / FRESH_PARTS):
-                    await self._engine.retain(self._keepalive.session)
-            except SessionGone as error:
-                log.warning("work is still running, but others can now take its place: %s", error)
-                return
-            except Exception as error:
-                _report(attempts, error, "cannot renew the session of work that is still running: ")
-                await asyncio.sleep(self._retry_s)
-            else:
-                attempts.worked()
+        renew = partial(self._engine.retain, self._keepalive.session)
+        try:
+            while True:
+                await self._until_done(
+                    renew, self._ttl / FRESH_PARTS, "cannot renew the session of running work: "
+                )
                 await asyncio.sleep(self._ttl / LEADING_PARTS)
+        except SessionGone as error:
+            log.warning("work is still running, but others can now take its place: %s", error)
 
     async def remove_idle_members(self) -> None:
         """This repeats, because a late join or another failover can bring back a member that has left."""
-        keepalive, attempts = self._keepalive, RetryReport(self._status)
+        keepalive = self._keepalive
+        remove = partial(release_others, self._engine, keepalive.session, keepalive.workers)
         while True:
             keepalive.changed.clear()
+            await self._until_done(remove, CALL_S_MAX, "cannot release the locks of an ended session: ")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._ttl):
+                    await keepalive.changed.wait()
+
+    async def _until_done(self, request: Callable[[], Awaitable[None]], timeout_s: float, about: str) -> None:
+        """Retry every error but SessionGone, because an operator may repair it while the work runs."""
+        pause_s_max = min(self._ttl / LEADING_PARTS, RETRY_NS_MAX / NS_PER_S)
+        attempts, backoff = (
+            RetryReport(self._status),
+            Backoff(self._rng, min_s=pause_s_max / 4, max_s=pause_s_max),
+        )
+        while True:
             try:
-                async with ResponseTimeout(CALL_S_MAX):
-                    await release_others(self._engine, keepalive.session, keepalive.workers)
+                async with ResponseTimeout(timeout_s):
+                    await request()
+            except SessionGone:
+                raise
+            except TRANSIENT as error:
+                attempts.failed(error, about=about)
             except Exception as error:
-                _report(attempts, error, "cannot release the locks of an ended session: ")
-                await asyncio.sleep(self._retry_s)
+                attempts.failed(error, lasting_s=0.0, about=about)
             else:
                 attempts.worked()
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(self._ttl):
-                        await keepalive.changed.wait()
-
-
-def _report(attempts: RetryReport, error: Exception, about: str) -> None:
-    if isinstance(error, TRANSIENT):
-        attempts.failed(error, about=about)
-    else:
-        attempts.failed(error, lasting_s=0.0, about=about)
+                return
+            await backoff.pause()
