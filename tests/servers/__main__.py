@@ -17,6 +17,7 @@ from tests.servers import (
     haproxy,
     kubernetes,
     mysql,
+    patroni,
     pgbouncer,
     postgres,
     prometheus,
@@ -39,7 +40,10 @@ if kubernetes.VERSION != kubernetes.FAKE:
 CI = TEST | {
     f"etcd {etcd.VERSION_DEBIAN}": partial(etcd.program, "etcd", etcd.VERSION_DEBIAN),
     f"MySQL {mysql.VERSION}": mysql.template,
+    "MariaDB with Galera": partial(mysql.template, mysql.MARIADB),
     "strace": partial(debian, *stalls.PACKAGES),
+    "HAProxy": partial(debian, *haproxy.PACKAGES),
+    "Patroni": patroni.packages,
     "PgBouncer": partial(debian, *pgbouncer.PACKAGES),
     f"ZooKeeper {zookeeper.VERSION}": partial(zookeeper._jars, zookeeper.VERSION),
     **{name: partial(tool, name) for name in ("java", "zsh", "fish")},
@@ -52,9 +56,7 @@ CI = TEST | {
     "Prometheus": prometheus.program,
 }
 ALL = CI | {
-    "HAProxy": partial(debian, *haproxy.PACKAGES),
     f"MySQL {mysql.OLDEST}": partial(mysql.template, mysql.OLDEST),
-    "MariaDB with Galera": partial(mysql.template, mysql.MARIADB),
     "mysqlclient": lambda: [
         programs.installed(programs.CORE, str(each)) for each in (mysql.mysqlclient(), sys.executable)
     ],

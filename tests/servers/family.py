@@ -60,10 +60,11 @@ def go_on(pid: int) -> None:
     _send(family(pid), signal.SIGCONT)
 
 
-def kill(pid: int) -> None:
-    """All at one moment: nobody lives to notice that its parent died, and to tidy up."""
+def kill(pid: int) -> list[int]:
+    """All at one moment: nobody lives to notice that its parent died, and to tidy up. Returns their pids."""
     stop(pid)
-    _send(family(pid), signal.SIGKILL)
+    _send(killed := family(pid), signal.SIGKILL)
+    return killed
 
 
 def _send(pids: list[int], number: signal.Signals) -> None:

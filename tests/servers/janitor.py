@@ -97,9 +97,9 @@ def _start_ticks(pid: int) -> str | None:
 
 
 def _kill(pid: int, start_ticks: str | None, since: float) -> None:
-    if _start_ticks(pid) == start_ticks:  # otherwise it has ended, and the pid may be in use again
-        family.kill(pid)
-    remove_segments(pid, since)
+    # With other ticks it has ended, and the pid may be in use again.
+    for each in family.kill(pid) if _start_ticks(pid) == start_ticks else [pid]:
+        remove_segments(each, since)
 
 
 def _run(*command: str) -> None:

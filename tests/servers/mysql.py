@@ -206,10 +206,24 @@ class Mysql:
         self.ask("START SLAVE")
         self.until("SHOW STATUS WHERE Variable_name = 'Slaves_connected' AND Value = 1", REPLICA)
 
-    def until_replicated(self):
+    def log_position(self, name):
+        """The end of a MariaDB server's binary log."""
+        return self.ask("SHOW MASTER STATUS", name=name)[0][:2]
+
+    def follow(self, name, address, position):
+        """Make a MariaDB server replicate from that address and `log_position`."""
+        source = (
+            "MASTER_HOST=%s, MASTER_PORT=%s, MASTER_LOG_FILE=%s, MASTER_LOG_POS=%s, MASTER_CONNECT_RETRY=1"
+        )
+        account = "MASTER_USER='replicator', MASTER_PASSWORD=%s"
+        self.ask(f"CHANGE MASTER TO {source}, {account}", *address, *position, PASSWORD, name=name)
+        self.ask("START SLAVE", name=name)
+
+    def until_replicated(self, source=PRIMARY, replica=REPLICA):
+        """If the replica has stopped, the error ends with its log."""
         mark = f"mark{next(_numbers)}"
-        self.ask(f"CREATE DATABASE {mark}")
-        self.until(f"SHOW DATABASES LIKE '{mark}'", REPLICA)
+        self.ask(f"CREATE DATABASE {mark}", name=source)
+        self.until(f"SHOW DATABASES LIKE '{mark}'", replica)
 
     def stop_replicating(self):
         self.until_replicated()

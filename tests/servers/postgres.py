@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -160,11 +161,12 @@ class Postgres:
         self.ask("SELECT pg_reload_conf()")
         self.until("SELECT 1 WHERE current_setting('default_transaction_read_only') = 'on'")
 
-    def until_replicated(self, name: str = STANDBY) -> None:
+    def until_replicated(self, name: str = STANDBY, of: str = PRIMARY) -> None:
         """Wait until the standby has received everything that is committed now."""
-        ((position,),) = self.ask("SELECT pg_current_wal_flush_lsn()::text")
+        ((position,),) = self.ask("SELECT pg_current_wal_flush_lsn()::text", name=of)
         self.until(
-            f"SELECT 1 FROM pg_stat_replication WHERE application_name = '{name}' AND flush_lsn >= '{position}'"
+            f"SELECT 1 FROM pg_stat_replication WHERE application_name = '{name}' AND flush_lsn >= '{position}'",
+            of,
         )
 
     def part(self, name: str = STANDBY) -> None:
@@ -220,6 +222,19 @@ class Postgres:
 
     def go_on(self, name: str = PRIMARY) -> None:
         family.go_on(self.processes[name].pid)
+
+    def crash_backend(self) -> None:
+        """Kill one backend, as the OOM killer does. The server closes all connections, and recovers after `go_on`."""
+        postmaster = self.processes[PRIMARY].pid
+        with psycopg.connect(self.url(), autocommit=True) as victim:
+            pids = dict(victim.execute("SELECT backend_type, pid FROM pg_stat_activity").fetchall())
+            # The recovery only begins once this process has ended, and the server waits 5 s before it kills it.
+            os.kill(pids["walwriter"], signal.SIGSTOP)
+            others = set(family.family(postmaster)) - {postmaster, pids["walwriter"]}
+            os.kill(victim.info.backend_pid, signal.SIGKILL)
+        while others & set(family.family(postmaster)):
+            time.sleep(0.01)
+        self.stop()
 
     def close(self) -> None:
         for name in list(self.processes):

@@ -66,7 +66,8 @@ class ServerProcess(subprocess.Popen[Any]):
     def kill_family(self) -> None:
         """Kill the server and all its descendants at the same moment, and wait for the server."""
         if self.poll() is None:
-            family.kill(self.pid)
+            for pid in family.kill(self.pid):
+                janitor.remove_segments(pid, self._since)
         self.wait()
 
     def poll(self) -> int | None:

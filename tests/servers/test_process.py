@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.servers import janitor, postgres, process, redis, zookeeper
+from tests.servers import haproxy, janitor, patroni, postgres, process, redis, zookeeper
 from tests.servers.cable import cable
 from tests.servers.compiler import compiler
-from tests.servers.packages import ROOT, NotAvailable
+from tests.servers.packages import ROOT, NotAvailable, debian
 from tests.servers.process import Exposed, ServerProcess, is_private, listening
 from tests.servers.sentinels import until
 from tests.servers.spaces import can_make
@@ -49,6 +49,19 @@ server.stop()
 pids = family.family(server.processes[PRIMARY].pid)
 print(json.dumps([pids, str(server.home.path), hosts.inside("a")]), flush=True)
 sys.stdin.read()
+"""
+ABANDONS_PATRONI = """
+import json, pathlib, sys
+from tests.servers import family
+from tests.servers.patroni import NODES, patroni
+
+with patroni(pathlib.Path(sys.argv[1])) as servers:
+    servers.switch_over()
+    servers.until_replicated()
+    postmasters = [int((servers.home.path / name / "postmaster.pid").read_text().split()[0]) for name in NODES]
+    pids = [pid for each in servers.processes.values() for pid in family.family(each.pid)]
+    print(json.dumps([postmasters, pids, str(servers.home.path)]), flush=True)
+    sys.stdin.read()
 """
 
 
@@ -167,6 +180,24 @@ def test_servers_do_not_outlive_a_killed_test_process():
     until(lambda: not Path(home).exists())
     if can_make() is None:
         until(lambda: not Path("/run/netns", inside[-1]).exists())
+
+
+@pytest.mark.linux
+@pytest.mark.long
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_the_servers_that_patroni_detaches_end_with_the_test(is_killed, tmp_path):
+    patroni.packages()  # these skip the test if a server is not available
+    debian(*haproxy.PACKAGES)
+    command = [sys.executable, "-c", ABANDONS_PATRONI, tmp_path]
+    with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as tests:
+        postmasters, pids, home = json.loads(tests.stdout.readline())
+        assert all(map(segments_of, postmasters))
+        if is_killed:
+            tests.kill()
+    until(lambda: not any(map(is_running, postmasters + pids)))
+    until(lambda: not any(map(segments_of, postmasters)))
+    until(lambda: not Path(home).exists())
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root starts servers as another user")

@@ -68,6 +68,8 @@ DEFAULTS: Final = {
     "4lw.commands.whitelist": "*",
     "maxClientCnxns": "0",
 }
+LONG_SESSIONS: Final = "maxSessionTimeout=40000"
+"""The limit of a server with the usual tickTime."""
 ASK_TIMEOUT_S: Final = 2.0
 ANSWER_BYTES_MAX: Final = 65536
 LEADING: Final = ("leader", "standalone")
