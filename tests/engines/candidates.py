@@ -63,6 +63,10 @@ class Candidates:
         process.wait()
         self._recorder.record("killed", time_ns=killed_ns, process=named)
 
+    def kill_all(self) -> None:
+        for name in list(self._processes):
+            self.crash(name)
+
     def crash(self, name: str) -> None:
         """Killed together with its guardian, as by the end of their host."""
         pid = self._processes[name].pid

@@ -6,8 +6,22 @@ from tests.engines.topologies.scenarios import ScenarioFailed, play
 from tests.engines.topologies.topology import discover
 from tests.releases.trees import released_tree
 
-pytestmark = [pytest.mark.long, pytest.mark.linux, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.long, pytest.mark.linux, pytest.mark.timeout(480)]
 TOPOLOGIES = discover()
+SECOND_HOLDER = r"(backup|export): \w+ began at \S+ while"
+FAULTS_OF_0_5_0 = {
+    "switchover": SECOND_HOLDER,
+    "link-failure": rf"(?s){SECOND_HOLDER}.*replication has stopped",
+    "slow-responses": "backup: old lost the lock",
+    "standby-stopped": "`run` did no work: .*synchronous_standby_names",
+    "postgresql-crash-recovery-restart": "the waiter entered while the block was running",
+    "postgresql-plain-restart": "the stop that old began at .* did not finish",
+}
+"""By case, or else by scenario."""
+
+
+def source_of(release):
+    return {"PYTHONPATH": str(released_tree(release) / "src")}
 
 
 def cases(field):
@@ -24,7 +38,7 @@ def test_the_declared_guarantees_hold(topology, scenario, tmp_path):
 @cases("fails_on_0_3_0")
 def test_the_scenario_catches_a_known_fault(topology, scenario, tmp_path):
     with pytest.raises(ScenarioFailed, match=r"was still leading|lost its term|still leads"):
-        play(topology, scenario, tmp_path, {"PYTHONPATH": str(released_tree("0.3.0") / "src")})
+        play(topology, scenario, tmp_path, source_of("0.3.0"), with_application=False)
 
 
 @cases("fails_on_0_4_0")
@@ -33,4 +47,11 @@ def test_the_scenario_catches_a_fault_of_0_4_0(topology, scenario, tmp_path):
         "entered while the block was running" if scenario == "restart" else "did no work|tokens did not rise"
     )
     with pytest.raises(ScenarioFailed, match=fault):
-        play(topology, scenario, tmp_path, {"PYTHONPATH": str(released_tree("0.4.0") / "src")})
+        play(topology, scenario, tmp_path, source_of("0.4.0"), with_application=False)
+
+
+@cases("fails_on_0_5_0")
+def test_the_scenario_catches_a_fault_of_0_5_0(topology, scenario, tmp_path):
+    fault = FAULTS_OF_0_5_0.get(f"{topology.name}-{scenario}") or FAULTS_OF_0_5_0[scenario]
+    with pytest.raises(ScenarioFailed, match=fault):
+        play(topology, scenario, tmp_path, source_of("0.5.0"))

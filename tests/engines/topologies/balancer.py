@@ -1,10 +1,11 @@
-"""One address for a server. It can be pointed at another server, and can forget connections without closing them."""
+"""One address for a server. It can be pointed at another server, delay responses, and silently forget connections."""
 
 from __future__ import annotations
 
 import asyncio
 import socket
 import threading
+from collections import deque
 from contextlib import contextmanager, suppress
 from itertools import cycle
 
@@ -17,6 +18,7 @@ class Balancer:
 
     def __init__(self, server, address=(HOST, 0)):
         self.server = server
+        self.delay_s = 0  # of each response from now on
         self._connections = []  # the writers of each open connection, oldest first
         self._forgotten = []
         self._clients = {}  # the task that serves each accepted socket
@@ -95,16 +97,32 @@ class Balancer:
             self._clients = {each: task for each, task in self._clients.items() if not task.done()}
             self._clients[client] = self._loop.create_task(serve())
 
+    def _delay_s(self, _client):
+        return self.delay_s
+
     async def _serve(self, reader, writer):
         writers = [writer]
         self._connections.append(writers)
 
         async def carry(source, sink):
+            delayed = deque()
+
+            def pass_on_oldest():
+                if delayed:
+                    sink.write(delayed.popleft())
+
             with suppress(OSError):
                 while data := await source.read(READ_BYTES):
                     if writers not in self._forgotten:
-                        sink.write(data)
+                        delayed.append(data)
+                        if sink is writer and (delay_s := self._delay_s(writer)):
+                            self._loop.call_later(delay_s, pass_on_oldest)
+                        else:
+                            while delayed:
+                                pass_on_oldest()
                         await sink.drain()
+            while delayed:
+                await asyncio.sleep(0.01)
             if writers not in self._forgotten:
                 sink.close()
 

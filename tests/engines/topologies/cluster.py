@@ -6,7 +6,15 @@ from types import SimpleNamespace
 from incumbent.net.framing import LENGTH_BYTES
 from incumbent.voter.transport.frames import decode_frame
 from tests.engines.topologies.balancer import Balancer
-from tests.engines.topologies.topology import FORGETTING, LOST_WRITES, RETIREMENT, TAKEOVER, Servers, Topology
+from tests.engines.topologies.topology import (
+    FORGETTING,
+    LOST_WRITES,
+    RETIREMENT,
+    SLOW,
+    TAKEOVER,
+    Servers,
+    Topology,
+)
 from tests.voter.processes import processes
 
 NAMES = "abc"
@@ -37,6 +45,9 @@ class Gate(Balancer):
             return len(chosen)
 
         return self._run(forget())
+
+    def _delay_s(self, client):
+        return self.delay_s if self._callers.get(client) == OLD_SECRET else 0
 
     async def _serve(self, reader, writer):
         async def read(size):
@@ -93,6 +104,10 @@ class Voters(Servers):
         self._cut_off = None
         self._set_gates()
 
+    def slow_down(self, delay_s):
+        for gate in self.gates.values():
+            gate.delay_s = delay_s
+
     def reunite(self):
         self._confined = False
         self._set_gates()
@@ -131,6 +146,6 @@ TOPOLOGIES = (
     Topology(
         "cluster-three-voters", voters(Voters.confine), TAKEOVER + RETIREMENT + LOST_WRITES, ALL, ttl_s=5.0
     ),
-    Topology("cluster-clients-behind-balancers", voters(forget_clients), FORGETTING, ALL),
+    Topology("cluster-clients-behind-balancers", voters(forget_clients), FORGETTING + SLOW, ALL),
     Topology("cluster-voters-behind-balancers", voters(forget_everyone), FORGETTING, ALL, ttl_s=5.0),
 )

@@ -7,7 +7,15 @@ import pytest
 
 from tests.engines.etcd.service import serving
 from tests.engines.topologies.balancer import RoundRobin, balancer
-from tests.engines.topologies.topology import FORGETTING, LOST_WRITES, RETIREMENT, TAKEOVER, Servers, Topology
+from tests.engines.topologies.topology import (
+    FORGETTING,
+    LOST_WRITES,
+    RETIREMENT,
+    SLOW,
+    TAKEOVER,
+    Servers,
+    Topology,
+)
 from tests.servers.spaces import apart
 
 NAMES = ("m0", "m1", "m2")
@@ -86,7 +94,7 @@ def members(fronts, *, same_url=False):
 ALL = frozenset({"fenced", "survives_partition", "survives_failover"})
 FAILOVERS = TAKEOVER + RETIREMENT + LOST_WRITES
 TOPOLOGIES = (
-    Topology("etcd-listed", members(listed), FAILOVERS, ALL, ttl_s=5.0),
+    Topology("etcd-listed", members(listed), FAILOVERS + SLOW, ALL, ttl_s=5.0),
     Topology("etcd-one-address", members(one_address), FAILOVERS, ALL, ttl_s=5.0),
     Topology("etcd-listed-firewall", members(listed, same_url=True), FORGETTING, ALL, ttl_s=5.0),
     Topology(

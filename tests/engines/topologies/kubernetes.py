@@ -6,7 +6,7 @@ from contextlib import ExitStack, closing, contextmanager
 import pytest
 
 from tests.engines.topologies.balancer import HOST, RoundRobin, balancer
-from tests.engines.topologies.topology import FORGETTING, LOST_WRITES, TAKEOVER, Servers, Topology
+from tests.engines.topologies.topology import FORGETTING, LOST_WRITES, SLOW, TAKEOVER, Servers, Topology
 from tests.net.ports import free_addresses
 from tests.servers.apiservers import ApiServers
 from tests.servers.etcd import VERSION_NEWEST, etcd
@@ -115,7 +115,7 @@ def control_plane(kind, *, same_url=False):
 
 ALL = frozenset({"fenced", "survives_partition", "survives_failover"})
 TOPOLOGIES = (
-    Topology("kubernetes-shared-etcd", control_plane(SharedEtcd), TAKEOVER, ALL, ttl_s=5.0),
+    Topology("kubernetes-shared-etcd", control_plane(SharedEtcd), TAKEOVER + SLOW, ALL, ttl_s=5.0),
     Topology("kubernetes-stacked-etcd", control_plane(StackedEtcd), TAKEOVER + LOST_WRITES, ALL, ttl_s=5.0),
     Topology(
         "kubernetes-balancer",

@@ -6,21 +6,24 @@ from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 
 from tests.engines.topologies.balancer import RoundRobin, balancer
+from tests.engines.topologies.deployment import NAMESPACE
 from tests.engines.topologies.kubernetes import SharedEtcd
-from tests.engines.topologies.restarts import ALL, SINGLE, VOTERS, Restarting
+from tests.engines.topologies.restarts import ALL, ENSEMBLES, SINGLE, VOTERS, Restarting
 from tests.engines.topologies.topology import (
     CRASH,
     DROPPED,
     EMPTIED,
     NEW_IDENTITY,
+    PLANNED,
     SWITCHOVER,
     Topology,
 )
 from tests.servers import mysql, postgres, redis
 from tests.servers.apiservers import ApiServers
 from tests.servers.etcd import VERSION_NEWEST, etcd, program
-from tests.servers.zookeeper import zookeeper
 from tests.voter.processes import processes
+
+SCHEMAS = ("incumbent", NAMESPACE)
 
 
 class OnDisk(Restarting):
@@ -83,10 +86,14 @@ class MysqlDatabase(Database):
         self.server.start(mysql.PRIMARY, "--server-id=417")
 
     def empty(self):
-        self.server.ask("TRUNCATE TABLE incumbent_records")
+        for table in self._tables():
+            self.server.ask(f"TRUNCATE TABLE {table}")
 
     def drop(self):
-        self.server.ask("DROP TABLE incumbent_records")
+        self.server.ask(f"DROP TABLE {', '.join(self._tables())}")
+
+    def _tables(self):
+        return {"incumbent_records", NAMESPACE} & {name for (name,) in self.server.ask("SHOW TABLES")}
 
 
 class PostgresDatabase(Database):
@@ -107,13 +114,13 @@ class PostgresDatabase(Database):
         self.front.server = successor.addresses[postgres.PRIMARY]
 
     def empty(self):
-        tables = self.server.ask(
-            "SELECT 'incumbent.' || tablename FROM pg_tables WHERE schemaname = 'incumbent'"
-        )
-        self._exclusively(f"TRUNCATE {', '.join(name for (name,) in tables)}")
+        for schema in SCHEMAS:
+            tables = self.server.ask("SELECT tablename FROM pg_tables WHERE schemaname = %s", schema)
+            self._exclusively(f"TRUNCATE {', '.join(f'{schema}.{name}' for (name,) in tables)}")
 
     def drop(self):
-        self._exclusively("DROP SCHEMA incumbent CASCADE")
+        for schema in SCHEMAS:
+            self._exclusively(f"DROP SCHEMA {schema} CASCADE")
 
     def _exclusively(self, statement):
         self.server.ask(f"SET deadlock_timeout = '1min'; {statement}")  # so a deadlock's victim is the client
@@ -141,9 +148,7 @@ class RedisDatabase(Database):
 
 class Members(OnDisk):
     def __init__(self, stack, directory, scheme, count):
-        self.server = server = stack.enter_context(
-            {"etcd": etcd, "zookeeper": zookeeper}[scheme](directory, count)
-        )
+        self.server = server = stack.enter_context(ENSEMBLES[scheme](directory, count))
         self.front = stack.enter_context(closing(RoundRobin(server.clients.values())))
         self.directories = [
             directory / name if scheme == "etcd" else server.data(name) for name in server.clients
@@ -232,6 +237,7 @@ TOPOLOGIES = (
         LOSSLESS + LOSSES + DROPPED,
         SINGLE,
         needs_command=LOSSES + DROPPED[:1],
+        fails_on_0_5_0=PLANNED,
     ),
     maintained("redis-maintained", RedisDatabase, LOSSLESS + LOSSES, frozenset(), also_exclusive=LOSSES),
     maintained("etcd-maintained-three", partial(Members, scheme="etcd", count=3), SWITCHOVER, ALL),

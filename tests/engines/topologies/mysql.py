@@ -1,12 +1,18 @@
 """MySQL alone, moved by a dump, with an asynchronous replica, and as a Galera cluster."""
 
-import asyncio
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
-from incumbent.engines import registry
 from tests.engines.topologies.balancer import balancer
-from tests.engines.topologies.topology import FORGETTING, LOST_WRITES, RETIREMENT, TAKEOVER, Servers, Topology
+from tests.engines.topologies.topology import (
+    FORGETTING,
+    LOST_WRITES,
+    RETIREMENT,
+    SLOW,
+    TAKEOVER,
+    Servers,
+    Topology,
+)
 from tests.servers.mysql import GALERA_NODES, PRIMARY, REPLICA, galera, mysql
 
 
@@ -36,9 +42,9 @@ class Moving(BehindNames):
         self.server.start("successor")
         self.server.add_user("successor")
         self.server.ask("SET GLOBAL read_only = ON")
-        self.server.restore(self.server.dump(), "successor")
+        for (table,) in self.server.ask("SHOW TABLES WHERE Tables_in_app <> 'orders'"):
+            self.server.restore(self.server.dump(table), "successor")
         self.move(self.server.addresses["successor"])
-        asyncio.run(registry.bump(self.new_url))
 
 
 class WithReplica(BehindNames):
@@ -80,6 +86,9 @@ class GaleraNodes(BehindNames):
         super().reunite()
         self.old.disconnect()
 
+    def until_replicated(self):
+        self.server.until_replicated(*GALERA_NODES[1:])
+
 
 @contextmanager
 def running(kind, start, options, _):
@@ -91,8 +100,9 @@ TOPOLOGIES = (
     Topology(
         "mysql-single",
         partial(running, Moving, mysql, ""),
-        RETIREMENT + FORGETTING,
+        RETIREMENT + FORGETTING + SLOW,
         frozenset({"fenced", "survives_partition"}),
+        needs_command=RETIREMENT,
     ),
     Topology(
         "mysql-asynchronous",

@@ -4,7 +4,15 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 
 from tests.engines.topologies.balancer import balancer
-from tests.engines.topologies.topology import FORGETTING, LOST_WRITES, RETIREMENT, TAKEOVER, Servers, Topology
+from tests.engines.topologies.topology import (
+    FORGETTING,
+    LOST_WRITES,
+    RETIREMENT,
+    SLOW,
+    TAKEOVER,
+    Servers,
+    Topology,
+)
 from tests.net.ports import free_addresses
 from tests.servers.pgbouncer import pgbouncer
 from tests.servers.postgres import PRIMARY, STANDBY, USER, postgres
@@ -54,6 +62,10 @@ class WithStandbys(BehindNames):
         if OTHER in self.server.processes:
             self.server.kill(OTHER)
         super().reunite()
+
+    def until_replicated(self):
+        if "third" in self.server.processes:
+            self.server.until_replicated("third", of=STANDBY)
 
     def _promote(self):
         self.server.promote()
@@ -107,8 +119,15 @@ def moving(_, *, pooled=False):
 
 SINGLE = frozenset({"fenced", "survives_partition"})
 TOPOLOGIES = (
-    Topology("postgresql-single", moving, RETIREMENT + FORGETTING, SINGLE, fails_on_0_3_0=RETIREMENT),
-    Topology("postgresql-pgbouncer", partial(moving, pooled=True), RETIREMENT + FORGETTING, SINGLE),
+    Topology(
+        "postgresql-single",
+        moving,
+        RETIREMENT + FORGETTING + SLOW,
+        SINGLE,
+        fails_on_0_3_0=RETIREMENT,
+        fails_on_0_5_0=SLOW,
+    ),
+    Topology("postgresql-pgbouncer", partial(moving, pooled=True), RETIREMENT + FORGETTING + SLOW, SINGLE),
     Topology(
         "postgresql-synchronous",
         partial(with_standbys, STANDBY, "?standby=synchronous"),

@@ -9,6 +9,7 @@ from tests.engines.topologies.topology import (
     FORGETTING,
     LOST_WRITES,
     RETIREMENT,
+    SLOW,
     TAKEOVER,
     Servers,
     Topology,
@@ -18,6 +19,12 @@ from tests.servers.rediscluster import redis_cluster
 from tests.servers.sentinels import NAME, monitored, replace_primary, start_sentinel, until
 
 NO_SYNC_DELAY = ("--repl-diskless-sync-delay", "0")
+
+
+def until_following(nodes):
+    """Wait until each replica is connected to its primary. `nodes` are pairs of a `Redis` and a name in it."""
+    running = [(server, name) for server, name in nodes if name in server.processes]
+    until(lambda: not any(b"link_status:down" in s.ask("INFO", "replication", name=n) for s, n in running))
 
 
 class BehindNames(Servers):
@@ -52,6 +59,9 @@ class WithReplica(BehindNames):
     def fail_over(self):
         self.server.kill()
         self._promote()
+
+    def until_replicated(self):
+        until_following([(self.server, PRIMARY), (self.server, REPLICA)])
 
     def _promote(self):
         self.server.promote()
@@ -129,6 +139,9 @@ class InCluster(BehindNames):
         self.primary.kill()
         self.replica.ask("CLUSTER", "FAILOVER", "TAKEOVER")
 
+    def until_replicated(self):
+        until_following([(node, PRIMARY) for node in self.cluster.nodes.values()])
+
 
 @contextmanager
 def in_cluster(directory):
@@ -145,7 +158,7 @@ TOPOLOGIES = (
     Topology(
         "redis-one-name",
         behind_a_name,
-        EVERY_SCENARIO,
+        EVERY_SCENARIO + SLOW,
         FENCED,
         also_exclusive=RETIREMENT + LOST_WRITES,
         fails_on_0_3_0=LOST_WRITES,

@@ -4,16 +4,17 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from tests.engines.topologies.topology import RESTART, Servers, Topology
-from tests.servers.apiservers import ADMIN, LEASES, ApiServers
-from tests.servers.etcd import VERSION_NEWEST, etcd
+from tests.servers.apiservers import ADMIN, LEASES, api_servers
+from tests.servers.etcd import etcd
 from tests.servers.mysql import mysql
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
-from tests.servers.zookeeper import zookeeper
+from tests.servers.zookeeper import LONG_SESSIONS, zookeeper
 from tests.voter.processes import processes, until
 
 DEFAULT_TTL_S = 5.0
 VOTERS = "abc"
+ENSEMBLES = {"etcd": etcd, "zookeeper": lambda directory, count: zookeeper(directory, count, LONG_SESSIONS)}
 
 
 class Restarting(Servers):
@@ -38,8 +39,8 @@ def single(running):
 
 
 @contextmanager
-def one_member(scheme, start, directory):
-    with start(directory, 1) as server:
+def one_member(scheme, directory):
+    with ENSEMBLES[scheme](directory, 1) as server:
         ((host, port),) = server.clients.values()
         yield Restarting(f"{scheme}://{host}:{port}/app", server, server.clients, server.wait)
 
@@ -51,10 +52,10 @@ def control_plane(directory, *, only_etcd=False):
         with suppress(OSError):
             return api.ask("GET", LEASES.format("default"), token=ADMIN)
 
-    with etcd(directory, 1, version=VERSION_NEWEST) as store, ApiServers(directory, store).running() as api:
+    with api_servers(directory) as api:
         url = f"kubernetes://default?kubeconfig={api.kubeconfig(directory / 'config')}"
-        server = store if only_etcd else api
-        yield Restarting(url, server, server.clients, partial(until, serves))
+        server = api.etcd if only_etcd else api
+        yield Restarting(url, server, server.clients, partial(until, serves, api.start_timeout_s))
 
 
 @contextmanager
@@ -67,8 +68,28 @@ def voters(directory, *, only_followers=False):
         yield Restarting(url, nodes, names, partial(nodes.leader, VOTERS))
 
 
-def restarting(name, start, declares, fails_on_0_4_0=()):
-    return Topology(name, start, RESTART, declares, fails_on_0_4_0=fails_on_0_4_0, ttl_s=DEFAULT_TTL_S)
+class Recovering(Servers):
+    """PostgreSQL restarts itself after the death of a backend. Its first process, and so its start time, remain."""
+
+    def __init__(self, server):
+        self.old_url = self.new_url = server.url()
+        self._server, self.kill = server, server.crash_backend
+
+    def start(self):
+        self._server.go_on()
+        self._server.wait()
+
+
+@contextmanager
+def recovering(_):
+    with postgres() as server:
+        yield Recovering(server)
+
+
+def restarting(name, start, declares, fails_on_0_4_0=(), **expected):
+    return Topology(
+        name, start, RESTART, declares, fails_on_0_4_0=fails_on_0_4_0, ttl_s=DEFAULT_TTL_S, **expected
+    )
 
 
 SINGLE = frozenset({"fenced", "survives_partition"})
@@ -76,9 +97,10 @@ ALL = SINGLE | {"survives_failover"}
 TOPOLOGIES = (
     restarting("redis-plain", lambda directory: single(redis(directory)), frozenset(), RESTART),
     restarting("mysql-plain", lambda _: single(mysql()), SINGLE, RESTART),
-    restarting("postgresql-plain", lambda _: single(postgres()), SINGLE),
-    restarting("etcd-plain", partial(one_member, "etcd", etcd), ALL),
-    restarting("zookeeper-plain", partial(one_member, "zookeeper", zookeeper), ALL),
+    restarting("postgresql-plain", lambda _: single(postgres()), SINGLE, fails_on_0_5_0=RESTART),
+    restarting("postgresql-crash-recovery", recovering, SINGLE, fails_on_0_5_0=RESTART),
+    restarting("etcd-plain", partial(one_member, "etcd"), ALL),
+    restarting("zookeeper-plain", partial(one_member, "zookeeper"), ALL),
     restarting("kubernetes-api-server", control_plane, ALL, RESTART),
     restarting("kubernetes-store", partial(control_plane, only_etcd=True), ALL, RESTART),
     restarting("cluster-all-voters", voters, ALL),

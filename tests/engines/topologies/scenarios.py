@@ -2,11 +2,14 @@
 
 A scenario requires exclusion if the engine declares the guarantee that covers it, or if the topology lists it in
 `also_exclusive`. It always requires the progress rule.
+
+The application runs through every scenario too. Its work may only overlap with an excuse, which the scenario states.
 """
 
 from __future__ import annotations
 
 import json
+import math
 import os
 import re
 import shlex
@@ -22,15 +25,23 @@ from incumbent.check.progress import progress_bound_ns
 from incumbent.demo.election.recorder import CLOCK
 from tests.engines.candidate_process import ELECTION
 from tests.engines.candidates import candidates
-from tests.engines.topologies.blocks import Blocks
-from tests.engines.topologies.topology import CRASH, DROPPED, EMPTIED, NEW_IDENTITY, SWITCHOVER
+from tests.engines.topologies.application import NEW, OLD, SHORT_TTL_S
+from tests.engines.topologies.deployment import Deployment
+from tests.engines.topologies.programs import Programs
+from tests.engines.topologies.topology import CRASH, DROPPED, EMPTIED, NEW_IDENTITY, SLOW, SWITCHOVER
+from tests.engines.topologies.work import Bump, CutOff, Deposed, LostWrites, SlowResponses, replication_errors
 
 PROGRAM = ("-m", "tests.engines.topologies.candidate")
-OLD, NEW = "old", "new"
+BLOCKS = "tests.engines.topologies.blocks"
 CHECKED = ("survives_partition", "survives_failover", "fenced")
 TOKEN_FAULTS = {ElectionFault.TOKEN_NOT_RISING, ElectionFault.TOKEN_TWICE}
 LOSS = "a loss of data"
 """In place of a guarantee: no engine declares that it rules out an overlap then."""
+LONG_TTL_S = 12.0
+"""The application's. It is shorter than the outage of a restart, and every scenario has to outlast it."""
+DELAY_S, LONG_TTL_WITH_DELAY_S = 0.4 * SHORT_TTL_S, 30.0
+"""Slow responses are too late for the application's short lease, and early for its long one."""
+PROBLEMS_MAX = 5
 
 
 class ScenarioFailed(AssertionError):
@@ -40,7 +51,7 @@ class ScenarioFailed(AssertionError):
 class Run:
     """One scenario on one topology."""
 
-    def __init__(self, topology, servers, standing, environment):
+    def __init__(self, topology, servers, standing, application, environment):
         self.topology = topology
         self.servers = servers
         self.standing = standing
@@ -49,6 +60,28 @@ class Run:
         standing.log.touch()
         self.declared = set()
         self.environment = environment
+        self.application = application
+        self.calm_since = time.monotonic()  # the end of the latest fault
+
+    def inflict(self, fault, *arguments):
+        """Do something to the servers. Returns when that began and ended."""
+        began = time.monotonic()
+        fault(*arguments)
+        self.calm_since = time.monotonic()
+        return began, self.calm_since
+
+    def excuse(self, excuse):
+        self.application.excuses.append(excuse)
+
+    def fail_over(self, unreplicated_since):
+        began, ended = self.inflict(self.servers.fail_over)
+        if "survives_failover" not in self.topology.declares:
+            self.excuse(LostWrites(began, ended, unreplicated_since))
+
+    def reunite(self, apart=OLD):
+        """The process `apart` could not reach the primary since the latest fault."""
+        since = self.calm_since
+        self.excuse(CutOff(apart, since, self.inflict(self.servers.reunite)[1]))
 
     def connect(self, name):
         url = self.servers.old_url if name == OLD else self.servers.new_url
@@ -90,7 +123,13 @@ class Run:
 
     def expect(self, condition, problem):
         if not condition:
-            raise ScenarioFailed(f"{problem}\n{self.standing.log.read_text()[-4000:]}")
+            failure = ScenarioFailed(f"{problem}\n{self.standing.log.read_text()[-4000:]}")
+            if self.application.is_running:
+                failure.add_note(
+                    f"Excuses: {self.application.excuses}. No fault since {self.calm_since:.1f}."
+                )
+                failure.add_note(self.application.log.read_text()[-4000:])
+            raise failure
 
     def command(self, *words):
         try:
@@ -111,22 +150,34 @@ class Run:
             self.command("run", *options, self.servers.new_url, ELECTION, "--", "printenv", "INCUMBENT_TOKEN")
         )
 
-    def follow_advice(self):
+    def bump(self, url, *, advice_in=None):
+        """An operator raises the incarnation: as the manual describes, or with the command that a log recommends."""
+        words = self.advice(url, advice_in) if advice_in else ("engine", "bump", url)
+        period = self.inflict(self.command, *words)
+        if url == self.application.urls[NEW]:
+            self.excuse(Bump(*period))
+
+    def bump_for_application(self, *, on_advice):
+        """Only if it has a namespace of its own."""
+        if self.application.is_running and (url := self.application.urls[NEW]) != self.servers.new_url:
+            self.bump(url, advice_in=self.application.log if on_advice else None)
+
+    def advice(self, url, log):
         def advice():
-            found = re.findall(r"`incumbent ([^`]+(?:URL|://[^`]+))`", self.standing.log.read_text())
-            return {re.sub(r"\bURL$", shlex.quote(self.servers.new_url), each) for each in found}
+            found = re.findall(r"`incumbent ([^`]+(?:URL|://[^`]+))`", log.read_text())
+            return {re.sub(r"\bURL$", shlex.quote(url), each) for each in found}
 
         end = time.monotonic() + 2 * self.bound_s
         while not advice() and time.monotonic() < end:
             time.sleep(0.2)
         self.expect(len(advice()) == 1, f"the log names {advice()}, instead of one command")
-        self.command(*shlex.split(advice().pop()))
+        return shlex.split(advice().pop())
 
     def hand_back(self):
         """NEW leads on the new primary. Once it is dead and OLD can reach that server, OLD must lead there."""
         self.expect_work(NEW)
         time.sleep(self.ttl_s)
-        self.servers.reunite()
+        self.reunite()
         time.sleep(self.ttl_s)
         terms = self.standing.elected()
         self.standing.kill(NEW)
@@ -142,20 +193,31 @@ class Run:
         problems = [f.explanation for f in judgement.findings if f.fault not in excused] + list(
             judgement.gaps
         )
-        self.expect(not problems, problems[:5])
-        self.expect(self.declared == self.topology.declares, f"the engine declares {self.declared}")
+        problems = problems[:PROBLEMS_MAX]
+        if self.declared != self.topology.declares:
+            problems.append(f"the engine declares {self.declared}")
+        if self.application.is_running:
+            self.standing.kill_all()
+            problems += self.application.finish(self.calm_since)
+            problems += self.application.lost_blocks() if scenario in SLOW else []
+            problems += replication_errors(self.servers)
+        self.expect(not problems, "\n".join(problems))
 
 
-def takeover(run):
+def replacement(run, *, event):
+    """Another server becomes the primary, and only NEW can reach it."""
     run.lead_and_follow()
-    run.servers.take_over()
+    began, ended = run.inflict(getattr(run.servers, event))
+    if event == "retire" and "retirement" in run.topology.needs_command:
+        run.bump(run.servers.new_url)
+        run.bump_for_application(on_advice=False)
     run.hand_back()
-
-
-def retirement(run):
-    run.lead_and_follow()
-    run.servers.retire()
-    run.hand_back()
+    if "survives_partition" not in run.topology.declares:  # the old primary can commit by itself
+        run.excuse(LostWrites(began, ended, began))
+        if event == "take_over":
+            _, left = run.inflict(run.servers.old.disconnect)  # open connections have stayed there
+            run.excuse(Deposed(OLD, began, left))
+            run.excuse(CutOff(OLD, ended, left))
 
 
 def lost_write(run, *, late_client=False):
@@ -163,13 +225,13 @@ def lost_write(run, *, late_client=False):
     run.connect(OLD)
     if not late_client:
         run.connect(NEW)
-    run.servers.stop_replicating()
+    since, _ = run.inflict(run.servers.stop_replicating)
     run.campaign(OLD)
     if "survives_failover" in run.declared:
         run.works_within(OLD, run.ttl_s)  # the server may refuse to commit without its replica
     else:
         run.expect_work(OLD)
-    run.servers.fail_over()
+    run.fail_over(since)
     run.campaign(NEW)
     if late_client:
         run.connect(NEW)
@@ -179,11 +241,11 @@ def lost_write(run, *, late_client=False):
 def lost_renewals(run):
     """On the replica, OLD's session looks expired."""
     run.lead_and_follow()
-    run.servers.stop_replicating()
+    since, _ = run.inflict(run.servers.stop_replicating)
     time.sleep(1.2 * run.ttl_s)
-    run.servers.fail_over()
+    run.fail_over(since)
     if "survives_failover" in run.declared:
-        run.servers.reunite()  # the order of the queue may have changed while nothing was committed
+        run.reunite()  # the order of the queue may have changed while nothing was committed
         run.standing.kill(OLD)
         run.expect_work(NEW)
     else:
@@ -192,20 +254,23 @@ def lost_renewals(run):
 
 def forgetting(run, *, rounds):
     """The leader keeps its term, and the waiting candidate still learns of its end."""
+
+    def forget(which):
+        return sum(each.forget(which) for each in run.servers.balancers)
+
     run.lead_and_follow()
     for which in rounds:
-        assert sum(each.forget(which) for each in run.servers.balancers), "no connection passes a balancer"
+        assert forget(which), "no connection passes a balancer"
         time.sleep(2 * run.ttl_s)
         run.expect(len(run.standing.events(Kind.ELECTED, Kind.ENDED)) == 1, "the leader lost its term")
-    for each in run.servers.balancers:
-        each.forget(rounds[-1])
+    run.inflict(forget, rounds[-1])
     run.standing.kill(OLD)
     run.expect_work(NEW)
 
 
 def restart(run):
     """The server is down for three TTLs while blocks run. Their holder is the last to reconnect, and another one dies."""
-    with closing(Blocks(run.servers.new_url, run.standing.log, run.environment)) as blocks:
+    with closing(Programs((BLOCKS, run.servers.new_url), run.standing.log, run.environment)) as blocks:
 
         def expect(name, *outcomes):
             run.standing.until(lambda: blocks.state(name) in outcomes, f"{name} is not {outcomes}")
@@ -225,7 +290,7 @@ def restart(run):
         blocks.crash("dead")
         time.sleep(3 * run.ttl_s)
         with blocks.paused("holder"):
-            run.servers.start()
+            run.inflict(run.servers.start)
             blocks.proceed("newcomer")
             time.sleep(run.ttl_s / 5)
         time.sleep(2.5 * run.ttl_s)
@@ -240,27 +305,69 @@ def restart(run):
     run.expect_work(OLD)
 
 
+def slow_responses(run):
+    """Responses to OLD are late for two of the long TTLs. It may lose its short leases, but not the long one."""
+    run.lead_and_follow()
+    since, _ = run.inflict(run.servers.slow_down, DELAY_S)
+    time.sleep(2 * LONG_TTL_WITH_DELAY_S)  # the connections that it had may last for a while
+    _, until = run.inflict(run.servers.slow_down, 0)
+    run.excuse(SlowResponses(OLD, since, until, DELAY_S))
+    run.standing.kill(NEW)
+    run.expect_work(OLD)
+
+
+def link_failure(run):
+    """Two sites lose each other, and nobody promotes anything. Only OLD can reach the primary, and keeps its term."""
+    run.lead_and_follow()
+    run.inflict(run.servers.cut_link)
+    time.sleep(
+        2 * run.application.expiry_s
+    )  # a takeover would first watch for renewals, and then wait for leases
+    run.expect_work(OLD)
+    run.reunite(NEW)
+    run.standing.kill(OLD)
+    run.expect_work(NEW)
+
+
+def standby_stopped(run):
+    """The only standby is down for maintenance. Processes that start meanwhile work like those that are running."""
+    run.connect(OLD)
+    run.campaign(OLD)
+    run.expect_work(OLD)
+    run.inflict(run.servers.stop_standby)
+    run.expect_work(OLD)
+    run.standing.kill(OLD)
+    run.cron_job()
+    run.campaign(NEW)
+    run.connect(NEW)
+    run.expect_work(NEW)
+
+
 def maintenance(run, *, scenario, event):
     """A job runs before the event and after it. Unless there are only jobs, two candidates run through it."""
     tokens, needs_command = [run.cron_job()], scenario in run.topology.needs_command
-    if event == "crash":
-        run.servers.flush()
+    flushed = run.inflict(run.servers.flush)[0] if event == "crash" else -math.inf
     tokens.append(run.cron_job())
-    if scenario.endswith("-cron"):
-        getattr(run.servers, event)()
-        if needs_command:  # no process has seen the lost data, so only the manual can name it
-            run.command("engine", "bump", run.servers.new_url)
+    only_jobs = scenario.endswith("-cron")
+    if not only_jobs:
+        run.lead_and_follow()
+    began, ended = run.inflict(getattr(run.servers, event))
+    if event in ("crash", "empty", "drop"):
+        run.excuse(LostWrites(began, ended, flushed))
+    elif event == "switch_over" and run.servers.switchover_loses_writes:
+        run.excuse(LostWrites(began, ended, began))
+    if needs_command:  # with only jobs, no process has seen the lost data, so only the manual can name it
+        run.bump(run.servers.new_url, advice_in=None if only_jobs else run.standing.log)
+    since_ns = CLOCK.now_ns()
+    if scenario.removesuffix("-cron") in run.topology.needs_command:
+        run.bump_for_application(on_advice=True)
+    if only_jobs:
         tokens.append(run.cron_job())
         run.connect(OLD)
         run.campaign(OLD)
         run.expect_work(OLD)
         tokens += [each.token for each in run.standing.elected()]
     else:
-        run.lead_and_follow()
-        getattr(run.servers, event)()
-        if needs_command:
-            run.follow_advice()
-        since_ns = CLOCK.now_ns()
         while (
             run.standing.events(Kind.ACTING)[-1].time_ns < since_ns + run.ttl_s * 1e9
         ):  # on an earlier lease
@@ -292,8 +399,11 @@ SCENARIOS = {
         for name in names
     },
     "restart": (restart, None),
-    "takeover": (takeover, "survives_partition"),
-    "retirement": (retirement, "survives_partition"),
+    "slow-responses": (slow_responses, None),
+    "link-failure": (link_failure, None),
+    "standby-stopped": (standby_stopped, None),
+    "takeover": (partial(replacement, event="take_over"), "survives_partition"),
+    "retirement": (partial(replacement, event="retire"), "survives_partition"),
     "lost-write": (lost_write, "survives_failover"),
     "lost-write-late-client": (partial(lost_write, late_client=True), "survives_failover"),
     "lost-renewals": (lost_renewals, "survives_failover"),
@@ -304,18 +414,23 @@ SCENARIOS = {
 
 
 @contextmanager
-def _running(topology, directory, environment):
+def _running(topology, directory, long_ttl_s, environment):
     (directory / "servers").mkdir()
     with (
         topology.start(directory / "servers") as servers,
         candidates(directory, topology.ttl_s, PROGRAM) as standing,
+        closing(Deployment(directory, servers, long_ttl_s, environment)) as application,
     ):
-        yield Run(topology, servers, standing, environment)
+        yield Run(topology, servers, standing, application, environment)
 
 
-def play(topology, scenario, directory, environment=None):
-    """Raises ScenarioFailed. `environment` is for the candidates."""
+def play(topology, scenario, directory, environment=None, *, with_application=True):
+    """Raises ScenarioFailed. `environment` is for the candidates and the application."""
     steps, guarantee = SCENARIOS[scenario]
-    with _running(topology, directory, environment) as run:
+    long_ttl_s = LONG_TTL_WITH_DELAY_S if scenario in SLOW else LONG_TTL_S
+    with _running(topology, directory, long_ttl_s, environment) as run:
+        if with_application:
+            problems = run.application.start()
+            run.expect(not problems, f"the application did not start: {problems}")
         steps(run)
         run.check(scenario, guarantee)

@@ -17,10 +17,14 @@ RETIREMENT = ("retirement",)
 LOST_WRITES = ("lost-write", "lost-write-late-client", "lost-renewals")
 FORGETTING = ("forget-all", "forget-some")
 RESTART = ("restart",)
+SLOW = ("slow-responses",)
+LINK_FAILURE = ("link-failure",)
+STANDBY_STOPPED = ("standby-stopped",)
 SWITCHOVER, NEW_IDENTITY, CRASH, EMPTIED, DROPPED = (
     (event, f"{event}-cron") for event in ("switchover", "new-identity", "crash", "emptied", "dropped")
 )
 """Maintenance: each with processes that keep running, and with only cron jobs."""
+PLANNED = SWITCHOVER[:1]
 EVERY_SCENARIO = (*TAKEOVER, *RETIREMENT, *LOST_WRITES, *FORGETTING)
 
 
@@ -35,6 +39,16 @@ class Servers:
     new_url: str
     balancers = ()
     """FORGETTING: the `Balancer` objects that both URLs go through."""
+    old = None
+    """SLOW, and TAKEOVER without `survives_partition`: the `Balancer` that only `old_url` goes through."""
+    switchover_loses_writes = False
+    """SWITCHOVER: whether the old primary accepts writes until `switch_over` returns, which its successor never gets."""
+
+    def until_replicated(self):
+        """At the end of every scenario: wait for the replicas that are left. Raises TimeoutError.
+
+        Servers with a quorum need nothing here, because the application can only write while they replicate.
+        """
 
     def take_over(self):
         """TAKEOVER: make another server the primary. The old one keeps running, and `old_url` still reaches it."""
@@ -84,6 +98,18 @@ class Servers:
         """DROPPED: delete the tables too."""
         raise NotImplementedError
 
+    def slow_down(self, delay_s):
+        """SLOW: delay every response to `old_url`."""
+        self.old.delay_s = delay_s
+
+    def cut_link(self):
+        """LINK_FAILURE: silently separate two sites until `reunite`. `new_url` then reaches a server that is not the primary."""
+        raise NotImplementedError
+
+    def stop_standby(self):
+        """STANDBY_STOPPED: shut down the only standby, and wait until the primary commits without it."""
+        raise NotImplementedError
+
     def reunite(self):
         """After a change of primary: let new connections to `old_url` reach the current primary."""
         raise NotImplementedError
@@ -100,10 +126,12 @@ class Topology:
     also_exclusive: tuple[str, ...] = ()
     """Scenarios without an overlap although no guarantee says so, because the engine's page promises it."""
     needs_command: tuple[str, ...] = ()
-    """Maintenance scenarios from which the engine can't recover safely without an operator."""
+    """Scenarios from which the engine can't recover safely without an operator."""
     fails_on_0_3_0: tuple[str, ...] = ()
     fails_on_0_4_0: tuple[str, ...] = ()
+    fails_on_0_5_0: tuple[str, ...] = ()
     ttl_s: float = 3.0
+    """Of the candidates. The application has its own TTLs."""
 
 
 def discover():

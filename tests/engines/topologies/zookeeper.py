@@ -6,12 +6,12 @@ from functools import partial
 import pytest
 
 from tests.engines.topologies.balancer import RoundRobin
-from tests.engines.topologies.topology import FORGETTING, LOST_WRITES, TAKEOVER, Servers, Topology
+from tests.engines.topologies.topology import FORGETTING, LOST_WRITES, SLOW, TAKEOVER, Servers, Topology
 from tests.servers.spaces import apart, can_make
-from tests.servers.zookeeper import JVM, ZooKeeper
+from tests.servers.zookeeper import JVM, LONG_SESSIONS, ZooKeeper
 
 MEMBERS = ("m0", "m1", "m2")
-OPTIONS = ("tickTime=300", "syncLimit=5", "initLimit=40", "forceSync=no")
+OPTIONS = ("tickTime=300", "syncLimit=5", "initLimit=40", "forceSync=no", LONG_SESSIONS)
 EVERY_GUARANTEE = frozenset({"fenced", "survives_partition", "survives_failover"})
 
 
@@ -78,5 +78,7 @@ def ensemble(directory, *, read_only=False, balanced=False):
 TOPOLOGIES = (
     Topology("zookeeper-ensemble", ensemble, TAKEOVER + LOST_WRITES, EVERY_GUARANTEE),
     Topology("zookeeper-read-only-mode", partial(ensemble, read_only=True), TAKEOVER, EVERY_GUARANTEE),
-    Topology("zookeeper-balancer", partial(ensemble, balanced=True), TAKEOVER + FORGETTING, EVERY_GUARANTEE),
+    Topology(
+        "zookeeper-balancer", partial(ensemble, balanced=True), TAKEOVER + FORGETTING + SLOW, EVERY_GUARANTEE
+    ),
 )
