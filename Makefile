@@ -11,6 +11,12 @@ PARALLEL := -n 4 --dist loadfile
 PACKAGED_ETCD := INCUMBENT_TEST_ETCD=3.4.23
 # The other tests use Debian's PostgreSQL and Redis, and a fake Kubernetes API.
 CURRENT := INCUMBENT_TEST_POSTGRES=18.6 INCUMBENT_TEST_REDIS=8.8.0 INCUMBENT_TEST_KUBERNETES=1.34.3
+# One scenario of tests/engines/test_topologies.py for each engine, and one on Patroni. Each worker gets one line.
+SCENARIOS := \
+  mysql-mariadb-haproxy-switchover cluster-maintained-switchover \
+  kubernetes-store-restart etcd-maintained-three-switchover \
+  redis-sentinel-plain-switchover zookeeper-maintained-three-switchover \
+  postgresql-patroni-switchover postgresql-crash-recovery-restart
 # Installs one package that has no dependencies, with the version and hashes in the lock file.
 install-locked = sed -n '/^$(1)==/,/\# via/p' $(LOCK) >$(VENV)/$(1).txt && \
   $(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r $(VENV)/$(1).txt
@@ -90,12 +96,14 @@ test-slow: ci-servers  ## run the tests of .ci/run that can share the machine
 test-timing: ci-servers  ## run the tests of .ci/run that need an unloaded machine
 	$(PYTEST) --tier=ci -m timing --junitxml=$(REPORTS)/timing.xml
 
-test-current: setup  ## run conformance and process tests on the current PostgreSQL, Redis and kube-apiserver
+test-current: setup  ## run conformance, process and failover tests on the current servers
 	$(CURRENT) $(BIN)/python -m tests.servers ci
 	$(CURRENT) $(PYTEST) -m "not timing" $(PARALLEL) --junitxml=$(REPORTS)/current.xml -k "not forgetful" \
 	  $(foreach engine,postgres redis kubernetes,tests/engines/$(engine)/test_processes.py) \
 	  tests/engines/postgres/test_conformance.py tests/engines/redis/test_conformance.py \
 	  tests/engines/kubernetes/test_conformance.py tests/engines/kubernetes/test_leadership.py
+	$(CURRENT) $(PYTEST) -n 4 --junitxml=$(REPORTS)/scenarios.xml \
+	  $(foreach each,$(SCENARIOS),"tests/engines/test_topologies.py::test_the_declared_guarantees_hold[$(each)]")
 
 test-releases: servers  ## run the tests of earlier releases against this source: ARGS="--release 0.3.0 -k drain"
 	$(BIN)/python -m tests.releases.behaviour $(ARGS)
