@@ -188,3 +188,18 @@ def test_after_a_renewal_has_waited_in_vain_its_next_attempt_goes_first():
         blocking.cancel()
 
     simulate(story)
+
+
+def test_a_renewal_takes_back_its_connection_from_slow_calls_while_no_other_opens():
+    async def story(_):
+        server = Server(limit=1)
+        await server.call(urgent=True)
+        calling = asyncio.create_task(server.keep_calling(60, takes_s=2))
+        await asyncio.sleep(1)
+        server.queue_s = 30
+        for _ in range(3):
+            assert await server.call(2, urgent=True) <= 2
+            await asyncio.sleep(0.5)
+        calling.cancel()
+
+    simulate(story)

@@ -15,6 +15,7 @@ from typing import Final, Generic, TypeVar
 
 from incumbent.errors import EngineUnavailable
 from incumbent.net.pool import ConnectionPool
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -103,7 +104,11 @@ class SharedConnections(Generic[C]):
         elif self._waiting[False]:
             await asyncio.sleep(0)  # those that were woken go first
         try:
-            return self._take_idle(urgent) or await self._wait(urgent) or await self._open(urgent)
+            if connection := self._take_idle(urgent) or await self._wait(urgent):
+                return connection
+            return await (
+                self._open_or_reclaim() if urgent and any(self._busy.values()) else self._open(urgent)
+            )
         except EngineUnavailable:
             if connection := self._take_idle(urgent) or await self._wait(urgent, was_refused=True):
                 return connection
@@ -189,6 +194,23 @@ class SharedConnections(Generic[C]):
             self._spare_until_s = _now_s() + SPARE_S
         self._busy[connection] = urgent
         return connection
+
+    async def _open_or_reclaim(self) -> C:
+        """The reserved connection may be dead, or only slow. A renewal takes it back unless a new one is faster."""
+        opening, connection = start_task(self._open(urgent=True)), None
+        opening.add_done_callback(lambda _: self._notify())
+        self._waiting[True] += 1
+        try:
+            while connection is None:
+                await self._changed.wait()
+                connection = opening.result() if opening.done() else self._take_idle(urgent=True)
+            return connection
+        finally:
+            self._waiting[True] -= 1
+            self._notify()
+            is_open = not opening.cancel() and not opening.cancelled() and opening.exception() is None
+            if is_open and connection is None:
+                self.give_back(opening.result())
 
     def _notify(self) -> None:
         if self._waiting.total():

@@ -35,7 +35,8 @@ HOST_TIMEOUT_MAX_S: Final = 2.0
 HOST_TIMEOUT_PARTS: Final = 8
 """A server may take an eighth of the TTL to answer, so that after three that hang there is time for a fourth."""
 SLOW_HOST_PARTS: Final = 4
-"""If no server has responded within HOST_TIMEOUT_MAX_S, each gets a quarter of the TTL in the next round."""
+"""If no server has responded within HOST_TIMEOUT_MAX_S, each gets a quarter of the TTL in the next round, and for
+as long as it needs that."""
 PAUSE_S: Final = 0.02
 IDLE_S_MAX: Final = 60.0
 """A connection that was idle for longer is not used again: load balancers may have dropped it silently."""
@@ -72,7 +73,7 @@ class SessionRequests:
         self._connection: SessionConnection | None = None
         self._used_s = 0.0  # by the loop's clock
         self._xids = session_connection.fresh_xids()  # over all connections of the session
-        self._closed = False
+        self._closed = self._was_slow = False
         needs_thread = reference.timeout_ms >= THREAD_TIMEOUT_MS_MIN and Portal.current() is None
         self._portal = Portal() if needs_thread else None
 
@@ -199,13 +200,14 @@ class SessionRequests:
     async def _attach(self) -> SessionConnection:
         """Raises SessionGone, EngineUnavailable."""
         trouble: Exception | None = None
+        was_slow, self._was_slow, now_s = self._was_slow, False, asyncio.get_running_loop().time
         for attempt in range(len(self._hosts) * ROUNDS):
-            address, timeout_s = self._hosts.first, self._host_timeout_s
-            if attempt >= len(self._hosts) and timeout_s == HOST_TIMEOUT_MAX_S:
+            address, timeout_s, began_s = self._hosts.first, self._host_timeout_s, now_s()
+            if (was_slow or attempt >= len(self._hosts)) and timeout_s == HOST_TIMEOUT_MAX_S:
                 timeout_s = self.reference.timeout_ms / 1000 / SLOW_HOST_PARTS
             try:
                 async with ResponseTimeout(timeout_s):
-                    return await renewal.attach(
+                    made = await renewal.attach(
                         self._settings,
                         address,
                         self.reference,
@@ -218,6 +220,9 @@ class SessionRequests:
             except (EngineUnavailable, TimeoutError) as error:
                 trouble = error
                 report_retry(error)
+            else:
+                self._was_slow = now_s() - began_s > self._host_timeout_s
+                return made
             self._hosts.failed(address)
             await asyncio.sleep(PAUSE_S)
         raise EngineUnavailable(f"no server responded: {str(trouble) or 'timed out'}")
