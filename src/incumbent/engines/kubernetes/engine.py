@@ -270,12 +270,12 @@ class KubernetesEngine:
 
     async def _live_session(self, leases: Leases, name: str, uid: str | None) -> Lease:
         """Read the session. If its TTL has passed, it is ended first. Raises SessionGone, IncarnationChanged."""
-        known = self._sessions.get(name)
+        known, written_in = self._sessions.get(name), self._written_in.get(name, 0)
         lease = await leases.find(name)
         if lease is not None and uid in (None, uid_of(lease)):
             if known is not None and uid_of(known) == uid_of(lease) and version_of(lease) < version_of(known):
                 # etcd was restored. Before that, a leader by this session may have had a successor that is now forgotten.
-                self._history.broke(self._written_in[name])
+                self._history.broke(written_in)
                 self._forget(name)
                 self._history.check(self._history.newest[0])
                 raise IncarnationChanged("etcd was restored after this session was last renewed")
