@@ -92,3 +92,28 @@ async def test_a_session_is_kept_on_a_replica_that_lost_writes_until_a_bump(name
                         await holder.retain(session)
                     await asyncio.sleep(0.25)
             await lead(observer, "kept")
+
+
+async def test_a_session_is_kept_through_two_moves_of_postgresql_until_a_bump():
+    with postgres.postgres(fsync="off") as server, balancer(server.addresses["primary"]) as front:
+        url = f"postgresql://postgres@{front.host}/postgres"
+        async with opened(url) as holder:
+            session, claimed = await lead(holder)
+            for _ in range(2):
+                dump = str(server.home.path / "dump")
+                server.run("pg_dump", "--format=custom", "--file", dump, server.url())
+                server.run("pg_restore", "--clean", "--dbname", server.url(), dump)
+                with pytest.raises(IncarnationChanged):
+                    await holder.renew(session)
+                before = server.ask("SELECT beats FROM incumbent.session")
+                await holder.retain(session)
+                assert server.ask("SELECT beats - 1 FROM incumbent.session") == before
+                with pytest.raises(IncarnationChanged):
+                    await holder.claim(claimed.member)
+            await registry.bump(url)
+            with pytest.raises(SessionGone):
+                await holder.retain(session)
+            server.ask("TRUNCATE incumbent.meta")
+            for call in (holder.retain(session), holder.leave_others(session, ()), holder.roster("g")):
+                with pytest.raises(IncarnationChanged, match="missing or empty"):
+                    await call

@@ -50,6 +50,8 @@ class History:
         """As `look`. Raises IncarnationChanged while the server is refused."""
         self.look(floor, identity, here)
         self.check_refusal(here.incarnation)
+        if here.incarnation < self._position.incarnation:
+            raise IncarnationChanged("the incarnation was raised while the response was on its way")
 
     def check_refusal(self, incarnation: int) -> None:
         """Raises IncarnationChanged if the server was rejected, unless this incarnation is higher."""
@@ -59,8 +61,8 @@ class History:
     def look(self, floor: Position, identity: str, here: Position) -> None:
         """Compare an answer with what was known when it was requested: the server lost data if it is behind `floor`, or if its data has
         another identity."""
-        if here.incarnation > floor.incarnation:
-            return
+        if max(here.incarnation, self._position.incarnation) > floor.incarnation:
+            return  # a higher incarnation makes up for any loss before it
         if self._identity not in ("", identity):
             self._refused = "the engine's data was deleted and created again"
         elif here < floor:

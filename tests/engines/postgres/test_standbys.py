@@ -63,6 +63,16 @@ def test_a_response_from_a_former_primary_is_no_loss_of_data(other, recovers):
     assert (history.need.position == history.position) is recovers
 
 
+def test_a_late_response_from_before_a_move_is_rejected_alone():
+    history, moved = PostgresHistory(), PostgresHeader("uuid", 1, 1, 200, "tuesday")
+    history.learn(FORMER)
+    floor, late = history.position, replace(moved, incarnation=0, flushed=100)
+    history.learn(moved)
+    with pytest.raises(IncarnationChanged):
+        history.check(floor, late)
+    history.check(history.position, moved)
+
+
 async def codes(url):
     return {finding.code for finding in (await examine(url)).findings}
 

@@ -7,6 +7,7 @@ CLOSING = "tests/leadership/blocking/test_closing.py"
 STOPS = "tests/leadership/core/test_release.py::test_a_"
 HEALTHY = "tests/leadership/core/test_healthy_holder.py"
 KEPT = "tests/engines/test_retention.py::test_a_session_is_kept_on_a_replica_that_lost_writes_until_a_bump"
+MOVED = "tests/engines/test_retention.py::test_a_session_is_kept_through_two_moves_of_postgresql_until_a_bump"
 OUTAGE = "tests/engines/postgres/test_outages.py::test_a_holder_has_its_own_ttl_after_the_server"
 HANGS = (
     "tests/engines/test_two_ttls.py::test_a_short_lease_renews_on_a_new_connection_while_the_shared_one_hangs"
@@ -106,6 +107,34 @@ OUTLASTING = (
         "self._ask, queries.retain(own), self._renewals",
         "self._renew, own",
         f"{KEPT}[postgresql]",
+    ),
+    mutant(
+        "a move of PostgreSQL counts as a bump",
+        "engines/postgres/functions",
+        "WHERE r_moved AND",
+        "WHERE false AND",
+        MOVED,
+    ),
+    mutant(
+        "a moved session outlasts a bump",
+        "engines/postgres/functions",
+        "s.incarnation IN (meta.incarnation, -1 - meta.incarnation)",
+        "s.incarnation <= meta.incarnation",
+        MOVED,
+    ),
+    mutant(
+        "a renewal leaves its connection to slow calls",
+        "net/shared_connections",
+        "if urgent and any(self._busy.values())",
+        "if False",
+        "tests/net/test_shared_connections.py",
+    ),
+    mutant(
+        "ZooKeeper forgets that its server is slow",
+        "engines/zookeeper/session_requests",
+        "(was_slow or attempt",
+        "(attempt",
+        "tests/engines/test_topologies.py::test_the_declared_guarantees_hold[zookeeper-balancer-slow-responses]",
     ),
     mutant(
         "PostgreSQL removes the members of other sessions",

@@ -190,8 +190,8 @@ POSTGRES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a promotion of PostgreSQL is not recorded for later clients",
         "engines/postgres/pool.py",
-        '"adopt" + WITH_PROMOTION',
-        '"adopt"',
+        '"adopt" + WITH_MOVE + WITH_PROMOTION',
+        '"adopt" + WITH_MOVE',
         (
             on_postgres(
                 "standbys.py::test_after_a_promotion_no_term_starts_until_a_bump_or_the_longest_lease"

@@ -390,6 +390,15 @@ WITH_WRITE_CHECK: Final = "+writable"
 _CHECK_WRITABLE: Final = b"SELECT FROM meta WHERE false FOR KEY SHARE; "
 WITH_PROMOTION: Final = "+promotion"
 """A suffix for `adopt` and `bump`, one of which is the first write on a promoted server."""
+WITH_MOVE: Final = "+move"
+"""A suffix for `adopt`."""
+_MARK_MOVED: Final = b"""
+    WITH done AS (%s), marked AS (
+        UPDATE session SET incarnation = -2 - r_incarnation FROM done
+        WHERE r_moved AND incarnation IN (r_incarnation, -1 - r_incarnation)
+    ) SELECT * FROM done"""
+"""A move raises the incarnation to N, like a bump, but must not take the places of running work. Its sessions get the
+incarnation -1 - N, with which no release leads. `RETAIN` accepts that until the next bump."""
 _NOW_NS: Final = "(extract(epoch FROM clock_timestamp()) * 1e9)::bigint"
 _PROMOTION_ID: Final = f"convert_to('promoted to ' || {_TIMELINE}, 'UTF8')"
 _LONGEST_NS: Final = "(SELECT coalesce(max(ttl_ns + delay_ns), 0) FROM session)"
@@ -462,6 +471,8 @@ def statement(operation: str, values: Sequence[bytes]) -> bytes:
         return _CHECK_WRITABLE + statement(operation.removesuffix(WITH_WRITE_CHECK), values)
     if operation.endswith(WITH_PROMOTION):
         return _RECORD_PROMOTION + statement(operation.removesuffix(WITH_PROMOTION), values)
+    if operation.endswith(WITH_MOVE):
+        return _MARK_MOVED % statement(operation.removesuffix(WITH_MOVE), values)
     names, columns, source = _READS[operation]
     literals = {name.encode(): value for name, value in zip(names, values, strict=True)}
     return select_with_header(columns, source).encode() % literals
@@ -479,6 +490,18 @@ def create() -> str:
 
 ANY: Final = function("stand")
 """If this function exists, all do: they are created in one transaction."""
+RETAIN: Final = (
+    """
+    WITH kept AS (
+        UPDATE session s SET beats = beats + 1 FROM meta
+        WHERE id = %s AND s.incarnation IN (meta.incarnation, -1 - meta.incarnation) RETURNING id, beats, ttl_ns + delay_ns AS lasts
+    ), stamp AS (
+        UPDATE member SET value = convert_to(extract(epoch FROM clock_timestamp())::text, 'UTF8')
+        FROM kept WHERE session = id AND team = ''
+    ) """
+    + select_with_header("beats, lasts", "LEFT JOIN kept ON true")
+).encode()
+"""A renewal that any server accepts, whatever it has lost."""
 LEFT_PER_QUERY_MAX: Final = 256
 LEAVE_OTHERS: Final = select_with_header(
     f"""(

@@ -13,6 +13,7 @@ from incumbent.engines.postgres import cleanup_sql
 from incumbent.engines.postgres.functions import (
     IF_UNCHANGED,
     LEAVE_OTHERS,
+    RETAIN,
     WITH_GROUP_LOCK,
     WITH_PROMOTION,
     WITH_TIMESTAMP,
@@ -143,14 +144,12 @@ def renew(session: bytes, before: Sighting[int, ServerRun] | None, need: History
 
 
 def retain(session: bytes) -> PostgresQuery[None]:
-    """A renewal that any server accepts, whatever it has lost."""
-
     def read(reply: PostgresReply) -> None:
-        if reply.said:
+        if reply.found[0] is None:
             raise SessionGone("the session has ended, or the incarnation was raised")
         reply.seen.append(RenewalCount(session, *map(_number, reply.found)))
 
-    return PostgresQuery("renew" + WITH_TIMESTAMP, (session, "", 0, 0, 0), read)
+    return PostgresQuery("retain", (session,), read, sql=RETAIN)
 
 
 def leave_others(session: bytes, groups: Collection[str]) -> PostgresQuery[bool]:

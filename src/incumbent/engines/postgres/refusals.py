@@ -32,15 +32,19 @@ class LoginRejected(NotAllowed):
     """The server rejects credentials that it accepted before."""
 
 
+def tables_lost(words: str) -> IncarnationChanged:
+    return IncarnationChanged(
+        f"the engine's tables and functions are missing or empty: {words}; run `incumbent engine bump URL` "
+        "to create them again"
+    )
+
+
 def translated(error: psycopg.Error) -> IncumbentError:
     """The error for a refused statement."""
     state, words = error.sqlstate or "", first_line(error)
     match state:
         case "42P01" | "42883" | "3F000" | "P0002":
-            return IncarnationChanged(
-                f"the engine's tables and functions are missing or empty: {words}; run `incumbent engine bump URL` "
-                "to create them again"
-            )
+            return tables_lost(words)
         case "3D000":
             return _no_database(words)
         case "42501":
