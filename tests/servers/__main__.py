@@ -23,6 +23,7 @@ from tests.servers import (
     prometheus,
     redis,
     stalls,
+    twemproxy,
     zookeeper,
 )
 from tests.servers.packages import debian, fetch_all, is_strict, tool
@@ -56,6 +57,7 @@ CI = TEST | {
     "Prometheus": prometheus.program,
 }
 ALL = CI | {
+    "twemproxy": partial(debian, *twemproxy.PACKAGES),
     f"MySQL {mysql.OLDEST}": partial(mysql.template, mysql.OLDEST),
     "mysqlclient": lambda: [
         programs.installed(programs.CORE, str(each)) for each in (mysql.mysqlclient(), sys.executable)

@@ -146,6 +146,8 @@ TOPOLOGIES = (
     Topology(
         "cluster-three-voters", voters(Voters.confine), TAKEOVER + RETIREMENT + LOST_WRITES, ALL, ttl_s=5.0
     ),
-    Topology("cluster-clients-behind-balancers", voters(forget_clients), FORGETTING + SLOW, ALL),
+    Topology(
+        "cluster-clients-behind-balancers", voters(forget_clients), FORGETTING + SLOW, ALL, response_s_max=1.0
+    ),
     Topology("cluster-voters-behind-balancers", voters(forget_everyone), FORGETTING, ALL, ttl_s=5.0),
 )

@@ -148,6 +148,8 @@ def in_cluster(directory):
     with ExitStack() as stack:
         cluster = stack.enter_context(redis_cluster(directory, *NO_SYNC_DELAY))
         cluster.replicate("c", "a")
+        for node in cluster.nodes.values():  # otherwise `old_url` would lead to the new primary too
+            node.ask("ACL", "SETUSER", "default", "-cluster|slots")
         yield InCluster(stack, cluster)
 
 

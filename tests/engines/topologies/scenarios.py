@@ -59,6 +59,7 @@ class Run:
         self.bound_s = progress_bound_ns(self.ttl_s, 0) / 1e9
         standing.log.touch()
         self.declared = set()
+        self.keeps_long_blocks = False  # whether their terms must last too
         self.environment = environment
         self.application = application
         self.calm_since = time.monotonic()  # the end of the latest fault
@@ -199,7 +200,7 @@ class Run:
         if self.application.is_running:
             self.standing.kill_all()
             problems += self.application.finish(self.calm_since)
-            problems += self.application.lost_blocks() if scenario in SLOW else []
+            problems += self.application.lost_blocks() if self.keeps_long_blocks else []
             problems += replication_errors(self.servers)
         self.expect(not problems, "\n".join(problems))
 
@@ -311,7 +312,10 @@ def slow_responses(run):
     since, _ = run.inflict(run.servers.slow_down, DELAY_S)
     time.sleep(2 * LONG_TTL_WITH_DELAY_S)  # the connections that it had may last for a while
     _, until = run.inflict(run.servers.slow_down, 0)
-    run.excuse(SlowResponses(OLD, since, until, DELAY_S))
+    run.keeps_long_blocks = run.topology.response_s_max > DELAY_S
+    run.excuse(
+        SlowResponses(OLD, since, until, DELAY_S) if run.keeps_long_blocks else CutOff(OLD, since, until)
+    )
     run.standing.kill(NEW)
     run.expect_work(OLD)
 

@@ -6,6 +6,7 @@ To add an engine, create a module in this folder with a tuple ``TOPOLOGIES`` of 
 from __future__ import annotations
 
 import importlib
+import math
 import pkgutil
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -130,6 +131,8 @@ class Topology:
     fails_on_0_3_0: tuple[str, ...] = ()
     fails_on_0_4_0: tuple[str, ...] = ()
     fails_on_0_5_0: tuple[str, ...] = ()
+    response_s_max: float = math.inf
+    """The client takes a slower server for unreachable, whatever the TTL. `guarantees.md` must list this."""
     ttl_s: float = 3.0
     """Of the candidates. The application has its own TTLs."""
 
