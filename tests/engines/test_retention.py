@@ -3,12 +3,15 @@
 import asyncio
 import secrets
 from contextlib import contextmanager, suppress
+from functools import partial
 
 import pytest
 
 from incumbent.engines import registry
+from incumbent.engines.api import CellWrite
+from incumbent.engines.postgres.standbys import Standbys
 from incumbent.engines.records import restores
-from incumbent.errors import EngineUnavailable, IncarnationChanged, OutcomeUnknown, SessionGone
+from incumbent.errors import EngineUnavailable, IncarnationChanged, MemberGone, OutcomeUnknown, SessionGone
 from tests.engines.leading import lead, opened, until_reached
 from tests.engines.topologies.balancer import balancer
 from tests.servers import mysql, postgres, redis
@@ -92,6 +95,25 @@ async def test_a_session_is_kept_on_a_replica_that_lost_writes_until_a_bump(name
                         await holder.retain(session)
                     await asyncio.sleep(0.25)
             await lead(observer, "kept")
+
+
+async def test_a_member_whose_join_was_lost_is_not_mistaken_for_one_with_its_revision(tmp_path, monkeypatch):
+    monkeypatch.setattr(Standbys, "check", lambda _: None)  # the holder returns after the wait
+    with replicated("postgresql", tmp_path) as (url, stop_replicating, fail_over):
+        async with opened(url) as former, opened(url) as successor:
+            session, first = await lead(former)
+            await former.write_cells("g", [CellWrite("keeps the counter", b"", None)], None)
+            await former.leave(first.member)
+            stop_replicating()
+            lost = await former.join(session, "g", secrets.token_hex(16), b"")
+            fail_over()
+            _, claimed = await until_reached(lambda: lead(successor))
+            assert claimed.member == lost
+            for call in (partial(former.claim, lost), partial(former.update, lost, b"ended")):
+                with pytest.raises(MemberGone):
+                    await until_reached(call)
+            assert await former.leave(lost) is False
+            assert await successor.claim(claimed.member) == claimed
 
 
 async def test_a_session_is_kept_through_two_moves_of_postgresql_until_a_bump():

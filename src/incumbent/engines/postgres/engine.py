@@ -58,6 +58,7 @@ from incumbent.errors import (
 from incumbent.ports import Clock
 from incumbent.system.backoff import Backoff
 from incumbent.system.clock import BoottimeClock
+from incumbent.system.recent import Recent
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
@@ -75,6 +76,8 @@ RETRY_S_MAX: Final = 30.0
 """Between attempts to end sessions in the background. Claims and renewals don't wait for them."""
 SESSION_IDS_MAX: Final = 16
 """Sessions whose reference stays parsed."""
+OWN_MAX: Final = 65_536
+"""Members whose session is remembered. Others are identified by their revision alone."""
 JOINS_MAX: Final = 4
 """Attempts of one join, if the session leaves the group at the same time."""
 
@@ -102,6 +105,7 @@ class PostgresEngine:
         self._observed = Sightings[bytes, int, queries.ServerRun]()  # of renewal counters
         hosts.on_lost = self._observed.failed
         self._lanes = RenewalLanes()
+        self._own = Recent[Member, bytes](OWN_MAX)  # the sessions of this client's members
         self._next_expiry_ns: int | None = (
             None  # when the expiry task looks next; None = no session was observed yet
         )
@@ -182,13 +186,16 @@ class PostgresEngine:
 
     async def join(self, session: Session, group: str, request_id: str, value: bytes) -> Member:
         own = self._session_id(session.ref)
-        return await self._joined(
+        member = await self._joined(
             own, group, lambda since: self._call(queries.join(own, group, value, since))
         )
+        self._own[member] = own
+        return member
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
         await self._end_silent_sessions()
-        return self._answer(await self._call_to_lead(queries.claim(member, cell), self._calls, member.group))
+        query = queries.only_own(queries.claim(member, cell), self._own.get(member))
+        return self._answer(await self._call_to_lead(query, self._calls, member.group))
 
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None
@@ -202,6 +209,7 @@ class PostgresEngine:
                 queries.stand(own, group, value, since, cell), self._calls, group
             ),
         )
+        self._own[member] = own
         return member, self._answer(found)
 
     async def _joined(self, session: bytes, group: str, ask: Callable[[int], Awaitable[T | None]]) -> T:
@@ -234,18 +242,23 @@ class PostgresEngine:
     async def update(self, member: Member, value: bytes) -> None:
         if not queries.is_named(member):
             raise queries.member_gone(member)
-        await self._call(queries.update(member, value))
+        await self._call(queries.only_own(queries.update(member, value), self._own.get(member)))
 
     async def leave(self, member: Member) -> bool:
-        mark = await self._call(queries.remove(member)) if queries.is_named(member) else None
-        if mark is None:
+        was_there = await self._remove(member, self._own.get(member))
+        self._own.pop(member, None)
+        return was_there
+
+    async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        return await self._remove(Member(group, id, revision), None)
+
+    async def _remove(self, member: Member, session: bytes | None) -> bool:
+        query = queries.only_own(queries.remove(member), session)
+        if (mark := await self._call(query) if queries.is_named(member) else None) is None:
             return False
         self._sweeper.left(member.group, mark)
         await self._sweeper.sweep_if_due()
         return True
-
-    async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
-        return await self.leave(Member(group, id, revision))
 
     async def roster(self, group: str) -> Roster:
         asked_ns = self._clock.now_ns()
@@ -433,7 +446,7 @@ class PostgresEngine:
 
     async def _send(self, query: PostgresQuery[Any], pool: PostgresPool) -> PostgresReply:
         """Reports outages. A plain read doesn't end one, because a server that rejects renewals may respond to it."""
-        needs_primary = query.writes or query.operation.endswith(WITH_WRITE_CHECK)
+        needs_primary = query.writes or WITH_WRITE_CHECK in query.operation
         if needs_primary:
             self._observed.asking(self._clock.now_ns())
         try:

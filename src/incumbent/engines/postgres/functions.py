@@ -390,6 +390,10 @@ WITH_WRITE_CHECK: Final = "+writable"
 _CHECK_WRITABLE: Final = b"SELECT FROM meta WHERE false FOR KEY SHARE; "
 WITH_PROMOTION: Final = "+promotion"
 """A suffix for `adopt` and `bump`, one of which is the first write on a promoted server."""
+IF_OWN: Final = "+own"
+"""A suffix for operations whose values are a group, a revision, any others, and then the member's session."""
+_OWN_REVISION: Final = b"(SELECT revision FROM member WHERE team = %s AND revision = %s AND session = %s)"
+"""After a loss of writes, another session's member can have the same revision."""
 WITH_MOVE: Final = "+move"
 """A suffix for `adopt`."""
 _MARK_MOVED: Final = b"""
@@ -471,6 +475,11 @@ def statement(operation: str, values: Sequence[bytes]) -> bytes:
         return _CHECK_WRITABLE + statement(operation.removesuffix(WITH_WRITE_CHECK), values)
     if operation.endswith(WITH_PROMOTION):
         return _RECORD_PROMOTION + statement(operation.removesuffix(WITH_PROMOTION), values)
+    if operation.endswith(IF_OWN):
+        team, revision, *others, session = values
+        return statement(
+            operation.removesuffix(IF_OWN), [team, _OWN_REVISION % (team, revision, session), *others]
+        )
     if operation.endswith(WITH_MOVE):
         return _MARK_MOVED % statement(operation.removesuffix(WITH_MOVE), values)
     names, columns, source = _READS[operation]

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from incumbent.engines.api import Cell, CellWrite, Claimed, Entry, Member, Roster, StoredGroup
 from incumbent.engines.expiry import Sighting
 from incumbent.engines.postgres import cleanup_sql
 from incumbent.engines.postgres.functions import (
+    IF_OWN,
     IF_UNCHANGED,
     LEAVE_OTHERS,
     RETAIN,
@@ -41,6 +42,7 @@ from incumbent.errors import (
 )
 from incumbent.ids import TOKEN_INCARNATION_MAX, make_token
 
+T = TypeVar("T")
 COUNTER_BITS: Final = 40
 TIMELINE_MAX: Final = (1 << 16) - 1
 AHEAD_MAX: Final = 8
@@ -257,6 +259,13 @@ def remove(member: Member) -> PostgresQuery[int | None]:
         return reply.changes[member.group]
 
     return PostgresQuery("remove", (member.group, member.revision), read, locks=RowLocks(left=member.group))
+
+
+def only_own(query: PostgresQuery[T], session: bytes | None) -> PostgresQuery[T]:
+    """Restrict a claim, an update or a removal to the member of this session, if that is known."""
+    if session is not None:
+        query.operation, query.values = query.operation + IF_OWN, (*query.values, session)
+    return query
 
 
 def roster(group: str) -> PostgresQuery[tuple[Roster, list[MemberSession]]]:
