@@ -117,5 +117,6 @@ class Sightings(Generic[K, S, P]):
 
     def restarted(self, now_ns: int) -> None:
         """The server reports that it has restarted. That is certain, so it has no limit."""
+        self._silent_since_ns, self._responded_ns = None, now_ns
         for seen in self._seen.values():
             seen.ends_ns, seen.was_renewed = now_ns + seen.lasts_ns, False

@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import json
 from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -86,6 +87,26 @@ async def test_a_session_has_its_own_ttl_after_an_outage_without_a_restart(world
         assert isinstance(await waiter.claim(member), Waiting)
         await asyncio.sleep(pause_s)
     assert isinstance(await waiter.claim(member), Claimed)
+
+
+@pytest.mark.parametrize("noticed_by", ["a renewal", "the expiry"])
+@simulated
+async def test_a_session_has_its_own_ttl_after_writes_were_blocked(world, noticed_by):
+    async def blocked(request, *arguments, **options):
+        await asyncio.sleep(until_s - now_s())
+        return await request(*arguments, **options)
+
+    holder, waiter, now_s = world.engine(), world.engine(), asyncio.get_running_loop().time
+    await lead(holder, ttl=20)
+    await holder.close()
+    member, _ = await waiter.stand(session := await waiter.open_session(600, "b"), "g", "r", b"")
+    raw, until_s = waiter.store.raw, now_s() + (19 if noticed_by == "a renewal" else 40)
+    raw.write, raw.delete = partial(blocked, raw.write), partial(blocked, raw.delete)
+    renewal = asyncio.create_task(waiter.renew(session) if noticed_by == "a renewal" else asyncio.sleep(0))
+    while isinstance(await waiter.claim(member), Waiting):
+        await asyncio.sleep(1)
+    assert 20 <= now_s() - until_s <= 22
+    await renewal
 
 
 @simulated

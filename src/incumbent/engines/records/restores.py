@@ -6,10 +6,10 @@ read that passed these checks.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random, SystemRandom
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec import Struct, msgpack
 from msgspec.structs import replace
@@ -35,7 +35,14 @@ from incumbent.engines.records.store import (
     StoreResponse,
     VersionedRecord,
 )
-from incumbent.errors import EngineError, EngineUnavailable, IncarnationChanged, IncumbentError, Unsupported
+from incumbent.errors import (
+    EngineError,
+    EngineUnavailable,
+    IncarnationChanged,
+    IncumbentError,
+    NotAllowed,
+    Unsupported,
+)
 from incumbent.ids import TOKEN_INCARNATION_MAX
 from incumbent.ports import Clock
 from incumbent.system.backoff import Backoff
@@ -45,6 +52,7 @@ from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
+T = TypeVar("T")
 ATTEMPTS_MAX: Final = 64
 """Swaps of one call that may fail because others changed the record."""
 CONFLICT_PAUSE_S_MIN: Final = 0.001
@@ -124,6 +132,7 @@ class VerifiedStore:
             bytes, tuple[bytes, SessionRecord], object
         ]()  # of sessions and their versions
         self._runs = Recent[bytes, None](RUNS_MAX)
+        self._is_write_open = False  # the latest one has not succeeded
         self._latest_since_ns = 0
         self._history = History()
         self._intact = self.latest.meta  # the latest before a loss of data
@@ -159,7 +168,8 @@ class VerifiedStore:
             except IncumbentError:
                 self.sightings.failed()
                 raise
-            self.sightings.responded(self.host.clock.now_ns())
+            if not self._is_write_open:  # a server can serve reads while a lock blocks every renewal
+                self.sightings.responded(self.host.clock.now_ns())
             if response.run not in self._runs:
                 self._runs[response.run] = None
                 self.sightings.restarted(self.host.clock.now_ns())
@@ -184,12 +194,31 @@ class VerifiedStore:
     ) -> bool:
         content = record if isinstance(record, bytes) else msgpack.encode(record)
         stored = VersionedRecord(content, version or self.new_version())
-        if not await self.raw.write(view.server, key, stored, expected, urgent=urgent):
+        if not await self._timed(self.raw.write(view.server, key, stored, expected, urgent=urgent)):
             return False
         # Not earlier: a server may show a write that a crash then loses, and that is no restore.
         if view.is_owner:
             self._history.learn(view.meta.uuid, view.position)
         return True
+
+    async def probe(self, view: StoreView, key: bytes, *, urgent: bool) -> None:
+        """Send a write that changes nothing, to notice an outage of writes."""
+        await self._timed(self.raw.delete(view.server, {key: bytes(VERSION_BYTES)}, urgent=urgent))
+
+    async def _timed(self, write: Awaitable[T]) -> T:
+        self.sightings.asking(self.host.clock.now_ns())
+        self._is_write_open = True
+        try:
+            result = await write
+        except NotAllowed:
+            self._is_write_open = False
+            raise
+        except IncumbentError:
+            self.sightings.failed()
+            raise
+        self._is_write_open = False
+        self.sightings.responded(self.host.clock.now_ns())
+        return result
 
     async def swap_meta(self, view: StoreView, meta: MetaRecord) -> bool:
         addresses = tuple(dict.fromkeys(filter(None, (view.address, *meta.addresses))))[:ADDRESSES_MAX]

@@ -125,7 +125,11 @@ class RecordSessions:
             if not expired:
                 return live
             try:
-                await self._store.raw.delete(reading.view.server, expired, urgent=urgent)
+                await self._store.probe(reading.view, min(expired), urgent=urgent)
+                due = self._seen.due(reading.asked_ns).keys() & expired.keys()
+                await self._store.raw.delete(
+                    reading.view.server, {key: expired[key] for key in due}, urgent=urgent
+                )
             except NotAllowed:
                 if to_write:
                     raise
