@@ -8,6 +8,7 @@ import pytest
 
 from tests.engines.leading import opened
 from tests.engines.topologies.balancer import balancer
+from tests.net.ports import free_addresses
 from tests.servers import mysql, postgres, redis
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
@@ -60,3 +61,16 @@ async def test_a_short_lease_renews_on_a_new_connection_while_the_shared_one_han
             await asyncio.sleep(0.05)
     waiting.cancel()
     await asyncio.wait([waiting])
+
+
+async def test_a_short_lease_returns_to_the_shared_connection_after_a_stall(leases):
+    server, front, engine, short, _ = leases
+    server.stop()
+    try:
+        await give_up(engine.renew(short))
+    finally:
+        server.go_on()
+    await asyncio.gather(*engine._lanes._tasks)
+    front.server = free_addresses("closed")["closed"]  # like a server that is full
+    for _ in range(3):
+        await engine.renew(short)

@@ -1,8 +1,8 @@
 """Lets sessions with different TTLs share one connection for renewals, without harming each other.
 
 A short lease gives up on a renewal sooner than a long one, and cancelling a request closes its connection. On a slow
-server, the long lease may not be able to open another. So that request continues, and the short lease uses
-connections of its own until the shared one is quick again. That also saves it if the shared one hangs.
+server, the long lease may not be able to open another. So that request continues, and while the shared connection is
+busy, the short lease uses one of its own. That also saves it if the shared one hangs.
 """
 
 from __future__ import annotations
@@ -14,8 +14,6 @@ from typing import Any, Final, TypeAlias
 
 from incumbent.system.tasks import start_task
 
-QUICK_PARTS: Final = 3
-"""A lease returns to the shared connection once a renewal there has taken less than a third of its TTL."""
 uses_own_connection: Final = ContextVar("incumbent_own_connection", default=False)
 """If set, the engine sends the request on a new connection, and closes it afterwards."""
 Renewal: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
@@ -24,7 +22,8 @@ Renewal: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
 class RenewalLanes:
     def __init__(self) -> None:
         self._until_s: dict[float, float] = {}  # by TTL: until when such a session may be alive
-        self._apart = set[float]()  # the TTLs that have given up on the shared connection
+        self._apart = set[float]()  # the TTLs whose last renewal on the shared connection was given up
+        self._in_flight = 0  # on the shared connection
         self._tasks = set[asyncio.Task[None]]()  # asyncio doesn't keep them alive
 
     def saw(self, ttl: float) -> None:
@@ -38,7 +37,7 @@ class RenewalLanes:
         self.saw(ttl)
         if ttl == max(self._until_s):
             await self._on_shared(renew)
-        elif ttl in self._apart:
+        elif ttl in self._apart and self._in_flight:
             before = uses_own_connection.set(True)
             try:
                 await renew()
@@ -52,6 +51,7 @@ class RenewalLanes:
             except asyncio.CancelledError:
                 self._apart.add(ttl)
                 raise
+            self._apart.discard(ttl)
             task.result()
 
     def close(self) -> None:
@@ -59,10 +59,11 @@ class RenewalLanes:
             task.cancel()
 
     async def _on_shared(self, renew: Renewal) -> None:
-        now_s = asyncio.get_running_loop().time
-        began_s = now_s()
-        await renew()
-        self._apart = {ttl for ttl in self._apart if now_s() - began_s >= ttl / QUICK_PARTS}
+        self._in_flight += 1
+        try:
+            await renew()
+        finally:
+            self._in_flight -= 1
 
     def _forget(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
