@@ -70,8 +70,8 @@ def connect(
         async with incumbent.connect("local:///var/lib/app") as cluster:
             ...
 
-    Leaving the block ends all terms, cancels their work and waits up to 30 seconds for it, and then disconnects.
-    Work that is still running keeps others out until it stops or the event loop ends.
+    Leaving the block ends all terms, cancels the work of other tasks and waits up to 30 seconds for it, and then
+    disconnects. Work that is still running keeps others out until it stops or the event loop ends.
 
     The call itself validates its arguments without contacting a server, and only logs a warning if the
     engine's driver is missing. To fail at start-up in that case too, call
@@ -310,10 +310,16 @@ def context_of(cluster: object) -> ClientContext:
     return cast(Cluster, cluster)._context  # noqa: SLF001  - one subject in two layers, and nothing for users
 
 
+def is_working(cluster: Cluster) -> bool:
+    """Whether the work of a term still runs. Any thread can call this."""
+    return any(campaign.body_runs for campaign in tuple(cluster._campaigns))  # noqa: SLF001
+
+
 def is_in_use(cluster: Cluster) -> bool:
-    """Whether closing it would end a term whose work still runs, or stop a voter that other nodes rely on."""
-    is_working = any(campaign.body_runs for campaign in cluster._campaigns)  # noqa: SLF001
-    return is_working or getattr(cluster.engine, "voter", None) is not None
+    """Whether stopping it would abandon running work, an unfinished close, or a voter that other nodes rely on."""
+    if (closing := unfinished_close(cluster)) is not None:
+        return not closing.done()
+    return is_working(cluster) or getattr(cluster.engine, "voter", None) is not None
 
 
 def unfinished_close(cluster: Cluster) -> asyncio.Task[None] | None:

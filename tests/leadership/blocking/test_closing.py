@@ -1,8 +1,10 @@
 """`close` ends the terms, but a block that is still running keeps its lock."""
 
+import gc
 import threading
 import time
 from contextlib import ExitStack, suppress
+from unittest.mock import patch
 
 import pytest
 
@@ -11,6 +13,7 @@ from incumbent.errors import EngineUnavailable, LeadershipLost
 from incumbent.leadership import connect
 from incumbent.leadership.blocking.connection import open_connections
 from incumbent.recipes import Lock, Semaphore
+from incumbent.system.portal import Job
 from tests.engines import programs
 from tests.guardian.harness import PATIENCE_S, wait_until
 
@@ -56,13 +59,53 @@ def test_a_block_whose_own_thread_closes_the_cluster_keeps_its_lock(cluster, oth
     assert not caplog.messages
 
 
-def test_a_block_in_an_exit_stack_keeps_its_lock_and_one_that_nobody_can_leave_does_not(cluster, other):
+def test_a_block_in_an_exit_stack_keeps_its_lock_and_one_that_nobody_can_leave_does_not(
+    cluster, other, caplog
+):
     with ExitStack() as stack:
         stack.enter_context(Lock(cluster, "x").hold())
         Lock(cluster, "y").hold().__enter__()
         cluster.close()
         assert is_free(Lock(other, "y"), PATIENCE_S)
         assert not is_free(Lock(other, "x"), 0.5)
+    assert is_free(Lock(other, "x"), PATIENCE_S)
+    assert caplog.text.count("stays held until its block is left") == 1
+
+
+def test_a_generator_that_is_dropped_after_close_releases_its_lock(cluster, other):
+    def stream(cycle):
+        with Lock(cluster, "x"):
+            yield
+
+    cycle = []
+    cycle.append(stream(cycle))
+    next(cycle[0])
+    cluster.close()
+    gc.disable()
+    try:
+        del cycle
+        assert is_free(Lock(other, "x"), 60)
+    finally:
+        gc.enable()
+
+
+def test_a_block_keeps_its_lock_if_the_wait_of_close_is_interrupted(cluster, other):
+    inside, done = threading.Event(), threading.Event()
+
+    def work():
+        with suppress(LeadershipLost), Lock(cluster, "x"):
+            inside.set()
+            done.wait()
+
+    (thread := threading.Thread(target=work)).start()
+    try:
+        assert inside.wait(PATIENCE_S)
+        with patch.object(Job, "wait", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+            cluster.close()
+        assert not is_free(Lock(other, "x"), TTL_S + 2)
+    finally:
+        done.set()
+        thread.join()
     assert is_free(Lock(other, "x"), PATIENCE_S)
 
 
@@ -123,7 +166,12 @@ if sys.argv[2] == "leaves":
 @pytest.mark.linux
 @pytest.mark.parametrize("then", ["leaves", "exits"])
 def test_a_program_that_closed_in_a_signal_handler_releases_its_lock_when_it_exits(url, other, then):
-    assert programs.run(HANDLER, url, then) == (0, "True\n")
+    code, output = programs.run(HANDLER, url, then)
+    assert code == 0
+    assert sorted(output.splitlines()) == [
+        "True",
+        "lock/x: the cluster is closed, but this stays held until its block is left",
+    ]
     assert is_free(Lock(other, "x"), 0)
 
 

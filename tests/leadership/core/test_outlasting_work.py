@@ -1,7 +1,7 @@
 """Work that outlasts a promotion or `close` keeps others out, and nothing else does. In simulated time."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
@@ -169,6 +169,47 @@ def test_closing_returns_in_time_and_each_block_keeps_its_lock_until_it_ends(is_
         await asyncio.sleep(0.1)
         assert not lab.store.sessions
         assert asyncio.all_tasks() == {asyncio.current_task()}, engine.calls[-5:]
+
+    simulate(main)
+
+
+def test_closing_ends_a_task_group_that_a_stop_still_waits_for():
+    @asynccontextmanager
+    async def pollers():
+        async def poll():
+            await asyncio.sleep(1)
+            group.create_task(poll())
+
+        async with asyncio.TaskGroup() as group:
+            group.create_task(poll())
+            yield
+
+    @asynccontextmanager
+    async def work(_):
+        async with pollers():
+            yield
+
+    async def main(sim):
+        lab = Lab(sim)
+        async with lab.connect() as cluster:
+            running = asyncio.create_task(cluster.election("e").run(work))
+            await asyncio.sleep(1)
+        await asyncio.sleep(TTL_S)
+        assert isinstance(running.exception(), LeadershipLost)
+        assert not lab.store.sessions
+
+    simulate(main)
+
+
+def test_closing_during_an_outage_waits_one_ttl_for_all_sessions():
+    async def main(sim):
+        lab = Lab(sim)
+        async with lab.connect() as cluster:
+            for ttl in (10, 20, 30):
+                await (await Job(Lock(cluster, "x", ttl=ttl)).entered()).finish()
+            cut(cluster.engine)
+            began_s = lab.now_s
+        assert lab.now_s - began_s < 1.5 * TTL_S
 
     simulate(main)
 

@@ -21,7 +21,7 @@ GUESTS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a dropped cluster closes under a working thread",
         "leadership/connect.py",
-        "return is_working or ",
+        "return is_working(cluster) or ",
         "return ",
         (DROPPED,),
     ),

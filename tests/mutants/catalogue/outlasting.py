@@ -48,8 +48,8 @@ OUTLASTING = (
     mutant(
         "closing stops the event loop under a running block",
         "leadership/blocking/connection",
-        "unfinished_close(self.cluster) is None:\n                self.portal",
-        "True:\n                self.portal",
+        "self.portal.soon(self.close_when_unused, Context())",
+        "self.portal.close()",
         CLOSING,
     ),
     mutant(
@@ -62,7 +62,7 @@ OUTLASTING = (
     mutant(
         "a stop's own tasks are cancelled",
         "leadership/campaign/stop_timer",
-        "if tasks & earlier:",
+        "if any(context_of_task(each).get(_stopping) is not self for each in tasks):",
         "if tasks:",
         f"{STOPS}slow_stop_finishes_although_the_lease_is_gone",
     ),
@@ -107,6 +107,27 @@ OUTLASTING = (
         "self._ask, queries.retain(own), self._renewals",
         "self._renew, own",
         f"{KEPT}[postgresql]",
+    ),
+    mutant(
+        "PostgreSQL takes another session's member for its own",
+        "engines/postgres/queries",
+        "if session is not None:",
+        "if False:",
+        "tests/engines/test_retention.py::test_a_member_whose_join_was_lost_is_not_mistaken_for_one_with_its_revision",
+    ),
+    mutant(
+        "a read ends an outage of writes to records",
+        "engines/records/restores",
+        "if not self._is_write_open:",
+        "if True:",
+        "tests/engines/records/test_engine.py",
+    ),
+    mutant(
+        "a record is deleted as soon as writes are possible again",
+        "engines/records/sessions",
+        "await self._store.probe(reading.view, min(expired), urgent=urgent)",
+        "pass",
+        "tests/engines/records/test_engine.py",
     ),
     mutant(
         "a move of PostgreSQL counts as a bump",
@@ -174,8 +195,8 @@ OUTLASTING = (
     mutant(
         "an outage counts against a record",
         "engines/records/restores",
-        "self.sightings.failed()",
-        "pass",
+        "self.sightings.failed()\n                raise\n            if",
+        "raise\n            if",
         "tests/engines/records/test_engine.py",
     ),
     mutant(

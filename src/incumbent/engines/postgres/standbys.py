@@ -104,7 +104,7 @@ class Standbys:
             raise known_wait(
                 IncarnationChanged(
                     f"a standby was promoted, and may lack the last writes. No term starts for {wait_ns / 1e9:g} s, until "
-                    f"earlier leases have expired. If nobody is leading, incumbent engine bump '{self._settings.shown}' ends the wait"
+                    f"earlier leases have expired. If no earlier holder is still working, incumbent engine bump '{self._settings.shown}' ends the wait"
                 )
             )
         self._waits_since_ns = None

@@ -57,14 +57,14 @@ async def subscribe(pool: RedisPool, settings: RedisSettings) -> RedisConnection
 async def next_change(link: RedisConnection) -> str:
     """Wait for the name of a group that changed. Raises EngineUnavailable."""
     while True:
-        said = await link.hear(PROBE_EVERY_S)
-        if said is None:
-            try:
+        try:
+            said = await link.hear(PROBE_EVERY_S)
+            if said is None:
                 said = await link.ask("PING")  # the answer, or a message that came just before it
-            except ErrorReply:  # such as a full disk: the connection works, and only that was tested
-                continue
-            except OutcomeUnknown as error:
-                raise EngineUnavailable(str(error)) from error
+        except ErrorReply:  # to PING, as with a full disk: the connection works, and only that was tested
+            continue
+        except OutcomeUnknown as error:
+            raise EngineUnavailable(str(error)) from error
         if said[0] == b"message":
             if (group := str(said[2].decode())) == EVERY_GROUP:
                 raise EngineUnavailable("too many groups changed to report each one")

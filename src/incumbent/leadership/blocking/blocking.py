@@ -34,7 +34,7 @@ from incumbent.leadership.hosts.sigterm import end_on_sigterm
 from incumbent.leadership.reports.leader import UNKNOWN, Candidate, Sighting
 from incumbent.leadership.reports.summary import ElectionSummary
 from incumbent.leadership.results import Handover
-from incumbent.leadership.support.environment import Environment
+from incumbent.leadership.support.environment import Environment, log
 from incumbent.leadership.term import Term
 from incumbent.system.portal import Portal
 
@@ -204,6 +204,10 @@ def _close(connection: Connection, within_s: float | None) -> None:
             held.outlasted.changed()
             if block.has_left:
                 held.workers.finish(block)
+            elif not connection.closed and (block.statement is None or block.in_generator):
+                log.warning(
+                    "%s: the cluster is closed, but this stays held until its block is left", held.name
+                )
     connection.close(within_s)
 
 

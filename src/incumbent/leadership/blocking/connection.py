@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol, Self
 
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership.campaign.wait_limit import POSTPONE_S_MIN, WaitLimit
-from incumbent.leadership.connect import Cluster, is_in_use, unconnected, unfinished_close
+from incumbent.leadership.connect import Cluster, is_in_use, is_working, unconnected, unfinished_close
 from incumbent.leadership.hosts.block import Block
 from incumbent.leadership.hosts.shared_hold import SharedAcquisition
 from incumbent.leadership.support.engine_status import EngineStatus, in_words
@@ -184,7 +184,7 @@ class Connection:
     def close(self, within_s: float | None = None) -> None:
         """End the terms, wait for their blocks, and disconnect. `within_s` is for the end of the program.
 
-        Otherwise the event loop continues for as long as a block runs, and renews its session.
+        The event loop continues for as long as a block runs, and renews its session.
         """
         was_closed, self.closed = self.closed, True
         if not self.is_started or self.portal.closed or (was_closed and within_s is None):
@@ -195,7 +195,12 @@ class Connection:
             if job.has_ended and not self.portal.closed:
                 job.result()
         finally:
-            if within_s is not None or self.cluster is None or unfinished_close(self.cluster) is None:
+            cluster = self.cluster
+            if cluster is not None and (
+                is_working(cluster) or (within_s is None and unfinished_close(cluster))
+            ):
+                self.portal.soon(self.close_when_unused, Context())  # also if the wait was interrupted
+            else:
                 self.portal.close()
                 _open.discard(self)
 
@@ -252,7 +257,6 @@ class Connection:
         if at_exit:
             await asyncio.wait([rest])
             return
-        rest.add_done_callback(self._stop)
         for job in tuple(self.portal.jobs):  # the end of the event loop would have ended these calls
             if not isinstance(job, SharedAcquisition):
                 job.cancel()

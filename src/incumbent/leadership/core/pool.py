@@ -166,7 +166,7 @@ class SessionPool:
         for opening in self._openings.values():
             opening.cancel()
         self._openings.clear()
-        is_renewing = False
+        is_renewing, endings = False, []
         for keepalive, ending in tuple(self._endings.items()):
             if has_work(keepalive):
                 # At its end, `asyncio.run` cancels every task. The session then expires after its TTL.
@@ -174,7 +174,8 @@ class SessionPool:
             else:
                 keepalive.end(Reason.CLOSED)
                 ending.cancel()
-                await self._end(keepalive)
+                endings.append(self._tasks.spawn(self._end(keepalive), "incumbent-end-session"))
+        await asyncio.gather(*endings)  # together, because each can take a TTL during an outage
         return is_renewing
 
     async def wait_for_work(self) -> None:

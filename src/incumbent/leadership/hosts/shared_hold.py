@@ -202,6 +202,7 @@ class SharedHold(Hold[T_co]):
             _raise_if_lost(held)
 
     def _acquire(self, block: HoldingBlock, *, in_generator: bool) -> tuple[Key, SharedAcquisition]:
+        block.in_generator = in_generator
         block.thread, block.loop = native.ThreadOrGreenlet(), events._get_running_loop()
         connection, name = self._connection(), self._request.name
         key = (id(connection), name)
