@@ -2,6 +2,8 @@
 
 import asyncio
 import secrets
+import subprocess
+import sys
 from contextlib import contextmanager, suppress
 from functools import partial
 
@@ -12,8 +14,10 @@ from incumbent.engines.api import CellWrite
 from incumbent.engines.postgres.standbys import Standbys
 from incumbent.engines.records import restores
 from incumbent.errors import EngineUnavailable, IncarnationChanged, MemberGone, OutcomeUnknown, SessionGone
+from incumbent.run.supervisor import EXIT_NOT_LEADING
 from tests.engines.leading import lead, opened, until_reached
 from tests.engines.topologies.balancer import balancer
+from tests.releases.trees import released_env
 from tests.servers import mysql, postgres, redis
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux, pytest.mark.timeout(120)]
@@ -132,6 +136,9 @@ async def test_a_session_is_kept_through_two_moves_of_postgresql_until_a_bump():
                 assert server.ask("SELECT beats - 1 FROM incumbent.session") == before
                 with pytest.raises(IncarnationChanged):
                     await holder.claim(claimed.member)
+            job = [sys.executable, "-m", "incumbent", "run", "--wait", "0", url, "g", "--", "echo", "ran"]
+            old = subprocess.run(job, env=released_env("0.5.0"), capture_output=True, text=True, check=False)
+            assert (old.returncode, old.stdout) == (EXIT_NOT_LEADING, ""), old.stderr
             await registry.bump(url)
             with pytest.raises(SessionGone):
                 await holder.retain(session)

@@ -64,9 +64,7 @@ class SessionPool:
         self._ttl = ttl
         self._death_watches = death_watches
         self._openings: dict[tuple[float, float], asyncio.Task[SessionKeepalive]] = {}
-        self._endings: dict[
-            SessionKeepalive, asyncio.Task[None]
-        ] = {}  # also of replaced sessions whose work runs
+        self._endings = dict[SessionKeepalive, asyncio.Task[None]]()  # also of replaced sessions
         self._after_reset = self._new_pauses()
 
     async def live(self, release_delay: float, ttl: float | None = None) -> SessionKeepalive:
