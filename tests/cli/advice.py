@@ -26,7 +26,8 @@ FOLLOWED = {
         "engines/mysql/test_restores.py::test_a_user_who_cannot_create"
     ],
     "engines/mysql/doctor.py: engine bump": [
-        "engines/mysql/test_switchovers.py::test_a_server_is_followed_only"
+        "engines/mysql/test_switchovers.py::test_a_server_is_followed_only",
+        "engines/mysql/test_switchovers.py::test_a_side_of_a_mariadb_pair",
     ],
     "engines/mysql/store.py: engine bump": [f"{ADVICE}bump_lets_a_mysql_primary"],
     "engines/postgres/doctor.py: engine bump": [

@@ -47,6 +47,7 @@ PLACES: Final[tuple[tuple[str, str], ...]] = (
     ("tests/engines/redis/test_", "redis"),
     ("tests/engines/kubernetes/test_", "kubernetes"),
     ("tests/engines/test_trips.py", "every engine"),
+    ("tests/engines/test_expiry.py", "core"),
     ("tests/consensus/", "core"),
     ("tests/node/", "core"),
     ("tests/kv/", "core"),
