@@ -382,6 +382,16 @@ class RetainingEngine(Protocol):
 
 
 @runtime_checkable
+class IndependentlyRenewingEngine(Protocol):
+    """Optional: declare that a renewal that hangs or is cancelled doesn't hold up those of sessions with other TTLs.
+
+    Each renewal then gets the time that its own lease allows. Otherwise all get that of the shortest lease in use.
+    """
+
+    renews_independently: bool
+
+
+@runtime_checkable
 class ListingEngine(Protocol):
     """Optional: enumerate and remove groups. `incumbent list`, `incumbent prune` and the dashboard need this."""
 

@@ -5,10 +5,12 @@ import logging
 import re
 from contextlib import suppress
 from functools import partial
+from importlib import import_module
 from unittest.mock import Mock
 
 import pytest
 
+from incumbent.engines.registry import BUILT_IN
 from incumbent.engines.renewal_lanes import RenewalLanes, uses_own_connection
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost
 from incumbent.leadership.core.lease import outage_ns, stall_ns
@@ -143,6 +145,24 @@ def test_with_two_ttls_on_one_name_a_lost_holder_is_replaced_after_its_own(holde
 
 def test_a_long_leases_renewal_that_hangs_on_a_shared_connection_costs_no_short_lease():
     async def scenario(_, cluster, __):
+        renew, connection, hangs = cluster.engine.renew, asyncio.Lock(), [asyncio.Event()]
+
+        async def one_at_a_time(session):
+            async with connection:
+                if session.ttl == 60 and hangs:
+                    await hangs.pop().wait()
+                await renew(session)
+
+        async with Lock(cluster, "short").hold() as short, Lock(cluster, "long", ttl=60).hold() as long:
+            cluster.engine.renew = one_at_a_time
+            await asyncio.sleep(120)
+            assert (hangs, short.is_valid, long.is_valid) == ([], True, True)
+
+    play(scenario)
+
+
+def test_a_short_lease_uses_its_own_lane_while_a_long_leases_renewal_hangs():
+    async def scenario(_, cluster, __):
         renew, shared, hangs, lanes = cluster.engine.renew, asyncio.Lock(), [asyncio.Event()], RenewalLanes()
 
         async def send(session):
@@ -154,12 +174,24 @@ def test_a_long_leases_renewal_that_hangs_on_a_shared_connection_costs_no_short_
         async def one_at_a_time(session):
             await lanes.run(session.ttl, partial(send, session))
 
+        cluster.engine.renews_independently = True
         async with Lock(cluster, "short").hold() as short, Lock(cluster, "long", ttl=60).hold() as long:
             cluster.engine.renew = one_at_a_time
             await asyncio.sleep(120)
             assert (hangs, short.is_valid, long.is_valid) == ([], True, True)
 
     play(scenario)
+
+
+@pytest.mark.parametrize("scheme", BUILT_IN)
+def test_every_built_in_engine_gives_each_lease_its_own_timeout(scheme):
+    module = import_module(f"{BUILT_IN[scheme].replace('mysql', 'records')}.engine")
+    (engine,) = [
+        each
+        for each in vars(module).values()
+        if hasattr(each, "open_session") and hasattr(each, "guarantees")
+    ]
+    assert engine.renews_independently
 
 
 @pytest.mark.parametrize("short_ttls", [[TTL_S], [1, TTL_S]])
@@ -180,6 +212,7 @@ def test_short_leases_that_give_up_on_a_slow_server_cost_a_long_one_neither_conn
                     raise
                 await renew(session)
 
+        cluster.engine.renews_independently = True
         async with Lock(cluster, "long", ttl=30).hold() as long:
             lanes.saw(30)
             leaders = [
@@ -198,9 +231,10 @@ def test_short_leases_that_give_up_on_a_slow_server_cost_a_long_one_neither_conn
     play(scenario)
 
 
-def test_an_idle_short_session_gives_up_no_request_while_a_long_lease_uses_a_slow_server():
+@pytest.mark.parametrize("is_independent", [False, True])
+def test_an_idle_short_session_gives_up_no_request_while_a_long_lease_uses_a_slow_server(is_independent):
     async def scenario(_, cluster, __):
-        cancelled = []
+        cancelled, cluster.engine.renews_independently = [], is_independent
 
         async def slowly(method):
             try:

@@ -76,8 +76,15 @@ OUTLASTING = (
     mutant(
         "a long lease has a short one's timeout",
         "leadership/core/keepalive",
-        "max(each.lease.attempt_ns(sent_ns) for each in deciding)",
-        "min(each.lease.attempt_ns(sent_ns) for each in in_use or deciding)",
+        'if not getattr(self._engine, "renews_independently", False):',
+        "if True:",
+        HEALTHY,
+    ),
+    mutant(
+        "a long lease's renewal blocks an engine that sends one at a time",
+        "leadership/core/keepalive",
+        'if not getattr(self._engine, "renews_independently", False):',
+        "if False:",
         HEALTHY,
     ),
     mutant(

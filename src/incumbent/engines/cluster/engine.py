@@ -89,6 +89,8 @@ NS: Final = 1_000_000_000
 class ClusterEngine:
     """Can be used only in the event loop and the process that made it. Closes `link`."""
 
+    renews_independently = True
+
     def __init__(
         self,
         link: ClusterLink,

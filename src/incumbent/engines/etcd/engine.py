@@ -88,6 +88,8 @@ WHOLE_S: Final = 1e-6
 class EtcdEngine:
     """Usable in the event loop and the process that created it. Closes its gateway."""
 
+    renews_independently = True
+
     def __init__(self, gateway: Gateway, layout: EtcdLayout, call_timeout_s: float) -> None:
         self._gateway = gateway
         self._history = gateway.history

@@ -104,6 +104,8 @@ class KubernetesEngine:
     """Usable in the event loop and the process that created it. The elections that a session holds are renewed by the engine object
     that claimed them."""
 
+    renews_independently = True
+
     def __init__(
         self,
         server: ApiServer,

@@ -56,6 +56,8 @@ LOOK_EVERY_S: Final = 5.0
 class LocalEngine:
     """Bound to the event loop and the process that opened it."""
 
+    renews_independently = True
+
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._thread = DaemonExecutor(1, "incumbent-local")

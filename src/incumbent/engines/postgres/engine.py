@@ -87,6 +87,8 @@ JOINS_MAX: Final = 4
 class PostgresEngine:
     """Bound to the event loop and the process that opened it."""
 
+    renews_independently = True
+
     def __init__(self, hosts: PostgresHosts, clock: Clock) -> None:
         self._hosts = hosts
         self._settings = hosts.settings

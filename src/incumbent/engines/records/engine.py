@@ -67,6 +67,8 @@ EVERY_PLACE: Final[PlaceChoice] = attrgetter("places")
 class RecordEngine:
     """Bound to the event loop and the process that opened it. `url` goes into the references of sessions."""
 
+    renews_independently = True
+
     def __init__(self, store: RecordStore, url: str, poll_s: float, host: RecordHost | None = None) -> None:
         self.store = VerifiedStore(store, host)
         self._url, self._scheme = url, scheme_of(url)

@@ -73,6 +73,8 @@ EXPIRED_S: Final = 0.002
 class RedisEngine:
     """Bound to the event loop and the process that opened it."""
 
+    renews_independently = True
+
     def __init__(self, settings: RedisSettings) -> None:
         self._settings = settings
         self._guarantees = guarantees(advisory=settings.advisory, sentinel=settings.sentinel is not None)

@@ -50,6 +50,8 @@ from incumbent.errors import EngineUnavailable, InvalidInput, NotFirst, OutcomeU
 class ZooKeeperEngine:
     """Usable in the event loop and the process that created it. Has one connection, and one more for each session."""
 
+    renews_independently = True
+
     def __init__(self, settings: ZooKeeperSettings) -> None:
         self.store = ZooKeeperStore(
             settings, NodePaths(settings.root), KazooConnection(settings), remembered(settings)

@@ -205,12 +205,8 @@ class SessionKeepalive:
         clock = self._environment.clock
         sent_ns = clock.now_ns()  # before the request leaves
         number = self.lease.renewal_sent(sent_ns)
-        # Giving up can close a connection, so a session that nothing relies on is as patient as those in use.
-        in_use = [each for each in self._sessions() if each.is_in_use(sent_ns)]
-        deciding = [self] if self in in_use or not in_use else in_use
-        timeout_s = max(each.lease.attempt_ns(sent_ns) for each in deciding) / NS_PER_S
         try:
-            async with ResponseTimeout(timeout_s):
+            async with ResponseTimeout(self._attempt_ns(sent_ns) / NS_PER_S):
                 await self._engine.renew(self.session)
         except SessionGone:
             self.end(Reason.SESSION_GONE)
@@ -243,6 +239,13 @@ class SessionKeepalive:
                 self._arm()
                 self._expect_renewal()
                 self._tell_news()
+
+    def _attempt_ns(self, sent_ns: int) -> int:
+        in_use = [each for each in self._sessions() if each.is_in_use(sent_ns)] or [self]
+        if not getattr(self._engine, "renews_independently", False):
+            return min(each.lease.attempt_ns(sent_ns) for each in in_use)  # one that hangs delays the others
+        # Giving up can close a connection, so a session that nothing relies on is as patient as those in use.
+        return max(each.lease.attempt_ns(sent_ns) for each in ([self] if self in in_use else in_use))
 
     def _unconfirmed(self, number: int, why: str) -> None:
         log.info("a renewal was not confirmed: %s", why)
