@@ -120,7 +120,9 @@ async def test_a_member_whose_join_was_lost_is_not_mistaken_for_one_with_its_rev
             assert await successor.claim(claimed.member) == claimed
 
 
-async def test_a_session_is_kept_through_two_moves_of_postgresql_until_a_bump():
+@pytest.mark.parametrize("contender", ["current", "0.5.0"])
+async def test_a_session_is_kept_through_two_moves_of_postgresql_until_a_bump(contender):
+    env = None if contender == "current" else released_env(contender)
     with postgres.postgres(fsync="off") as server, balancer(server.addresses["primary"]) as front:
         url = f"postgresql://postgres@{front.host}/postgres"
         async with opened(url) as holder:
@@ -137,8 +139,8 @@ async def test_a_session_is_kept_through_two_moves_of_postgresql_until_a_bump():
                 with pytest.raises(IncarnationChanged):
                     await holder.claim(claimed.member)
             job = [sys.executable, "-m", "incumbent", "run", "--wait", "0", url, "g", "--", "echo", "ran"]
-            old = subprocess.run(job, env=released_env("0.5.0"), capture_output=True, text=True, check=False)
-            assert (old.returncode, old.stdout) == (EXIT_NOT_LEADING, ""), old.stderr
+            other = subprocess.run(job, env=env, capture_output=True, text=True, check=False)
+            assert (other.returncode, other.stdout) == (EXIT_NOT_LEADING, ""), other.stderr
             await registry.bump(url)
             with pytest.raises(SessionGone):
                 await holder.retain(session)

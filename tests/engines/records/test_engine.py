@@ -73,6 +73,20 @@ async def test_a_session_has_its_own_ttl_after_a_restart(world, first):
 
 
 @simulated
+async def test_a_session_has_its_own_ttl_after_a_restart_during_which_no_request_failed(world):
+    holder, waiter = world.engine(), world.engine()
+    await lead(holder, ttl=20)
+    await holder.close()
+    member, _ = await waiter.stand(await waiter.open_session(600, "b"), "g", "r", b"")
+    await asyncio.sleep(15)
+    world.server.run = b"second"
+    for pause_s in (19, 2):
+        assert isinstance(await waiter.claim(member), Waiting)
+        await asyncio.sleep(pause_s)
+    assert isinstance(await waiter.claim(member), Claimed)
+
+
+@simulated
 async def test_a_session_has_its_own_ttl_after_an_outage_without_a_restart(world):
     holder, waiter = world.engine(), world.engine()
     await lead(holder, ttl=20)

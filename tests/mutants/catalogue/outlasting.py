@@ -7,7 +7,10 @@ CLOSING = "tests/leadership/blocking/test_closing.py"
 STOPS = "tests/leadership/core/test_release.py::test_a_"
 HEALTHY = "tests/leadership/core/test_healthy_holder.py"
 KEPT = "tests/engines/test_retention.py::test_a_session_is_kept_on_a_replica_that_lost_writes_until_a_bump"
-MOVED = "tests/engines/test_retention.py::test_a_session_is_kept_through_two_moves_of_postgresql_until_a_bump"
+MOVED = (
+    "tests/engines/test_retention.py::"
+    "test_a_session_is_kept_through_two_moves_of_postgresql_until_a_bump[current]"
+)
 OUTAGE = "tests/engines/postgres/test_outages.py::test_a_holder_has_its_own_ttl_after_the_server"
 HANGS = (
     "tests/engines/test_two_ttls.py::test_a_short_lease_renews_on_a_new_connection_while_the_shared_one_hangs"
