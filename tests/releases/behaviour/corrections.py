@@ -128,6 +128,9 @@ BOTH = {
         "leadership/test_handover.py::test_letting_go_costs_two_round_trips",
     ),
 }
+ABANDONED_BY_CLOSE = (
+    "closing a cluster stopped renewing and guarding the session of work that was still running"
+)
 CORRECTED = {
     "0.3.0": {
         **BOTH,
@@ -176,6 +179,12 @@ CORRECTED = {
             "contrib/test_celery_redbeat.py::test_its_own_lock_is_rejected_with_the_fix",
             "recipes/test_application_cluster.py::test_a_block_is_entered_once_and_never_waits_for_itself[async cluster",
             "recipes/test_application_cluster.py::test_the_decorator_reports_what_would_run_without_its_lock",
+        ),
+        ABANDONED_BY_CLOSE: ("sidecar/test_alive.py::test_a_holder_that_closes_while_its_work_runs",),
+    },
+    "0.5.0": {
+        ABANDONED_BY_CLOSE: (
+            "guardian/sidecar/test_alive.py::test_a_holder_that_closes_while_its_work_runs",
         ),
     },
 }
