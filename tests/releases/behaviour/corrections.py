@@ -114,7 +114,15 @@ RACES_IN_BOTH = {"contrib/server.py": {"healthcheck 30": "healthcheck 15"}, **LO
 RACES = {
     # A busy machine needs more than 50 ms to fill the second slot.
     "0.3.0": {"recipes/test_recipes_on_voters.py": {"name, 0.05)": "name, 0.5)"}, **RACES_IN_BOTH},
-    "0.4.0": RACES_IN_BOTH,
+    "0.4.0": {
+        # Python can't pass on an exception from a weak reference's callback, and pytest fails the test for that.
+        "recipes/test_interrupted.py": {
+            "def on_alarm(*_):\n": (
+                'def on_alarm(_, frame):\n        if "weakref" in frame.f_code.co_filename:\n            return\n'
+            )
+        },
+        **RACES_IN_BOTH,
+    },
 }
 """Like REWORDED, for the set-up of a test that depends on timing."""
 
