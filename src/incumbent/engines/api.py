@@ -140,6 +140,8 @@ class Entry:
     """Set only by engines whose clients expire sessions (`server_clock="observer"`), for a member that may
     already be dead: the seconds until this client can drop it, unless it renews. This is a hint that waiting
     is worthwhile, and may be based on a wall clock. None: the member appears to be alive."""
+    is_skippable: bool = field(default=False, compare=False)
+    """Whether `SkippingEngine.skip` would remove this member if it were first. This is a hint."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -353,6 +355,23 @@ class SucceedingEngine(Protocol):
         The result must have been true at some moment after the member in front left, and after the session's
         last acknowledged renewal was sent. Its cell therefore includes everything written before that member
         left.
+        """
+        ...
+
+
+@runtime_checkable
+class SkippingEngine(Protocol):
+    """Optional: remove a waiter that has become first and doesn't claim, so that it can't block the queue for its TTL.
+
+    `stand` marks a new member as skippable if another one is in front. Nothing else sets that mark, and no client can see it
+    in the member's value. Before any call returns `Claimed` for a member, it removes the mark, as durably as a join.
+    """
+
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        """Like `Engine.remove`, but only if the member still has its mark. The check and the removal are one step.
+
+        So a member is never removed once it has had a successful claim. A server that may have lost writes since the member
+        joined, such as a promoted replica, may have lost that claim too, and must return False.
         """
         ...
 

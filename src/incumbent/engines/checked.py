@@ -80,6 +80,10 @@ def remove(_: Engine, group: str, id: str, revision: int) -> None:  # noqa: A002
     check_name("group", group)
 
 
+def skip(engine: Engine, group: str, id: str, revision: int) -> None:  # noqa: A002  - as in the protocol
+    remove(engine, group, id, revision)
+
+
 def roster(_: Engine, group: str) -> None:
     check_name("group", group)
 
@@ -117,7 +121,7 @@ def prune_group(_: Engine, group: str, cells: Mapping[str, int]) -> None:
         check_name("cells", name)
 
 
-_OPTIONAL_CHECKS: Final = (list_groups, watch_groups, prune_group)
+_OPTIONAL_CHECKS: Final = (list_groups, watch_groups, prune_group, skip)
 _CHECKS: Final = (
     *(open_session, join, claim, stand, update, leave, remove),
     *(roster, watch, read_cell, write_cells),

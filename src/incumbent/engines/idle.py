@@ -17,7 +17,7 @@ IDLE_S: Final = 15.0
 """How long an engine stays connected after its last call, watch and session."""
 _CALLS: Final = (
     *("open_session", "renew", "end_session", "join", "claim", "stand", "update", "leave", "remove"),
-    *("roster", "read_cell", "write_cells", "prune_group", "retain", "leave_others"),
+    *("roster", "read_cell", "write_cells", "prune_group", "retain", "leave_others", "skip"),
 )
 _STREAMS: Final = ("watch", "watch_groups", "list_groups")
 

@@ -6,7 +6,7 @@ import asyncio
 import random
 from dataclasses import dataclass, field
 
-from incumbent.engines.api import Cell, CellWrite, Claimed, Engine, Member, Waiting
+from incumbent.engines.api import Cell, CellWrite, Claimed, Engine, Member, SkippingEngine, Waiting
 from incumbent.engines.conformance.harness import (
     Lab,
     NotApplicable,
@@ -65,6 +65,35 @@ async def check_a_claim_brings_a_cell(lab: Lab) -> None:
     await waiting(bob, other)
     async with expect_raises(InvalidInput, "a cell's name is checked"):
         await alice.claim(member, "")
+
+
+async def check_a_member_is_only_skipped_before_its_claim(lab: Lab) -> None:
+    alice, bob, carol = [await lab.client() for _ in range(3)]
+    if not isinstance(carol, SkippingEngine):
+        return
+    group, sessions = lab.name("skip"), [await lab.session(alice), await lab.session(bob)]
+
+    async def skip(member: Member) -> bool:
+        return await carol.skip(group, member.id, member.revision)
+
+    for claims in ("never", "before", *["meanwhile"] * ROUNDS):
+        holder, _ = await alice.stand(sessions[0], group, request_id(), b"a")
+        waiter, _ = await bob.stand(sessions[1], group, request_id(), b"b")
+        expect(not await skip(holder), "a member that was first when it joined is not skipped")
+        await alice.leave(holder)
+        found = [(each.value, each.is_skippable) for each in (await carol.roster(group)).members]
+        expect(found == [(b"b", True)], "a waiter is skippable, and keeps its value")
+        if claims == "never":
+            expect(await skip(waiter), "a waiter that hasn't claimed is skipped")
+            await expect_member_gone(bob, waiter, "a skip")
+        elif claims == "before":
+            await first(bob, waiter)
+            expect(not await skip(waiter), "a member is not skipped after its claim")
+            expect(not (await carol.roster(group)).members[0].is_skippable, "a claim removes the mark")
+        else:
+            both = await asyncio.gather(bob.claim(waiter), skip(waiter), return_exceptions=True)
+            expect(isinstance(both[0], MemberGone if both[1] is True else Claimed), "a claim or a skip wins")
+        await bob.leave(waiter)
 
 
 async def check_a_stand_is_join_and_claim(lab: Lab) -> None:
@@ -317,6 +346,7 @@ CHECKS = (
     check_only_the_first_claims,
     check_a_claim_brings_a_cell,
     check_a_stand_is_join_and_claim,
+    check_a_member_is_only_skipped_before_its_claim,
     check_those_who_stand_at_once,
     check_fifo,
     check_never_two_first,

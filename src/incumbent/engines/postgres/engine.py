@@ -334,26 +334,27 @@ class PostgresEngine:
         if not isinstance(after, int):
             raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
         seen, losses = after, self._wakeups.losses
-        await self._wakeups.prepare()
-        while True:
-            news = self._wakeups.news(group)  # before looking, so that no change is missed
-            try:
-                changes = await self._call(queries.peek(group))
-            except IncumbentError as error:
-                raise WatchLost(f"the watch cannot continue: {error}") from error
-            if 0 < changes < seen:  # 0: the group was deleted
-                raise WatchLost("the server lost changes that this client has seen")
-            if changes != seen:
-                seen = changes
-                yield
-                if losses != self._wakeups.losses:  # nothing would set the next event
-                    raise WatchLost("the connection for notifications was lost")
-                continue
-            await self._wakeups.wait(news, losses)
-            while news.is_set():  # a change was announced: the caller reads the group
-                news = self._wakeups.news(group)  # before waking the caller, so that no change is missed
-                yield
+        with self._wakeups.watching():
+            await self._wakeups.prepare()
+            while True:
+                news = self._wakeups.news(group)  # before looking, so that no change is missed
+                try:
+                    changes = await self._call(queries.peek(group))
+                except IncumbentError as error:
+                    raise WatchLost(f"the watch cannot continue: {error}") from error
+                if 0 < changes < seen:  # 0: the group was deleted
+                    raise WatchLost("the server lost changes that this client has seen")
+                if changes != seen:
+                    seen = changes
+                    yield
+                    if losses != self._wakeups.losses:  # nothing would set the next event
+                        raise WatchLost("the connection for notifications was lost")
+                    continue
                 await self._wakeups.wait(news, losses)
+                while news.is_set():  # a change was announced: the caller reads the group
+                    news = self._wakeups.news(group)  # before waking the caller, so that no change is missed
+                    yield
+                    await self._wakeups.wait(news, losses)
 
     def _disconnect(self) -> None:
         if self._expiry_task is not None:

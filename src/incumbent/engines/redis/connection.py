@@ -121,6 +121,9 @@ class RedisConnection:
             await self.open()
         return None
 
+    def send(self, *words: Word) -> None:
+        self._wire.send(*words)
+
     async def hear(self, timeout_s: float) -> Any:
         """The next message from the server. None: there was none in that time. Raises EngineUnavailable."""
         try:

@@ -37,7 +37,7 @@ from incumbent.engines.redis.wakeups import next_change, subscribe, wakeups
 from incumbent.engines.redis.wire import Word
 from incumbent.engines.reference import Reference, check_url, session_id
 from incumbent.engines.renewal_lanes import RenewalLanes, uses_own_connection
-from incumbent.engines.wakeups import PlaceCursor
+from incumbent.engines.wakeups import BellCursor, PlaceCursor
 from incumbent.errors import (
     EngineError,
     EngineUnavailable,
@@ -198,20 +198,21 @@ class RedisEngine:
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
         _check_id(member)
+        since = self._wakeups.sequence
         head, answer = await self._run(
             scripts.CLAIM, member.group, member.revision, *_cell_arguments(cell), to_lead=True, reads=True
         )
-        return self._stands(member, head, answer)
+        return self._stands(member, head, answer, since)
 
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None
     ) -> tuple[Member, Claimed | Waiting]:
-        own = self._session_id(session.ref)
+        own, since = self._session_id(session.ref), self._wakeups.sequence
         head, (revision, *answer) = await self._join(
             scripts.STAND, own.hex(), group, value, *_cell_arguments(cell), to_lead=True
         )
         member = _member(group, int(revision))
-        return member, self._stands(member, head, answer)
+        return member, self._stands(member, head, answer, since)
 
     async def _join(
         self, script: Script, session: str, group: str, value: bytes, *beside: str, to_lead: bool = False
@@ -245,12 +246,19 @@ class RedisEngine:
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         return await self.leave(Member(group, id, revision))
 
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        if not _is_named(Member(group, id, revision)):
+            return False
+        self._recovery.check()
+        _, (removed, *_) = await self._run(scripts.REMOVE, group, revision, "skippable")
+        return bool(removed)
+
     async def roster(self, group: str) -> Roster:
         head, (changes, may_claim, found) = await self._run(scripts.ROSTER, group, reads=True)
-        revisions = [int(text) for text in found[::3]]
+        revisions = [int(text) for text in found[::4]]
         members = tuple(
-            Entry(_member(group, revision).id, revision, value, ours=True, expires_in=ms and ms / 1000)
-            for revision, value, ms in zip(revisions, found[1::3], found[2::3], strict=True)
+            Entry(f"{order:x}", order, value, ours=True, expires_in=ms and ms / 1000, is_skippable=bool(mark))
+            for order, value, ms, mark in zip(revisions, found[1::4], found[2::4], found[3::4], strict=True)
         )
         token = make_token(head.incarnation, revisions[0]) if may_claim else None
         self._recovery.saw_token(token or 0)
@@ -288,6 +296,8 @@ class RedisEngine:
     # --- watching -------------------------------------------------------------------------------------------------
 
     def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
+        if isinstance(after, BellCursor):
+            return self._wakeups.watch_bell(group, after, partial(self._count_in_front, group, after.place))
         if isinstance(after, PlaceCursor):
             return self._wakeups.watch_place(group, partial(self._count_in_front, group, after))
         return self._watch_group(group, after)
@@ -301,23 +311,24 @@ class RedisEngine:
         if not isinstance(after, int):
             raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
         seen, losses = after, self._wakeups.losses
-        await self._wakeups.prepare()
-        while True:
-            news = self._wakeups.news(group)  # before looking, so that no change is missed
-            try:
-                _, (text, left_ms) = await self._run(scripts.PEEK, group, reads=True)
-            except IncumbentError as error:
-                raise WatchLost(f"the watch cannot continue: {error}") from error
-            # A group that was deleted and created again counts from elsewhere, so any other count is a change.
-            if int(text) != seen:
-                seen = int(text)
-                yield
-            if not news.is_set():
-                await self._wakeups.wait(
-                    news, losses, left_ms / 1000 + EXPIRED_S if left_ms >= 0 else math.inf
-                )
-            elif losses != self._wakeups.losses:
-                raise WatchLost("the connection for notifications was lost")
+        with self._wakeups.watching():
+            await self._wakeups.prepare()
+            while True:
+                news = self._wakeups.news(group)  # before looking, so that no change is missed
+                try:
+                    _, (text, left_ms) = await self._run(scripts.PEEK, group, reads=True)
+                except IncumbentError as error:
+                    raise WatchLost(f"the watch cannot continue: {error}") from error
+                # A group that was deleted and created again counts from elsewhere, so any other count is a change.
+                if int(text) != seen:
+                    seen = int(text)
+                    yield
+                if not news.is_set():
+                    await self._wakeups.wait(
+                        news, losses, left_ms / 1000 + EXPIRED_S if left_ms >= 0 else math.inf
+                    )
+                elif losses != self._wakeups.losses:
+                    raise WatchLost("the connection for notifications was lost")
 
     async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
         """Has a connection of its own, so that a slow reader delays no election."""
@@ -405,16 +416,19 @@ class RedisEngine:
             recovery.check()
         return head, answer
 
-    def _stands(self, member: Member, head: RedisHeader, answer: list[Any]) -> Claimed | Waiting:
+    def _stands(self, member: Member, head: RedisHeader, answer: list[Any], since: int) -> Claimed | Waiting:
         token = make_token(head.incarnation, member.revision)
         match answer:
             case [b"first", *beside]:
                 self._recovery.check_token(token)
                 self._recovery.saw_token(token)
                 return Claimed(member, token, _cell(*beside) if beside else None)
-            case [b"waiting", behind, changes, left_ms, is_distant]:
+            case [b"waiting", behind, changes, left_ms, is_distant, bell]:
                 self._recovery.saw_token(token)  # it is above the tokens of all members in front
-                cursor = PlaceCursor(int(behind), member.revision) if is_distant else int(changes)
+                place = PlaceCursor(int(behind), member.revision)
+                cursor: object = place if is_distant else int(changes)
+                if bell and not self._wakeups.polls:
+                    cursor = BellCursor(place, bool(is_distant), bell.decode(), since)
                 in_front = _member(member.group, int(behind)).id
                 return Waiting(in_front, cursor, left_ms / 1000 + EXPIRED_S, is_distant=bool(is_distant))
             case [b"failover", left_ms]:

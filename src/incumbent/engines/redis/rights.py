@@ -11,11 +11,11 @@ IN_SCRIPTS: Final = (
     *("zrange", "zrangebylex", "zrank", "zadd", "zrem"),
     *("pttl", "pexpire", "del", "time", "publish"),
 )
-OUTSIDE: Final = ("eval", "evalsha", "subscribe")
+OUTSIDE: Final = ("eval", "evalsha", "subscribe", "unsubscribe")
 
 
 def needed(settings: RedisSettings) -> str:
     """In the syntax of ACL SETUSER."""
     prefix = "{" + settings.namespace + "}"
     commands = (*OUTSIDE, *IN_SCRIPTS, *(("select",) if settings.database else ()))
-    return " ".join((f"~{prefix}*", f"&{prefix}wake", *(f"+{command}" for command in commands)))
+    return " ".join((f"~{prefix}*", f"&{prefix}wake*", *(f"+{command}" for command in commands)))

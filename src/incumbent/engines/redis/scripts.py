@@ -10,7 +10,9 @@
     {ns}s:<id>      hash of a session: ttl, lasts (ms), incarnation. For each group that it is in: g:<group> = its join revision. For the
                     last groups that it left: l:<group> = the revision at that time; a join that was sent before it is void. These
                     marks form a ring (marks, r:<place> = group), and `left` stands in for those that were evicted from it. The server
-                    expires the key, and so ends all memberships of the session at once. `revived` is set from `revive` until a renewal
+                    expires the key, and so ends all memberships of the session at once. `revived` is set from `revive` until a renewal.
+                    `bell` is set if its client rings and hears bells, on the channels {ns}wake:<id>. w:<group> = the join revision and
+                    `run`, while that member is skippable. `waited` is set with the first of those
     {ns}g:<group>   hash: last (the highest join revision), changes. Deleted when the group has no members and no cells
     {ns}due         sorted set of the groups with members, scored by when to check for expired sessions (ms). Each join checks a few
     {ns}m:<group>   sorted set of "<revision, 19 digits>:<session>", all of score 0, so ordered as text
@@ -196,12 +198,31 @@ local function lives(group, entry)
     local revision = call('HGET', key, field) or revive() or call('HGET', key, field)
     return revision and pad(revision) == string.sub(entry, 1, 19)
 end
+local function has_bell(entry) return entry and call('HGET', P .. 's:' .. string.sub(entry, 21), 'bell') end
+local function ring(group, entry, place)
+    if not has_bell(entry) then return end
+    local revision, session = string.match(entry, '^0*(%d+):(.*)')
+    redis.pcall('PUBLISH', P .. 'wake:' .. session, place .. ' ' .. revision .. ' ' .. group)
+end
+local function is_skippable(group, entry)
+    local mark = call('HGET', P .. 's:' .. string.sub(entry, 21), 'w:' .. group)
+    if mark then revive() end
+    return mark and run and mark == string.sub(entry, 1, 19) .. run
+end
 local function drop(group, entry, living)
     local session = string.sub(entry, 21)
     local ended = not living and not call('HGET', P .. 's:' .. session, 'ttl')
+    local front = call('ZRANGE', P .. 'm:' .. group, 0, 2)
     wake(group)
+    if front[1] == entry then
+        ring(group, front[2], 1)
+        ring(group, front[3], 2)
+    else
+        ring(group, entry, 1)
+        ring(group, call('ZRANGEBYLEX', P .. 'm:' .. group, '(' .. entry, '+', 'LIMIT', 0, 1)[1], 1)
+    end
     if living then
-        call('HDEL', P .. 's:' .. session, 'g:' .. group)
+        call('HDEL', P .. 's:' .. session, 'g:' .. group, 'w:' .. group)
         moved()  -- before the mark is set, so that every later answer has a revision that is not below the mark
         mark(P .. 's:' .. session, group)
     end
@@ -282,7 +303,7 @@ local function join(session, group, value)
     call('ZADD', P .. 'due', time + lasts, group)
     call('HSET', P .. 'v:' .. group, session, value)
     call('HSET', P .. 's:' .. session, 'g:' .. group, revision)
-    return revision, changes
+    return revision
 end
 """
 _EXTEND: Final = """
@@ -303,18 +324,23 @@ end
 """
 _CLAIM: Final = """
 local function claim(group, mine, cell)
-    local front = first(group)
-    local wait = front == mine and waits(string.sub(mine, 21))
-    if wait then return 'failover', wait end
-    if front == mine then return 'first', beside(group, cell) end
-    local before
+    local front, session = first(group), string.sub(mine, 21)
+    if front == mine then
+        if call('HGET', P .. 's:' .. session, 'w:' .. group) then call('HDEL', P .. 's:' .. session, 'w:' .. group) end
+        local wait = waits(session)
+        if wait then return 'failover', wait end
+        return 'first', beside(group, cell)
+    end
+    local near, before
     while true do
-        local at = call('ZRANK', P .. 'm:' .. group, mine) - 1
-        before = call('ZRANGE', P .. 'm:' .. group, at, at)[1]
+        local at = call('ZRANK', P .. 'm:' .. group, mine)
+        near = call('ZRANGE', P .. 'm:' .. group, math.max(0, at - 2), at - 1)
+        before = near[#near]
         if lives(group, before) then break end
         drop(group, before)
     end
-    return 'waiting', string.sub(before, 1, 19), changes(group), math.min(left(front), left(before)), front ~= before
+    local bell = has_bell(mine) and has_bell(before) and has_bell(near[1]) and session
+    return 'waiting', string.sub(before, 1, 19), changes(group), math.min(left(front), left(before)), front ~= before, bell
 end
 """
 
@@ -378,7 +404,12 @@ else
     moved()
     extend(key, ARGV[4])
     call('HSET', key, 'ttl', ARGV[3], 'lasts', ARGV[4], 'incarnation', incarnation)
-    if run then call('HSET', KEYS[1], 'run', run, 's:' .. ARGV[2], ARGV[3] .. ' ' .. ARGV[4] .. ' ' .. incarnation) end
+    if run then
+        call('HSET', KEYS[1], 'run', run, 's:' .. ARGV[2], ARGV[3] .. ' ' .. ARGV[4] .. ' ' .. incarnation)
+        -- The permissions of earlier releases only cover the common channel
+        local may_ring = (redis.acl_check_cmd or redis.pcall)('publish', P .. 'wake:' .. ARGV[2], '')
+        if may_ring == true or type(may_ring) == 'number' then call('HSET', key, 'bell', 1) end
+    end
 end
 extend(key, call('HGET', key, 'lasts'))
 return answer('ok', replicas())
@@ -430,7 +461,14 @@ END: Final = _script(
     _DROP_MEMBERS
     + """
 call('HDEL', KEYS[1], 's:' .. ARGV[2])
-if drop_members({}) then wake(EVERY_GROUP) end
+if drop_members({}) then
+    wake(EVERY_GROUP)
+    sessions(function(name)
+        if call('HGET', P .. name, 'waited') and call('HGET', P .. name, 'bell') then
+            redis.pcall('PUBLISH', P .. 'wake' .. string.sub(name, 2), EVERY_GROUP)
+        end
+    end)
+end
 return answer(call('DEL', KEYS[2]))
 """,
     "s",
@@ -471,7 +509,7 @@ return answer(claim(ARGV[2], mine, ARGV[4]))
     "gmv",
 )
 
-# As JOIN, and the name of a cell or nothing. A new member waits for the last live member, since revisions rise
+# As JOIN, and the name of a cell or nothing
 STAND: Final = _script(
     _JOIN
     + _CLAIM
@@ -480,12 +518,10 @@ local group = ARGV[3]
 local said, revision = found(ARGV[2], group, ARGV[5])
 if said ~= 'ok' then return answer(said) end
 if revision then return answer('ok', revision, claim(group, pad(revision) .. ':' .. ARGV[2], ARGV[6])) end
-local before, changes = living(group, -1)
-if before then
-    local front = first(group)
-    local retry = math.min(left(front), left(before))
-    revision, changes = join(ARGV[2], group, ARGV[4])
-    return answer('ok', revision, 'waiting', string.sub(before, 1, 19), changes, retry, front ~= before)
+if living(group, -1) then
+    revision = join(ARGV[2], group, ARGV[4])
+    if run then call('HSET', KEYS[2], 'w:' .. group, pad(revision) .. run, 'waited', 1) end
+    return answer('ok', revision, claim(group, pad(revision) .. ':' .. ARGV[2], ARGV[6]))
 end
 local wait = waits(ARGV[2])
 if wait then return answer('failover', wait) end
@@ -508,11 +544,11 @@ return answer('ok')
     "gmv",
 )
 
-# group, revision
+# group, revision, and anything to remove it only if it is skippable
 REMOVE: Final = _script(
     """
 local mine = find(ARGV[2], ARGV[3])
-if not mine then return answer(0) end
+if not mine or ARGV[4] and not is_skippable(ARGV[2], mine) then return answer(0) end
 drop(ARGV[2], mine, true)
 return answer(1)
 """,
@@ -530,6 +566,7 @@ for _, entry in ipairs(call('ZRANGE', P .. 'm:' .. group, 0, -1)) do
         table.insert(found, string.sub(entry, 1, 19))
         table.insert(found, call('HGET', P .. 'v:' .. group, string.sub(entry, 21)) or '')
         table.insert(found, call('HGET', P .. 's:' .. string.sub(entry, 21), 'revived') and left(entry))
+        table.insert(found, is_skippable(group, entry) or false)
     end
 end
 return answer(changes(group), may, found)

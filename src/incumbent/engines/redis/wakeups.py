@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Final
+from contextlib import suppress
+from typing import Any, Final
 
 from incumbent.engines.redis.connection import RedisConnection
 from incumbent.engines.redis.pool import RedisPool
 from incumbent.engines.redis.scripts import EVERY_GROUP
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply
-from incumbent.engines.wakeups import Ready, Wake, Wakeups
+from incumbent.engines.wakeups import COMMON, Ready, Wake, Wakeups
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Unsupported
 from incumbent.text import get_logger
 
@@ -21,30 +22,52 @@ PROBE_EVERY_S: Final = 1.0
 
 
 def wakeups(pool: RedisPool, settings: RedisSettings) -> Wakeups:
-    async def listen(ready: Ready, wake: Wake) -> None:
+    async def listen(_: Ready, wake: Wake) -> None:
+        first = min(source.channels)
         try:
-            link = await subscribe(pool, settings)
+            link = await subscribe(pool, settings, first)
         except Unsupported as error:
             logger.info("%s; polling for changes every %s s", error, POLL_S)
             return
+        asked = confirmed = frozenset([first])
         try:
-            ready()
             while True:
-                wake(await next_change(link))
+                for channel in source.channels ^ asked:
+                    link.send("UNSUBSCRIBE" if channel in asked else "SUBSCRIBE", _name(settings, channel))
+                asked, confirmed, said = source.channels, confirmed & source.channels, None
+                source.subscribed(confirmed)
+                try:
+                    async with source.until_channels_change():
+                        said = await link.hear(PROBE_EVERY_S)
+                    if said is None and source.channels is asked:
+                        said = await _probe(link)
+                except ErrorReply as error:
+                    if confirmed != asked:
+                        raise EngineUnavailable(f"a subscription may have been rejected: {error}") from error
+                match said:
+                    case [b"subscribe", name, _]:
+                        confirmed |= {name.decode().removeprefix(_name(settings))[1:]}
+                    case [b"message", name, message]:
+                        (wake if name.endswith(b"}wake") else source.ring)(_text(message))
         finally:
             link.close()
 
-    return Wakeups(listen, poll_s=POLL_S)
+    source = Wakeups(listen, poll_s=POLL_S)
+    return source
 
 
-async def subscribe(pool: RedisPool, settings: RedisSettings) -> RedisConnection:
-    """Open a connection that receives every later change. The caller closes it.
+def _name(settings: RedisSettings, channel: str = COMMON) -> str:
+    return "{" + settings.namespace + "}wake" + (channel and f":{channel}")
+
+
+async def subscribe(pool: RedisPool, settings: RedisSettings, channel: str = COMMON) -> RedisConnection:
+    """Open a connection that receives every later message. The caller closes it.
 
     Raises EngineUnavailable, NotAllowed, Unsupported.
     """
     link = await pool.connect()
     try:
-        if await link.ask_optional("SUBSCRIBE", "{" + settings.namespace + "}wake") is None:
+        if await link.ask_optional("SUBSCRIBE", _name(settings, channel)) is None:
             raise Unsupported(
                 f"{settings.shown}: SUBSCRIBE is rejected, by a proxy or because the user lacks +subscribe"
             )
@@ -57,15 +80,20 @@ async def subscribe(pool: RedisPool, settings: RedisSettings) -> RedisConnection
 async def next_change(link: RedisConnection) -> str:
     """Wait for the name of a group that changed. Raises EngineUnavailable."""
     while True:
-        try:
-            said = await link.hear(PROBE_EVERY_S)
-            if said is None:
-                said = await link.ask("PING")  # the answer, or a message that came just before it
-        except ErrorReply:  # to PING, as with a full disk: the connection works, and only that was tested
-            continue
-        except OutcomeUnknown as error:
-            raise EngineUnavailable(str(error)) from error
-        if said[0] == b"message":
-            if (group := str(said[2].decode())) == EVERY_GROUP:
-                raise EngineUnavailable("too many groups changed to report each one")
-            return group
+        with suppress(ErrorReply):
+            if (said := await link.hear(PROBE_EVERY_S) or await _probe(link))[0] == b"message":
+                return _text(said[2])
+
+
+async def _probe(link: RedisConnection) -> Any:
+    """Return the response, or a message that came just before it. An ErrorReply, as with a full disk, also passes the test."""
+    try:
+        return await link.ask("PING")
+    except OutcomeUnknown as error:
+        raise EngineUnavailable(str(error)) from error
+
+
+def _text(message: bytes) -> str:
+    if (text := message.decode()) == EVERY_GROUP:
+        raise EngineUnavailable("too many groups changed to report each one")
+    return text

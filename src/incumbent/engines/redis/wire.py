@@ -89,6 +89,11 @@ class Wire(asyncio.Protocol):
             raise answer
         return answer
 
+    def send(self, *words: Word) -> None:
+        """Send a command on a subscribed connection, where `hear` returns its answer among the messages."""
+        if self._lost is None and not self._transport.is_closing():
+            self._transport.write(_packed(words))
+
     async def hear(self) -> Any:
         """The next message. Raises what `ask` raises."""
         while not self._unread:
