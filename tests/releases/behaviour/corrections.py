@@ -194,6 +194,10 @@ CORRECTED = {
         ABANDONED_BY_CLOSE: (
             "guardian/sidecar/test_alive.py::test_a_holder_that_closes_while_its_work_runs",
         ),
+        # 0.3.0 did this too, but has no test of it. This file is outside `selection.FOLDERS`.
+        "a blocking run returned a service without starting it, so its body ran after the term or never": (
+            "releases/behaviour/test_cases.py::test_blocking_run_returns_the_context_manager",
+        ),
     },
 }
 """By release and wrong result: the beginnings of the ids of the tests that expect it. They have to fail."""

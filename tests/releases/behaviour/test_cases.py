@@ -144,14 +144,18 @@ def test_locked_above_a_celery_task_locks_direct_calls(cluster):
     assert report()
 
 
-@pytest.mark.timeout(30)
-def test_blocking_run_returns_the_context_manager_that_its_work_returned(cluster):
-    @contextmanager
-    def opened(text):
-        yield text
+def test_blocking_run_enters_the_context_manager_that_its_work_returned(cluster):
+    class Started(Exception):
+        pass
 
-    with cluster.election("report").run(lambda _: opened("done")) as text:
-        assert text == "done"
+    @contextmanager
+    def consume(token):
+        raise Started(token == election.leader().token)
+        yield
+
+    election = cluster.election("orders")
+    with pytest.raises(Started, match="True"):
+        election.run(lambda term: consume(term.token))
 
 
 class Proxy:

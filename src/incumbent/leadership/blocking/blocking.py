@@ -276,8 +276,8 @@ class Election:
         Args:
             work: A function that takes the `Term` and calls ``term.check()`` regularly. Its exceptions
                 propagate, except `LeadershipLost` after the term has ended. It can also be a context manager,
-                or a `contextlib.contextmanager` function of the `Term`, which is entered for the length of each
-                term. An async one runs on the background event loop.
+                or a `contextlib.contextmanager` function of the `Term`, or return the result of one. That is
+                entered for the length of each term. An async one runs on the background event loop.
             value: A value that observers see.
             standby: A function to run in a separate thread while this candidate waits. It receives a
                 `threading.Event`, and must return when that is set. `work` only starts afterwards.

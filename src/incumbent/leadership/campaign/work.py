@@ -84,13 +84,6 @@ def is_manager_object(work: object) -> bool:
     return not callable(work) or isinstance(work, (ContextDecorator, AsyncContextDecorator))
 
 
-def _was_made_for(term: Term, manager: object) -> bool:
-    """Whether a `contextmanager` function was called with the term, so that its result is useless afterwards."""
-    return isinstance(manager, _GeneratorContextManagerBase) and any(
-        each is term for each in (*getattr(manager, "args", ()), *getattr(manager, "kwds", {}).values())
-    )
-
-
 def _function_of(work: object) -> object:
     return work.func if isinstance(work, partial) else work
 
@@ -163,27 +156,24 @@ class LeaderWork:
 
         def begin() -> Any:
             made = self(term)
-            if self._in_thread is not None and not self._is_entered(made, term):
-                callbacks.finished("work", made)
-            if (
-                self._in_thread is not None
-                and isinstance(made, MANAGERS)
-                and not self._is_entered(made, term)
-            ):
+            if self._in_thread is None or self._is_entered(made):
+                return made
+            callbacks.finished("work", made)
+            if isinstance(made, MANAGERS):
                 log.warning(
                     "%s: %s returned a context manager, which `run` returns without entering it. To enter it in "
                     "each term, pass the object itself or a function decorated with contextlib.contextmanager",
                     term.election,
                     self._name,
                 )
-            if self._in_thread is None or stays or was_told(term) or self._is_entered(made, term):
+            if stays or was_told(term):
                 return made
             raise WorkFinished(made)  # unlike a result, an exception outranks a pending cancellation
 
         try:
             with tracking():
                 result = await call(begin)
-                if self._is_entered(result, term):
+                if self._is_entered(result):
                     timer.reserve_time_to_stop()
                     await _hold(result, call, cancellation, timer)
                     result = None
@@ -197,10 +187,10 @@ class LeaderWork:
             await cancellation.wait()
         return result
 
-    def _is_entered(self, made: object, term: Term) -> bool:
+    def _is_entered(self, made: object) -> bool:
         if self._in_thread is not None:
             # A blocking function's ordinary result can be a context manager too, such as a file or a response.
-            return isinstance(made, MANAGERS) and (is_manager(self._work) or _was_made_for(term, made))
+            return isinstance(made, MANAGERS if is_manager(self._work) else _GeneratorContextManagerBase)
         return isinstance(made, MANAGERS) and (
             made is self._work or not callbacks.is_pending(made, is_check=True)
         )
