@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Coroutine
-from contextvars import Context
+from contextvars import Context, copy_context
 from typing import Any, TypeVar
 
 from incumbent.errors import Unsupported
@@ -32,7 +32,8 @@ def start_task(
     loop = asyncio.get_running_loop()
     if loop.get_task_factory() is None:
         return loop.create_task(work, name=name, context=context)
-    task = loop.create_task(_after_yielding(work), name=name, context=context)
+    inherited = copy_context() if context is None else context.copy()  # a factory need not accept `context=`
+    task = inherited.run(loop.create_task, _after_yielding(work), name=name)
     task.add_done_callback(lambda _: work.close(), context=context)  # it may be cancelled before it begins
     return task
 

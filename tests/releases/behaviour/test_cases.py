@@ -209,3 +209,9 @@ async def test_slow_stop_finishes_after_its_leader_was_removed(url):
         assert log[:2] == ["start", "stop"]
         running.cancel()
         await asyncio.wait([running])
+
+
+async def test_lock_works_with_a_task_factory_that_accepts_no_context(url):
+    asyncio.get_running_loop().set_task_factory(lambda loop, work: asyncio.Task(work, loop=loop))
+    async with incumbent.connect(url, ttl=30) as cluster, Lock(cluster, "report").hold() as term:
+        assert term.is_valid
