@@ -15,7 +15,7 @@ from incumbent.leadership.election import Election, as_lock, new_run, try_run
 from incumbent.leadership.hosts.hold import HoldRequest
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting
 from incumbent.leadership.term import Term
-from incumbent.recipes.lockable import Lockable
+from incumbent.recipes.lockable import AssignableProperty, Lockable
 
 NO_PREFERENCE: Final = Preference()
 MAX_HOLD_S_MIN: Final = 0.001
@@ -41,7 +41,7 @@ class BaseLock(Lockable[Term]):
         make = partial(_election, options, history=history, max_hold=checked_max_hold(max_hold))
         super().__init__(cluster, name, make, request, block=new_run, try_block=try_run)
 
-    @property
+    @AssignableProperty
     def term(self) -> Term | None:
         """The term after `acquire` or inside ``with lock:``, otherwise None.
 

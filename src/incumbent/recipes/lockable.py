@@ -15,8 +15,8 @@ import weakref
 from asyncio import events
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from functools import partial
-from typing import Any, Generic, NamedTuple, NoReturn, TypeVar, cast
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NoReturn, TypeVar, cast
 
 from incumbent.durations import Duration
 from incumbent.errors import LeadershipLost, LockTaken, Unsupported
@@ -33,6 +33,15 @@ from incumbent.leadership.support.environment import log
 from incumbent.recipes.open_transaction import transaction_check
 
 T = TypeVar("T")
+
+
+class AssignableProperty(cached_property[T]):
+    """Computed on every access, unless a subclass has set an attribute of the same name."""
+
+    if not TYPE_CHECKING:  # keeps the overloads of the base class
+
+        def __get__(self, instance: object, owner: type | None = None) -> Any:
+            return self if instance is None else self.func(instance)
 
 
 class HeldBy(NamedTuple):

@@ -215,3 +215,21 @@ async def test_lock_works_with_a_task_factory_that_accepts_no_context(url):
     asyncio.get_running_loop().set_task_factory(lambda loop, work: asyncio.Task(work, loop=loop))
     async with incumbent.connect(url, ttl=30) as cluster, Lock(cluster, "report").hold() as term:
         assert term.is_valid
+
+
+@pytest.mark.parametrize(("base", "arguments", "attribute"), [(blocking.Lock, (), "term")])
+def test_subclass_keeps_what_it_holds_in_its_own_attribute(cluster, base, arguments, attribute):
+    class Mutex(base):
+        def __enter__(self):
+            self.block = self.hold()
+            setattr(self, attribute, held := self.block.__enter__())
+            return held
+
+        def __exit__(self, *error):
+            delattr(self, attribute)
+            self.block.__exit__(*error)
+
+    mutex = Mutex(cluster, "mail", *arguments)
+    with mutex as held:
+        assert getattr(mutex, attribute) is held
+    assert getattr(mutex, attribute, None) is None
