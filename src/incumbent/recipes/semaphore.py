@@ -37,7 +37,7 @@ from incumbent.leadership.state.dead_members import all_expire_in, poll_interval
 from incumbent.leadership.term import Term, body_of
 from incumbent.leadership.watch import GroupWatch
 from incumbent.recipes.idle_semaphores import idle_semaphores
-from incumbent.recipes.lockable import Lockable
+from incumbent.recipes.lockable import AssignableProperty, Lockable
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
@@ -93,7 +93,7 @@ class BaseSemaphore(Lockable[Slot]):
             cluster, name, make, request, block=SlotElections.hold, try_block=SlotElections.try_hold
         )
 
-    @property
+    @AssignableProperty
     def slot(self) -> Slot | None:
         """The caller's latest slot from `acquire` or ``with semaphore:``. See `Lock.term`."""
         return self._current()

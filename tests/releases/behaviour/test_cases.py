@@ -217,7 +217,9 @@ async def test_lock_works_with_a_task_factory_that_accepts_no_context(url):
         assert term.is_valid
 
 
-@pytest.mark.parametrize(("base", "arguments", "attribute"), [(blocking.Lock, (), "term")])
+@pytest.mark.parametrize(
+    ("base", "arguments", "attribute"), [(blocking.Lock, (), "term"), (blocking.Semaphore, (2,), "slot")]
+)
 def test_subclass_keeps_what_it_holds_in_its_own_attribute(cluster, base, arguments, attribute):
     class Mutex(base):
         def __enter__(self):
