@@ -68,6 +68,7 @@ class OwnMember:
                 "this engine confirms renewals too late to leave a grace period within the TTL; use a longer TTL"
             )
         self.workers = Workers()
+        self.joined_as: Member | None = None
         self.asked_ns = 0  # when the last claim was sent
         self.queued_ns = 0  # how long claims have waited for their turns
         self._request: JoinRequest | None = None
@@ -90,6 +91,7 @@ class OwnMember:
         self._seen_at_join = self._seen_at_claim = self._context.tokens.count
         self._request = JoinRequest(self._context, turn, self.keepalive.session, election, value)
         self._member, self._from_join = await self._request.first_response()
+        self.joined_as = self._member
         self._lease.joined()
         return self._member
 
