@@ -2,11 +2,13 @@
 
 import asyncio
 import json
+import pickle
 import subprocess
 import sys
 import threading
 import time
-from contextlib import asynccontextmanager, contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, contextmanager, suppress
 from unittest.mock import Mock
 
 import pytest
@@ -235,3 +237,66 @@ def test_subclass_keeps_what_it_holds_in_its_own_attribute(cluster, base, argume
     with mutex as held:
         assert getattr(mutex, attribute) is held
     assert getattr(mutex, attribute, None) is None
+
+
+CALLS_OF_A_LEADER = {
+    "proclaim": lambda election: election.proclaim("10.0.0.1:80"),
+    "handover": lambda election: election.handover().code != "no_leader",
+    "resign": lambda election: election.resign(),
+}
+
+
+@pytest.mark.parametrize("verb", CALLS_OF_A_LEADER)
+def test_process_that_leader_names_can_use_its_term(cluster, verb):
+    def work(term):
+        while term.is_valid and not done.wait(0.01):
+            pass
+
+    def lead(election):
+        with suppress(incumbent.LeadershipLost), election.campaign() as term:
+            work(term)
+
+    for number in range(10):
+        election, done = cluster.election(f"orders-{number}"), threading.Event()
+        (thread := threading.Thread(target=lead, args=[election])).start()
+        try:
+            while not election.leader():
+                pass
+            assert CALLS_OF_A_LEADER[verb](election)
+        finally:
+            done.set()
+            thread.join()
+
+
+def test_run_on_a_copy_of_a_cluster_stops_with_the_copys_block(url):
+    began = threading.Event()
+
+    def work(term):
+        began.set()
+        while True:
+            term.check()
+            time.sleep(0.01)
+
+    with ThreadPoolExecutor() as pool, pickle.loads(pickle.dumps(incumbent.blocking.connect(url))) as copy:
+        running = pool.submit(copy.election("orders").run, work)
+        assert began.wait(30)
+    assert running.exception().reason == "closed"
+
+
+JOB_WITH_A_CLUSTER = """
+import sys, incumbent.blocking
+from incumbent.contrib.apscheduler import BackgroundScheduler
+scheduler = BackgroundScheduler(sys.argv[1], "billing", ttl=30)
+scheduler.start()
+for tenant in "ab":
+    job = scheduler.add_job("builtins:print", "interval", days=1, args=[incumbent.blocking.connect(sys.argv[1]), tenant])
+print(job.id)
+scheduler.shutdown()
+"""
+
+
+def test_job_with_a_cluster_as_an_argument_keeps_its_default_id(url):
+    command = [sys.executable, "-c", JOB_WITH_A_CLUSTER, url]
+    released, today = [subprocess.check_output(command, env=env) for env in (released_env("0.5.0"), None)]
+    assert b"@" in released
+    assert today == released
