@@ -89,6 +89,7 @@ class _Member:
     id: str
     revision: int
     value: bytes
+    is_skippable: bool = False
 
 
 @dataclass
@@ -194,6 +195,7 @@ class StrangerStore:
         group, mine = self._member(member)
         position = group.members.index(mine)
         if position == 0:
+            mine.is_skippable = False
             return Claimed(member, mine.revision)
         ahead = group.members[position - 1]
         retry_after = None
@@ -208,7 +210,10 @@ class StrangerStore:
         return replace(answer, cell=self.read_cell(member.group, cell))
 
     def stand(self, ref: Ref, name: str, value: bytes, cell: str | None) -> tuple[Member, Claimed | Waiting]:
+        before = len(self.roster(name).members)
         member = self.join(ref, name, value)
+        if len(members := self._group(name).members) > before:
+            members[-1].is_skippable = True
         return member, self.claim_with(member, cell)
 
     def update(self, member: Member, value: bytes) -> None:
@@ -227,10 +232,16 @@ class StrangerStore:
         self._changed(group)
         return True
 
+    def skip(self, name: str, member_id: str, revision: int) -> bool:
+        is_marked = any(m.is_skippable and m.revision == revision for m in self._group(name).members)
+        return is_marked and self.remove(name, member_id, revision)
+
     def roster(self, name: str) -> Roster:
         group = self._group(name)
         self.expire()
-        entries = tuple(Entry(m.id, m.revision, m.value, ours=True) for m in group.members)
+        entries = tuple(
+            Entry(m.id, m.revision, m.value, ours=True, is_skippable=m.is_skippable) for m in group.members
+        )
         return Roster(self.revision, entries, entries[0].order if entries else None)
 
     def _member(self, member: Member) -> tuple[_Group, _Member]:
@@ -437,6 +448,11 @@ class StrangerEngine:
                 self._faults.remove(fault)
                 return fault
         return None
+
+
+class SkippingStranger(StrangerEngine):
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002
+        return await self._call("skip", lambda: self.store.skip(group, id, revision))
 
 
 class StrangerEnder:

@@ -13,7 +13,7 @@ import pytest
 
 import incumbent
 from incumbent.cli.elections.command import format_time
-from incumbent.leadership.campaign import candidate, leader_policy
+from incumbent.leadership.campaign import election_wait, leader_policy
 from incumbent.recipes import Lock, Semaphore
 from incumbent.system.clock import wall_ms
 from tests.recipes.crowd import KINDS, attempt, keep_trying, unexplained
@@ -97,7 +97,7 @@ async def test_the_list_command_prints_it(tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize("url", [name for name in EVERY if name != "mysql"], indirect=True)  # they lack it
 async def test_with_the_holders_of_earlier_releases(url, monkeypatch):
-    monkeypatch.setattr(candidate, "GIVING_UP_PARTS", 0.001)  # a try that waited for a holder would fail
+    monkeypatch.setattr(election_wait, "GIVING_UP_PARTS", 0.001)  # a try that waited for a holder would fail
     command = (sys.executable, "-c", OLD_HOLDER, url)
     async with connect(url) as cluster, Lock(cluster, "new", holder="current").hold():
         await listed_since_ms(cluster, "lock/new")

@@ -32,7 +32,7 @@ def url(request, tmp_path_factory):
 @pytest.fixture(autouse=True)
 def no_routine_checks(monkeypatch):
     """They would add to the counts, and make up for a missing wake-up."""
-    monkeypatch.setattr("incumbent.leadership.campaign.candidate.CLAIM_AGAIN_S", TTL_S)
+    monkeypatch.setattr("incumbent.leadership.campaign.queue_wait.CLAIM_AGAIN_S", TTL_S)
     monkeypatch.setattr("incumbent.engines.wakeups.LOOK_EVERY_S", TTL_S)
     monkeypatch.setattr("incumbent.engines.etcd.members.LOOK_AGAIN_S", TTL_S)
     monkeypatch.setattr("incumbent.engines.etcd.watches.SILENT_PULSES_MAX", TTL_S)

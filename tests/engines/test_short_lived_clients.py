@@ -13,7 +13,7 @@ import pytest
 
 import incumbent
 from incumbent.engines.kubernetes import leases
-from incumbent.leadership.campaign.candidate import BehindAnother
+from incumbent.leadership.campaign.election_wait import BehindAnother
 from incumbent.recipes.lock import Lock
 from incumbent.recipes.membership import Membership
 from incumbent.recipes.semaphore import Semaphore

@@ -15,7 +15,7 @@ from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.support.environment import Environment
 from incumbent.leadership.term import Term
 from incumbent.sim.loop import Simulation
-from tests.engines.stranger import StrangerEngine, StrangerStore
+from tests.engines.stranger import SkippingStranger, StrangerEngine, StrangerStore
 
 TTL_S = 6.0
 NS = 1_000_000_000
@@ -31,7 +31,7 @@ class Lab:
         self.details: list[str] = []  # of losses, for people
 
     def engine(self) -> StrangerEngine:
-        return StrangerEngine(self.store)
+        return SkippingStranger(self.store)
 
     def connect(
         self,
@@ -60,7 +60,7 @@ class Lab:
         return self.sim.clock.now_ns() / NS
 
 
-class PromotableEngine(StrangerEngine):
+class PromotableEngine(SkippingStranger):
     """After `promote`, the sessions that it has opened can't lead any more, but the store keeps them."""
 
     def __init__(self, store: StrangerStore) -> None:

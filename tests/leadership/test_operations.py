@@ -10,8 +10,8 @@ import pytest
 
 from incumbent.engines.api import CellWrite
 from incumbent.errors import EngineError, InvalidInput, LeadershipLost, OutcomeUnknown, Overloaded
-from incumbent.leadership.campaign.candidate import GROUP
 from incumbent.leadership.campaign.preference import Preference
+from incumbent.leadership.campaign.queue_wait import GROUP
 from incumbent.leadership.operations import Operations
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.reports.explanation import StatementCode
@@ -508,7 +508,7 @@ def test_many_who_wait_are_not_all_woken() -> None:
             await t.add(f"n{number:02}")
         await asyncio.sleep(2)
         campaigns = [next(iter(election._campaigns)) for election in t.elections.values()]
-        watched = [campaign._queued_candidate._watched for campaign in campaigns]
+        watched = [campaign._queued_candidate._queue.watched for campaign in campaigns]
         ids = [member.id for member in t.lab.store.groups["e"].members]
         assert watched[1:] == [GROUP, *ids[1:-1]]
 

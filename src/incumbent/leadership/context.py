@@ -6,11 +6,12 @@ import asyncio
 import shlex
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 from weakref import WeakValueDictionary
 
 from incumbent.engines.known_wait import is_known_wait
 from incumbent.errors import EngineUnavailable
+from incumbent.leadership.core.absence import AbsentWaiters
 from incumbent.leadership.core.context import CoreContext
 from incumbent.leadership.reports.history_writer import HistoryWriter
 from incumbent.leadership.state.election_state import ElectionState, read_election
@@ -19,12 +20,14 @@ from incumbent.leadership.support.environment import (
 )
 from incumbent.leadership.support.queue_lock import QueueLock
 from incumbent.leadership.support.turns import Lane, Turns
+from incumbent.system.recent import Recent
 from incumbent.system.timers import Timers
 
 if TYPE_CHECKING:
     from incumbent.guardian.watchdog_client import WatchdogClient
 
 T = TypeVar("T")
+TAKEN_MAX: Final = 1024
 
 
 @dataclass
@@ -42,6 +45,8 @@ class ClientContext(CoreContext):
         # Separate, so that a burst of locks does not delay an election.
         self.election_turns = Turns(self.environment.clock, self.ttl)
         self.lock_turns = Turns(self.environment.clock, self.ttl)
+        self.absent_waiters = AbsentWaiters(self)
+        self.taken_s = Recent[str, float](TAKEN_MAX)  # when a member last gave up behind others, by election
         self._timers = dict[float, Timers]()
 
     def timers(self, delay_s: float) -> Timers:

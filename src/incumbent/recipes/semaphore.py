@@ -16,6 +16,7 @@ from contextlib import (
     AbstractContextManager,
     AsyncExitStack,
     asynccontextmanager,
+    suppress,
 )
 from dataclasses import dataclass
 from functools import partial
@@ -27,8 +28,10 @@ from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, Le
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.campaign.enter_within import enter_within, no_answer, try_enter
 from incumbent.leadership.campaign.giving_up import is_taken
+from incumbent.leadership.campaign.queue_wait import CLAIM_AGAIN_S
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.core.absence import GUARDS_NOTHING
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.election import as_lock, new_run, try_run
 from incumbent.leadership.hosts.hold import HoldRequest
@@ -46,6 +49,8 @@ T = TypeVar("T")
 
 SLOTS_MAX: Final = 128
 """The first member of the queue watches one group for each slot."""
+BATCH_GROWTH: Final = 8
+"""A search for a free slot reads one, then up to this many times as many as it has read."""
 CELL: Final = "slots"
 REFUSAL_S: Final = 2.0
 """A cluster object reports at most this often that it found a semaphore full."""
@@ -171,7 +176,8 @@ class SlotElections:
         self, timeout: Duration, *, raise_on_outage: bool
     ) -> AbstractAsyncContextManager[Slot | None]:
         return try_enter(
-            self._context.engine_status,
+            self._context,
+            self._queue.name,
             self.hold,
             self._hold_at_once,
             timeout,
@@ -210,8 +216,9 @@ class SlotElections:
         for election in (self._queue, *self._slots):
             await context.queue_lock(election.name).is_busy()  # let our own former members leave first
         queue = await self._ask(lambda: context.engine.roster(self._queue.name))
-        rosters = await self._ask(self._look)
+        context.absent_waiters.saw(self._queue.name, queue, self._has_free_slot)
         waiting = sum(member.expires_in is None for member in queue.members)
+        rosters = await self._look(wanted=waiting + 1)
         free = [number for number, roster in enumerate(rosters) if not roster.members]
         clearing = [
             number for number, roster in enumerate(rosters) if roster.members and not is_taken(roster.members)
@@ -290,14 +297,17 @@ class SlotElections:
 
     async def _enter(self, held: AsyncExitStack) -> Slot:
         """Wait in the queue, take a slot, and leave the queue in any case."""
-        backoff = Backoff(self._context.environment.rng)
+        backoff, value = Backoff(self._context.environment.rng), GUARDS_NOTHING
+        queue_lock = self._context.queue_lock(self._queue.name)
+        queue_lock.has_free_slot = self._has_free_slot
         while True:
             slot: Slot | None = None
             try:
-                async with new_run(self._queue):
+                async with new_run(self._queue, value):
                     slot = await self._take(held)
             except LeadershipLost as error:
                 logger.info("semaphore %s: no longer first in the queue: %s", self.name, error.reason)
+                value = b""  # a slow process loses its turn only once
             if slot is not None:
                 return slot
             await backoff.pause()
@@ -321,7 +331,7 @@ class SlotElections:
         context = self._context
         backoff = Backoff(context.environment.rng)
         while True:
-            rosters = await self._ask(self._look)
+            rosters = await self._look(start)
             for number in sorted(range(len(rosters)), key=lambda number: number < start):
                 if not rosters[number].members:
                     return number
@@ -345,5 +355,22 @@ class SlotElections:
             if any(watch.lost for watch in watches):
                 await backoff.pause()
 
-    async def _look(self) -> list[Roster]:
-        return await asyncio.gather(*(self._context.engine.roster(slot.name) for slot in self._slots))
+    async def _has_free_slot(self) -> bool:
+        """The second member of the queue waits for one, because the first may be dead."""
+        queue_lock = self._context.queue_lock(self._queue.name)
+        while queue_lock.is_next and queue_lock.blocks_others():
+            with suppress(TimeoutError):
+                return await asyncio.wait_for(self._free(0), CLAIM_AGAIN_S) >= 0
+        return not all(roster.members for roster in await self._look())
+
+    async def _look(self, start: int = 0, wanted: int = 1) -> list[Roster]:
+        """Read the slots in growing batches, until `wanted` of those from `start` on are free."""
+        engine, rosters = self._context.engine, list[Roster]()
+
+        async def read() -> list[Roster]:
+            batch = self._slots[len(rosters) : max(wanted, BATCH_GROWTH * len(rosters))]
+            return await asyncio.gather(*(engine.roster(slot.name) for slot in batch))
+
+        while len(rosters) < len(self._slots) and sum(not each.members for each in rosters[start:]) < wanted:
+            rosters += await self._ask(read)
+        return rosters

@@ -14,7 +14,7 @@ from http import HTTPStatus
 from typing import Final
 
 from incumbent.errors import EngineUnavailable, LeadershipLost, NotAllowed
-from incumbent.leadership.campaign.candidate import BehindAnother
+from incumbent.leadership.campaign.election_wait import BehindAnother
 from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.campaign.run import WaitingWork
 from incumbent.leadership.campaign.wait_limit import WaitLimit

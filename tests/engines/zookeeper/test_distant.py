@@ -34,7 +34,7 @@ async def three_members(engine, group):
 
 
 async def test_routine_claims_of_a_long_queue_list_it_only_for_the_front(url, monkeypatch):
-    monkeypatch.setattr("incumbent.leadership.campaign.candidate.CLAIM_AGAIN_S", 0.2)
+    monkeypatch.setattr("incumbent.leadership.campaign.queue_wait.CLAIM_AGAIN_S", 0.2)
     async with fleet() as workers:
         for _ in range(20):
             await workers.add(url, "routine", ttl=TTL_S)

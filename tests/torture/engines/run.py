@@ -16,7 +16,7 @@ from incumbent.check.history import parse
 from incumbent.check.progress import progress_bound_ns
 from incumbent.demo.election.recorder import CLOCK, Recorder, TermRecorder
 from incumbent.errors import IncumbentError
-from incumbent.leadership.campaign.candidate import BehindAnother
+from incumbent.leadership.campaign.election_wait import BehindAnother
 from tests.lines import complete_lines
 from tests.servers.compiler import compiler
 from tests.servers.spaces import OUTSIDE, apart

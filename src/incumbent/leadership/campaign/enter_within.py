@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from typing import TypeVar
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from typing import Final, TypeVar
 
 from incumbent.durations import Duration, seconds
-from incumbent.errors import EngineUnavailable
+from incumbent.errors import EngineUnavailable, IncumbentError
 from incumbent.leadership.campaign.campaign import CampaignRun
-from incumbent.leadership.campaign.candidate import BehindAnother
+from incumbent.leadership.campaign.election_wait import BehindAnother
+from incumbent.leadership.campaign.giving_up import is_taken
 from incumbent.leadership.campaign.wait_limit import WaitLimit
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.support.engine_status import EngineStatus
 from incumbent.leadership.term import Term
+from incumbent.system.timers import Timeout
 
 T = TypeVar("T")
+TAKEN_S: Final = 2.0
+"""For this long after giving up, a caller reads before it joins. Only a join tells a holder that its lock is wanted."""
+BRIEFLY_S: Final = 0.5
+"""The limit for that read, and for the departure of a caller that has given up."""
 
 
 @asynccontextmanager
@@ -42,7 +48,8 @@ async def enter_within(
 
 @asynccontextmanager
 async def try_enter(
-    status: EngineStatus,
+    context: ClientContext,
+    election: str,
     waiting: Callable[[], AbstractAsyncContextManager[T]],
     at_once: Callable[[], AbstractAsyncContextManager[T | None]],
     timeout: Duration,
@@ -52,7 +59,11 @@ async def try_enter(
     """Try `waiting` for `timeout`. `at_once` decides if the timeout is 0, or if a None has to be confirmed."""
     timeout_s = seconds("timeout", timeout, least=0)
     if timeout_s:
-        async with enter_within(waiting(), timeout_s, status.known_wait_s) as value:
+        async with enter_within(waiting(), timeout_s, context.engine_status.known_wait_s) as value:
+            if value is None and not raise_on_outage and context.engine_status.last_error is None:
+                # Let the member leave first, because the process may be frozen once its caller has responded.
+                with suppress(TimeoutError), Timeout(context.timers(BRIEFLY_S)):
+                    await context.queue_lock(election).is_busy()
             if value is not None or not raise_on_outage:
                 yield value
                 return
@@ -65,6 +76,9 @@ async def campaign_at_once(
     context: ClientContext, campaign: CampaignRun
 ) -> AsyncGenerator[Term | None, None]:
     """Give the term, or None if another candidate or an operator is in the way. Raises EngineUnavailable."""
+    if await _is_still_taken(context, campaign.election):
+        yield None
+        return
     campaign.only_as_first()
     held_back = False
 
@@ -83,6 +97,22 @@ async def campaign_at_once(
             if term is None and not held_back:
                 raise no_answer(context.engine_status, campaign.election)
         yield term
+
+
+async def _is_still_taken(context: ClientContext, election: str) -> bool:
+    """Any doubt returns False, so that a full attempt decides."""
+    if context.closed or context.engine_status.now_s() >= context.taken_s.get(election, -TAKEN_S) + TAKEN_S:
+        return False
+    with suppress(IncumbentError, TimeoutError), Timeout(context.timers(BRIEFLY_S)):
+        if await context.queue_lock(election).is_busy():  # otherwise our own member has left
+            return True
+        with await context.lock_turns.claims.turn():
+            state = await context.read_election(election)
+        context.absent_waiters.saw(election, state.roster)
+        if is_taken(state.roster.members, state.control):
+            return True
+    context.taken_s.pop(election, None)
+    return False
 
 
 def no_answer(status: EngineStatus, name: str) -> EngineUnavailable:

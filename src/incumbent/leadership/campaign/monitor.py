@@ -15,8 +15,8 @@ from typing import Final
 from incumbent.engines.api import Claimed
 from incumbent.errors import IncarnationChanged, IncumbentError, MemberGone, SessionGone, Unsupported
 from incumbent.leadership.campaign.candidacy import Candidacy
-from incumbent.leadership.campaign.candidate import claim_again_s
 from incumbent.leadership.campaign.leader_policy import LeaderPolicy
+from incumbent.leadership.campaign.queue_wait import claim_again_s
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.core.term_state import TermState

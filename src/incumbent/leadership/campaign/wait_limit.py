@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context, ContextVar
@@ -44,6 +45,10 @@ class WaitLimit:
         with suppress(ValueError):  # an abandoned coroutine is closed in another context
             _limits.reset(self._token)
 
+    @property
+    def left_s(self) -> float:
+        return math.inf if self._timer is None else self._when - self._loop.time()
+
     def extend(self, expires_in: float | None) -> None:
         if self._timer is None or self._loop is not asyncio.get_running_loop():
             return
@@ -67,6 +72,11 @@ class WaitLimit:
             return
         self._timer = None
         self._on_expired()
+
+
+def time_left_s() -> float:
+    """Return the time until the first of the caller's limits expires."""
+    return min((limit.left_s for limit in _limits.get()), default=math.inf)
 
 
 def extend_waits(expires_in: float | None) -> None:

@@ -95,6 +95,24 @@ class OwnMember:
         self._lease.joined()
         return self._member
 
+    @property
+    def is_queued(self) -> bool:
+        """False once a removal was sent, because that may still arrive."""
+        has_member = self.joined_as is not None and self._request is not None
+        return has_member and not self._removals and self.keepalive.over is None
+
+    def take_over(self, former: OwnMember) -> Member | None:
+        """Instead of joining, take the member of an attempt that has no work left. Returns None if that isn't possible."""
+        if former.keepalive is not self.keepalive or not (
+            former.is_queued and former.workers.close_if_idle()
+        ):
+            return None
+        self._request, former._request = former._request, None
+        self._member = self.joined_as = former._member
+        self._seen_at_join = former._seen_at_join
+        self._lease.joined()
+        return self._member
+
     async def claim(self, *, changed: bool, retries: bool = True) -> Claimed | Waiting:
         """Find out whether this member is first. Raises TokenFell, and MemberGone if an operator has barred it."""
         self._is_first, context, member = False, self._context, self._member

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Collection, Mapping
 from enum import Enum, auto
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
-from incumbent.engines.api import Engine, Member, Ref, RetainingEngine, Session
+from incumbent.engines.api import Engine, Member, Ref, RetainingEngine, Session, SkippingEngine
 from incumbent.errors import invariant
 from incumbent.leadership.core.workers import Workers
 
@@ -14,6 +14,8 @@ from incumbent.leadership.core.workers import Workers
 class ReleaseReason(Enum):
     NO_WORKERS = auto()  # its work has ended, and no more can start
     NEVER_LED = auto()  # it has not begun a term, and never will
+    ABSENT = auto()  # the engine removes it only if it has never had a successful claim
+    GUARDS_NOTHING = auto()  # it only waits for a semaphore's slot
     PROVEN_DEAD = auto()  # the kernel has confirmed that its process is dead
     FORCED = auto()  # `evict --force` or `max_hold`: the user accepts two holders
 
@@ -37,7 +39,13 @@ def release(
         invariant(each.has_ended or reason is ReleaseReason.FORCED, "work stops before its release")
     if isinstance(target, Member):
         return engine.leave(target)
-    return engine.remove(*target) if isinstance(target, OtherMember) else engine.end_session(target)
+    if not isinstance(target, OtherMember):
+        return engine.end_session(target)
+    return (
+        cast("SkippingEngine", engine).skip(*target)
+        if reason is ReleaseReason.ABSENT
+        else engine.remove(*target)
+    )
 
 
 def release_others(

@@ -11,7 +11,7 @@ A value of the caller's that begins like an info gets an empty info in front, so
 
 Both marks are read. MARK is not UTF-8, so kazoo's `contenders()` fails on it. But releases that know only MARK take TEXT_MARK for
 the caller's bytes: their observers would get wrong values, and their candidates would yield to ones that are not eligible. So
-TEXT_MARK is only written where neither matters: for a member without a value, whose info has only `gives_up`, `since_ms` and its end.
+TEXT_MARK is only written where neither matters: for a member without a value, whose info has only `gives_up`, `was_skipped`, `since_ms` and its end.
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ class CandidateInfo(msgspec.Struct, frozen=True, omit_defaults=True):
     failed: str = ""  # the id of the hand-over for which its warm-up failed
     waits: bool = False  # it is first and does not lead, because the election is paused or it is drained
     gives_up: bool = False  # it may leave instead of waiting; see `giving_up`
+    was_skipped: bool = False  # it has lost its place once, so it is not skipped again; see `core.absence`
     since_ms: int | None = None  # when it acquired a lock that has no history, by its wall clock
     ended: str | None = None  # why its term is over; it stays first until its work has stopped
     ended_ms: int | None = None
@@ -113,7 +114,9 @@ def _said(info: CandidateInfo, value: bytes) -> bytes:
             f"need {len(encoded)} bytes",
             f"use fewer or shorter tags, up to {STANDING_BYTES_MAX} bytes",
         )
-    rest = msgspec.structs.replace(info, gives_up=False, since_ms=None, ended=None, ended_ms=None)
+    rest = msgspec.structs.replace(
+        info, gives_up=False, was_skipped=False, since_ms=None, ended=None, ended_ms=None
+    )
     if not value and rest == UNSAID:
         return b"%s%0*x%s" % (TEXT_MARK, TEXT_SIZE_DIGITS, len(encoded), encoded)
     return MARK + len(encoded).to_bytes(SIZE_BYTES, "big") + encoded

@@ -10,7 +10,7 @@ from typing import Final
 from incumbent.check.history import HistoryEvent, HistoryEventKind
 from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.errors import IncumbentError, LeadershipLost
-from incumbent.leadership.campaign.candidate import BehindAnother
+from incumbent.leadership.campaign.election_wait import BehindAnother
 from incumbent.leadership.connect import Cluster, connect
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.support.environment import Environment

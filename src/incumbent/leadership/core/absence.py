@@ -1,0 +1,104 @@
+"""Removes a waiter that has become first and doesn't begin, because its process is dead or frozen.
+
+The engine only agrees if the member has never had a successful claim. So the time here decides who loses a place, and
+never whether two holders overlap. The timer belongs to the cluster object, and outlasts a caller with a short timeout.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final, TypeAlias
+
+from incumbent.engines.api import Entry, Roster, SkippingEngine
+from incumbent.errors import IncumbentError
+from incumbent.leadership.core.context import CoreContext
+from incumbent.leadership.core.release import OtherMember, ReleaseReason, release
+from incumbent.leadership.state.member_value import candidate_of, read_member
+from incumbent.leadership.support.environment import log
+
+ABSENT_S: Final = 1.5
+"""How long after it was seen as the first a member is skipped."""
+LOOK_S: Final = 0.5
+"""A holder looks this long after its release whether the next one has begun."""
+GUARDS_NOTHING: Final = b"turn"
+"""The value of a member of a semaphore's queue. Its term is only the turn to take a slot, so ending it is always safe."""
+HasFreeSlot: TypeAlias = Callable[[], Awaitable[bool]]
+
+
+class AbsentWaiters:
+    """At most one timer for each election."""
+
+    def __init__(self, context: CoreContext) -> None:
+        self.can_skip = isinstance(context.engine, SkippingEngine)
+        self._context = context
+        self._timers: dict[str, tuple[OtherMember | None, asyncio.Task[None]]] = {}
+
+    def saw(self, election: str, roster: Roster, has_free_slot: HasFreeSlot | None = None) -> None:
+        """Start the timer for the first member, unless it is already running."""
+        if not roster.members:
+            return
+        first = roster.members[0]
+        target = OtherMember(election, first.id, first.order)
+        if self.may_be_absent(first):
+            self._start(election, target, partial(self._skip, target, first))
+        elif has_free_slot is not None and read_member(first)[2] == GUARDS_NOTHING:
+            self._start(election, target, partial(self._end_turn, target, first, has_free_slot))
+        else:
+            self.forget(election)
+
+    def may_be_absent(self, first: Entry) -> bool:
+        """One that has come back after a skip keeps its place, so that even a slow process gets its turn."""
+        if not (first.is_skippable and self.can_skip):
+            return False
+        _, info, _ = read_member(first)
+        return info is None or not info.was_skipped
+
+    def released(self, election: str) -> None:
+        """A release only wakes the next two waiters, and they may have died together."""
+        if self.can_skip and election not in self._timers:
+            self._start(election, None, partial(asyncio.sleep, LOOK_S, result=True))
+
+    def forget(self, election: str) -> None:
+        if (timer := self._timers.pop(election, None)) is not None:
+            timer[1].cancel()
+
+    def _start(self, election: str, target: OtherMember | None, step: Callable[[], Awaitable[bool]]) -> None:
+        if election not in self._timers or self._timers[election][0] != target:
+            self.forget(election)
+            self._timers[election] = (
+                target,
+                self._context.tasks.spawn(self._run(election, step), "incumbent-skip"),
+            )
+
+    async def _run(self, election: str, step: Callable[[], Awaitable[bool]]) -> None:
+        """If `step` returns True, continue with the member that is first then."""
+        roster = None
+        try:
+            roster = await self._read(election) if await step() else None
+        except IncumbentError as error:
+            log.warning("%s: cannot check for an absent waiter: %s", election, error)
+        del self._timers[election]
+        if roster is not None:
+            self.saw(election, roster)
+
+    async def _read(self, election: str) -> Roster:
+        return await self._context.ask(lambda: self._context.engine.roster(election))
+
+    async def _skip(self, target: OtherMember, first: Entry) -> bool:
+        await asyncio.sleep(ABSENT_S)
+        return await self._remove(target, first, ReleaseReason.ABSENT)
+
+    async def _end_turn(self, target: OtherMember, first: Entry, has_free_slot: HasFreeSlot) -> bool:
+        await asyncio.sleep(LOOK_S)  # a busy semaphore has another first member by then
+        roster = await self._read(target.group)
+        if [each.order for each in roster.members[:1]] != [first.order] or not await has_free_slot():
+            return False
+        await asyncio.sleep(ABSENT_S)
+        return await self._remove(target, first, ReleaseReason.GUARDS_NOTHING)
+
+    async def _remove(self, target: OtherMember, first: Entry, reason: ReleaseReason) -> bool:
+        if removed := await self._context.ask(lambda: release(self._context.engine, target, reason)):
+            log.warning("%s: skipped %s, which did not take its turn", target.group, candidate_of(first))
+        return bool(removed)
