@@ -34,6 +34,7 @@ from incumbent.recipes.partitions.table import (
 )
 from incumbent.recipes.standby import Standby
 from incumbent.sim.loop import simulate
+from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import Lab
 from tests.recipes.standby.replicas import Total
 
@@ -50,12 +51,12 @@ def made_on(guarantees, make):
     async def story(sim):
         lab = Lab(sim)
         engine = lab.engine()
-        type(engine).guarantees, before = property(lambda _: guarantees), type(engine).guarantees
+        StrangerEngine.guarantees, before = property(lambda _: guarantees), StrangerEngine.guarantees
         try:
             async with lab.connect(engine) as cluster:
                 make(cluster)
         finally:
-            type(engine).guarantees = before
+            StrangerEngine.guarantees = before
 
     simulate(story, seed=1)
 

@@ -196,20 +196,24 @@ class SlotElections:
             return max(context.lock_turns.patience_s(), context.engine_status.known_wait_s())
 
         with self._using():
-            async with enter_within(self._spare_slots(), context.ttl, patience_s) as numbers:
-                if numbers is None:
-                    raise no_answer(context.engine_status, f"semaphore/{self.name}")
-            for number in numbers:
-                async with try_run(self._slots[number], 0) as term:
-                    if term is not None:
-                        yield self._slot(number, term)
-                        return
+            for wanted in (1, len(self._slots)):
+                async with enter_within(self._spare_slots(wanted), context.ttl, patience_s) as found:
+                    if found is None:
+                        raise no_answer(context.engine_status, f"semaphore/{self.name}")
+                numbers, is_complete = found
+                for number in numbers:
+                    async with try_run(self._slots[number], 0) as term:
+                        if term is not None:
+                            yield self._slot(number, term)
+                            return
+                if is_complete:
+                    break
             await self._report_refusal()
         yield None
 
     @asynccontextmanager
-    async def _spare_slots(self) -> AsyncGenerator[list[int], None]:
-        """Give the slots that are free or may be about to be, minus one for each process in the queue."""
+    async def _spare_slots(self, wanted: int) -> AsyncGenerator[tuple[list[int], bool], None]:
+        """Give slots that are free or may be about to be, minus one for each process in the queue, and whether those are all."""
         context = self._context
         context.check_open()
         await self._agree()
@@ -218,12 +222,12 @@ class SlotElections:
         queue = await self._ask(lambda: context.engine.roster(self._queue.name))
         context.absent_waiters.saw(self._queue.name, queue, self._has_free_slot)
         waiting = sum(member.expires_in is None for member in queue.members)
-        rosters = await self._look(wanted=waiting + 1)
+        rosters = await self._look(wanted=waiting + wanted)
         free = [number for number, roster in enumerate(rosters) if not roster.members]
         clearing = [
             number for number, roster in enumerate(rosters) if roster.members and not is_taken(roster.members)
         ]
-        yield [*free, *clearing][waiting:]
+        yield [*free, *clearing][waiting:], len(rosters) == len(self._slots)
 
     async def _ask(self, act: Callable[[], Awaitable[T]], *, continues: bool = True) -> T:
         context, lane = self._context, self._context.lock_turns.claims

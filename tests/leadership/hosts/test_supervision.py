@@ -18,6 +18,7 @@ from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import Tasks
 from incumbent.leadership.term import Term
 from incumbent.sim.loop import Simulation, simulate
+from tests.engines.stranger import StrangerEngine
 from tests.leadership.lab import TTL_S, Lab, cut, lead_until_lost, mend, until
 
 
@@ -343,7 +344,8 @@ def test_a_member_whose_removal_is_unconfirmed_never_leads() -> None:
         lab = Lab(sim)
         engine = lab.engine()
         terms: list[Term] = []
-        async with lab.connect() as one, lab.connect(engine) as two, lab.connect() as three:
+        cannot_skip = StrangerEngine(lab.store)
+        async with lab.connect() as one, lab.connect(engine) as two, lab.connect(cannot_skip) as three:
             front = asyncio.create_task(lead_until_lost(one.election("e", candidate="a").campaign(), []))
             await until(lambda: lab.members() == ["a"])
             leaving = asyncio.create_task(lead_until_lost(two.election("e", candidate="b").campaign(), terms))

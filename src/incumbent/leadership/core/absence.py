@@ -58,7 +58,7 @@ class AbsentWaiters:
     def released(self, election: str) -> None:
         """A release only wakes the next two waiters, and they may have died together."""
         if self.can_skip and election not in self._timers:
-            self._start(election, None, partial(asyncio.sleep, LOOK_S, result=True))
+            self._start(election, None, lambda: asyncio.sleep(LOOK_S, result=True))
 
     def forget(self, election: str) -> None:
         if (timer := self._timers.pop(election, None)) is not None:
