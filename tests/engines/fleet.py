@@ -42,11 +42,16 @@ class Fleet:
         self.counts = Counter()  # claims, reads of the queue, the entries in those reads, and lost terms
         self._stack = stack
         self._releases = asyncio.Queue()
-        self._reading = self._longest = 0
+        self._reading, self._joined = 0, set()
 
     async def connect(self, url, **options):
         cluster = await self._stack.enter_async_context(incumbent.connect(url, guardian=False, **options))
-        claim, roster = cluster.engine.claim, cluster.engine.roster
+        claim, roster, stand = cluster.engine.claim, cluster.engine.roster, cluster.engine.stand
+
+        async def noted_stand(*arguments):
+            result = await stand(*arguments)
+            self._joined.add(cluster)
+            return result
 
         async def counted_claim(*arguments):
             self.counts["claims"] += 1
@@ -59,10 +64,10 @@ class Fleet:
             finally:
                 self._reading -= 1
             self.counts.update(reads=1, entries=len(found.members))
-            self._longest = max(self._longest, len(found.members))
             return found
 
         cluster.engine.claim, cluster.engine.roster = counted_claim, counted_roster
+        cluster.engine.stand = noted_stand
         self.clusters.append(cluster)
         return cluster
 
@@ -73,7 +78,7 @@ class Fleet:
             self.start(Lock(cluster, name, holder=str(number)).hold)
         else:
             self.start(cluster.election(name, candidate=str(number), **options).campaign)
-        await self.until(lambda: self._longest > number if number else self.terms)
+        await self.until(lambda: cluster in self._joined if number else self.terms)
 
     def start(self, hold):
         """Add a worker that enters `hold()` again and again."""

@@ -1,7 +1,8 @@
 """Checks the release rule on the real client, in simulated time: ``python -m tests.leadership.core.simulation``.
 
 Hosts compete for one lock while operators use every command. A block has several workers, which start and stop
-late, and each host's event loop is sometimes busy. In every third seed, promotions end the terms. The check records when the work runs, and ignores its term:
+late, and each host's event loop is sometimes busy, so that waiters are skipped. A host can have two callers, which share a
+place. In every third seed, promotions end the terms. The check records when the work runs, and ignores its term:
 
 - Two holders never work at once, unless the earlier one's session has expired or it was removed by force.
 - Once a holder's work has ended, its member leaves.
@@ -97,6 +98,7 @@ class Run:
         self.background = []
         self.is_over = False
         self.uses_force, self.has_expiries = (self.rng.random() < 0.3 for _ in range(2))
+        self.lab.store.skip = partial(self._counting_skips, self.lab.store.skip)
         self.lab.store.expire = partial(self._excusing_removals, self.lab.store.expire)
 
     def _members(self):
@@ -107,6 +109,10 @@ class Run:
         before = self._members()
         remove()
         self.excused_s |= dict.fromkeys(before - self._members(), 0)
+
+    def _counting_skips(self, skip, *member):
+        self.seen["skip" if (removed := skip(*member)) else "void skip"] += 1
+        return removed
 
     def _in_background(self, work):
         self.background.append(self.loops.start(None, work))
@@ -201,7 +207,9 @@ class Run:
     async def _host(self, name, finished):
         while not finished.is_set():
             async with self.lab.connect(self._engine(), ppm=self.rng.randint(-1000, 1000)) as cluster:
-                requests = asyncio.create_task(self._requests(cluster, name))
+                requests = asyncio.gather(
+                    *(self._requests(cluster, name) for _ in range(self.rng.choice([1, 2])))
+                )
                 await asyncio.sleep(self.rng.expovariate(1 / 20))
                 if self.is_over:
                     await finished.wait()  # closing would hide a lock that is still held

@@ -1,0 +1,81 @@
+"""On every engine, a frozen process that only waits doesn't block a free lock."""
+
+import asyncio
+import signal
+import sys
+
+import pytest
+
+import incumbent
+from incumbent.recipes import Lock
+from tests.engines.fleet import roomy_server
+from tests.releases.trees import released_env
+from tests.servers.every import EVERY
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+
+TTL_S = 600
+"""No session expires during a test."""
+LONG = ("cluster", "etcd", "zookeeper")
+WAITER = f"""
+import sys, incumbent.blocking
+from incumbent.recipes import Lock
+
+with incumbent.blocking.connect(sys.argv[1], ttl={TTL_S}, guardian=False) as cluster:
+    with Lock(cluster, sys.argv[2], holder="waiter") as term:
+        print(term.token)
+"""
+
+
+@pytest.fixture(
+    scope="module", params=[pytest.param(name, marks=[pytest.mark.long] * (name in LONG)) for name in EVERY]
+)
+def url(request, tmp_path_factory):
+    with roomy_server(request.param, tmp_path_factory.mktemp("server")) as url:
+        yield url
+
+
+@pytest.fixture
+async def freeze_waiter(url):
+    """Leaves a free lock whose only member is a frozen process."""
+    processes = []
+
+    async def freeze(cluster, name, env=None):
+        async with Lock(cluster, name):
+            command = (sys.executable, "-c", WAITER, url, name)
+            processes.append(
+                await asyncio.create_subprocess_exec(*command, env=env, stdout=asyncio.subprocess.PIPE)
+            )
+            members = ()
+            while len(members) < 2 or not (env or members[1].is_skippable):
+                await asyncio.sleep(0.05)
+                members = (await cluster.engine.roster(f"lock/{name}")).members
+            processes[-1].send_signal(signal.SIGSTOP)
+        return processes[-1]
+
+    yield freeze
+    for process in processes:
+        if process.returncode is None:
+            process.kill()
+        await process.communicate()
+
+
+async def test_a_frozen_waiter_is_skipped_and_gets_the_lock_afterwards(url, freeze_waiter):
+    async with incumbent.connect(url, ttl=TTL_S, guardian=False) as cluster:
+        waiter = await freeze_waiter(cluster, "frozen")
+        async with Lock(cluster, "frozen").hold(60) as term:
+            waiter.send_signal(signal.SIGCONT)
+        output, _ = await waiter.communicate()
+        assert int(output) > term.token
+        assert (await cluster.engine.roster("lock/frozen")).members == ()
+
+
+@pytest.mark.long
+async def test_a_waiter_of_the_previous_release_is_not_skipped(url, freeze_waiter):
+    async with incumbent.connect(url, ttl=TTL_S, guardian=False) as cluster:
+        waiter = await freeze_waiter(cluster, "old", released_env("0.5.0"))
+        async with Lock(cluster, "old").try_hold(4) as term:
+            assert term is None
+        waiter.send_signal(signal.SIGCONT)
+        async with Lock(cluster, "old").hold(60) as term:
+            assert int((await waiter.communicate())[0]) < term.token

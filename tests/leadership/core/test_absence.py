@@ -1,0 +1,313 @@
+"""A waiter that doesn't take its turn loses its place, and a process keeps its place while any of its callers waits."""
+
+import asyncio
+from contextlib import AsyncExitStack, suppress
+
+import pytest
+
+from incumbent.errors import LeadershipLost, LockTaken, OutcomeUnknown
+from incumbent.recipes import Lock, Semaphore
+from incumbent.sim.loop import simulate
+from tests.engines.stranger import StrangerEngine
+from tests.leadership.lab import Lab, until
+
+TTL_S = 30.0
+FREE_WITHIN_S = 3.0
+KINDS = {
+    "lock": (lambda cluster, name: Lock(cluster, "x", holder=name), "lock/x"),
+    "semaphore": (lambda cluster, name: Semaphore(cluster, "x", 1, holder=name), "semaphore/x/queue"),
+}
+
+
+class Process:
+    """While `stall_s` is set, each request except a renewal is held up for that long."""
+
+    def __init__(self, crowd, name, engine):
+        self.crowd, self.name, self.engine, self.stall_s = crowd, name, engine, 0.0
+        self.release = asyncio.Event()
+        engine.on_request = self._delay
+
+    async def _delay(self, method):
+        await asyncio.sleep(0.001 if method == "renew" else self.stall_s or 0.001)
+
+    def freeze(self):
+        self.stall_s = TTL_S / 2
+
+    def hold(self, timeout=None):
+        if self.crowd.kind == "election":
+            return self.cluster.election("x", candidate=self.name).campaign()
+        return KINDS[self.crowd.kind][0](self.cluster, self.name).hold(timeout)
+
+    async def work(self):
+        with suppress(LeadershipLost):
+            async with self.hold():
+                self.crowd.turns.append(self.name)
+                await self.release.wait()
+
+
+class Crowd:
+    def __init__(self, lab, stack, kind):
+        self.lab, self.stack, self.kind, self.turns, self.tasks = lab, stack, kind, [], []
+        self.queue = KINDS[kind][1] if kind in KINDS else "x"
+
+    async def connect(self, name, engine=None):
+        process = Process(self, name, engine or self.lab.engine())
+        process.cluster = await self.stack.enter_async_context(self.lab.connect(process.engine, ttl=TTL_S))
+        return process
+
+    def start(self, work):
+        self.tasks.append(task := asyncio.create_task(work))
+        return task
+
+    async def add(self, *names):
+        processes = []
+        for name in names:
+            processes.append(process := await self.connect(name))
+            self.start(process.work())
+            await asyncio.sleep(5)
+        return processes
+
+
+def play(story, kind="lock"):
+    async def run(sim):
+        async with AsyncExitStack() as stack:
+            crowd = Crowd(Lab(sim), stack, kind)
+            try:
+                await story(crowd)
+            finally:
+                for task in crowd.tasks:
+                    task.cancel()
+                await asyncio.gather(*crowd.tasks, return_exceptions=True)
+
+    simulate(run, seed=1)
+
+
+@pytest.mark.parametrize("kind", [*KINDS, "election"])
+def test_a_frozen_waiter_loses_its_place_and_later_joins_again(kind):
+    async def story(crowd):
+        holder, frozen, healthy = await crowd.add("holder", "frozen", "healthy")
+        frozen.freeze()
+        holder.release.set()
+        await until(lambda: "healthy" in crowd.turns, within_s=FREE_WITHIN_S)
+        frozen.stall_s = 0
+        healthy.release.set()
+        await until(lambda: crowd.turns == ["holder", "healthy", "frozen"])
+
+    play(story, kind)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("timeout", [0, 0.1])
+def test_callers_with_short_timeouts_get_past_two_frozen_waiters(kind, timeout):
+    async def story(crowd):
+        holder, *waiters = await crowd.add("holder", "one", "two")
+        caller = await crowd.connect("caller")
+        for waiter in waiters:
+            waiter.freeze()
+        await holder.cluster.engine.end_session(next(iter(crowd.lab.store.sessions)))
+        async with asyncio.timeout(2 * FREE_WITHIN_S):
+            while "caller" not in crowd.turns:
+                with suppress(LockTaken):
+                    async with caller.hold(timeout):
+                        crowd.turns.append("caller")
+                await asyncio.sleep(0.2)
+
+    play(story, kind)
+
+
+def test_a_single_try_gets_a_lock_that_only_a_frozen_waiter_blocks():
+    async def story(crowd):
+        holder, frozen = await crowd.add("holder", "frozen")
+        frozen.freeze()
+        holder.release.set()
+        caller = await crowd.connect("caller")
+        await asyncio.sleep(0.1)
+        async with asyncio.timeout(FREE_WITHIN_S), caller.hold(0):
+            assert crowd.lab.members(crowd.queue) == ["caller"]
+        assert crowd.lab.store.groups[crowd.queue].cells == {}
+
+    play(story)
+
+
+def test_the_holder_skips_the_next_waiters_if_nobody_else_is_woken():
+    async def story(crowd):
+        holder, *frozen = await crowd.add("holder", "one", "two")
+        for waiter in frozen:
+            waiter.freeze()
+        holder.release.set()
+        await until(lambda: not crowd.lab.members(crowd.queue), within_s=2 * FREE_WITHIN_S)
+
+    play(story)
+
+
+@pytest.mark.parametrize("kind", [*KINDS, "election"])
+def test_a_frozen_holder_that_had_waited_is_not_skipped(kind):
+    async def story(crowd):
+        first, second, _ = await crowd.add("first", "second", "third")
+        first.release.set()
+        await until(lambda: "second" in crowd.turns)
+        second.freeze()
+        await asyncio.sleep(3 * TTL_S)
+        assert crowd.turns == ["first", "second"]
+
+    play(story, kind)
+
+
+def test_a_skip_that_arrives_after_the_claim_removes_nobody():
+    async def story(crowd):
+        holder, slow, eager = await crowd.add("holder", "slow", "eager")
+        slow.stall_s = 2.5
+        holder.release.set()
+        await asyncio.sleep(1)
+        holder.stall_s = eager.stall_s = 3.0
+        await asyncio.sleep(10)
+        assert "skip" in eager.engine.calls
+        assert crowd.turns == ["holder", "slow"]
+
+    play(story)
+
+
+def test_the_first_of_a_full_semaphore_keeps_its_place():
+    async def story(crowd):
+        await crowd.add("holder", "first", "second")
+        before = crowd.lab.store.roster(crowd.queue).members
+        await asyncio.sleep(3 * TTL_S)
+        assert [each.order for each in crowd.lab.store.roster(crowd.queue).members] == [
+            each.order for each in before
+        ]
+
+    play(story, "semaphore")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_process_that_is_always_slow_gets_its_turn(kind):
+    async def story(crowd):
+        async def keep_busy(process):
+            while True:
+                async with process.hold():
+                    await asyncio.sleep(0.05)
+
+        for name in "abc":
+            crowd.start(keep_busy(await crowd.connect(name)))
+        slow = await crowd.connect("slow")
+        slow.stall_s = 3.0
+        crowd.start(slow.work())
+        await until(lambda: crowd.turns, within_s=10 * TTL_S)
+        assert not any(b"was_skipped" in m.value for g in crowd.lab.store.groups.values() for m in g.members)
+
+    play(story, kind)
+
+
+def test_an_engine_without_skip_leaves_a_frozen_waiter_in_place():
+    async def story(crowd):
+        holder, frozen = await crowd.add("holder", "frozen")
+        crowd.start((await crowd.connect("other", StrangerEngine(crowd.lab.store))).work())
+        holder.freeze()
+        frozen.freeze()
+        await crowd.lab.engine().end_session(next(iter(crowd.lab.store.sessions)))
+        await asyncio.sleep(2 * FREE_WITHIN_S)
+        assert crowd.lab.members(crowd.queue) == ["frozen", "other"]
+
+    play(story)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_process_keeps_its_place_until_its_last_caller_gives_up(kind):
+    async def story(crowd):
+        async def call(timeout):
+            with suppress(LockTaken):
+                async with busy.hold(timeout):
+                    crowd.turns.append("busy")
+
+        await crowd.add("holder")
+        busy = await crowd.connect("busy")
+        calls = [crowd.start(call(timeout)) for timeout in (2, 4, 12)]
+        await asyncio.sleep(1)
+        await crowd.add("other")
+        assert [call.done() for call in calls] == [True, True, False]
+        assert crowd.lab.members(crowd.queue)[-2:] == ["busy", "other"]
+        await calls[2]
+        assert "busy" not in crowd.lab.members(crowd.queue)
+
+    play(story, kind)
+
+
+@pytest.mark.parametrize("passes", range(8))
+def test_a_kept_place_is_given_up_whenever_the_next_caller_is_cancelled(passes):
+    async def story(crowd):
+        await crowd.add("holder")
+        busy = await crowd.connect("busy")
+        first, second = crowd.start(busy.work()), crowd.start(busy.work())
+        await asyncio.sleep(1)
+        first.cancel()
+        for _ in range(passes):
+            await asyncio.sleep(0)
+        second.cancel()
+        await until(lambda: crowd.lab.members(crowd.queue) == ["holder"], within_s=1)
+
+    play(story)
+
+
+def test_a_member_whose_removal_may_still_arrive_is_not_taken_over():
+    async def story(crowd):
+        await crowd.add("holder")
+        busy = await crowd.connect("busy")
+        first = crowd.start(busy.work())
+        await asyncio.sleep(1)
+        (_, member) = crowd.lab.store.roster(crowd.queue).members
+        renamed = crowd.start(Lock(busy.cluster, "x", holder="renamed").acquire_async())
+        crowd.start(busy.work())
+        await asyncio.sleep(1)
+        busy.engine.fail_next("leave", OutcomeUnknown("delayed"))
+        first.cancel()
+        await until(lambda: "leave" in busy.engine.calls)
+        renamed.cancel()
+        await asyncio.sleep(5)
+        (_, now) = crowd.lab.store.roster(crowd.queue).members
+        assert now.order > member.order
+
+    play(story)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_call_that_gave_up_has_left_the_queue_when_it_returns(kind):
+    async def story(crowd):
+        await crowd.add("holder")
+        caller = await crowd.connect("caller")
+        caller.stall_s = 0.03
+        async with KINDS[kind][0](caller.cluster, "caller").try_hold(1) as term:
+            assert term is None
+            assert "caller" not in crowd.lab.members(crowd.queue)
+
+    play(story, kind)
+
+
+def test_a_repeated_refusal_takes_two_reads_and_a_free_lock_is_still_acquired():
+    async def story(crowd):
+        (holder,) = await crowd.add("holder")
+        caller = await crowd.connect("caller")
+        for _ in range(2):
+            caller.engine.calls.clear()
+            with pytest.raises(LockTaken):
+                async with caller.hold(0):
+                    pass
+        assert sorted(caller.engine.calls) == ["read_cell", "roster"]
+        holder.release.set()
+        await asyncio.sleep(0.1)
+        async with caller.hold(0) as term:
+            assert term.is_valid
+
+    play(story)
+
+
+@pytest.mark.parametrize("timeout", [None, 0])
+def test_a_free_semaphore_takes_the_same_requests_with_4_and_100_slots(timeout):
+    async def story(crowd):
+        calls = []
+        for slots in (4, 100):
+            process = await crowd.connect(str(slots))
+            async with Semaphore(process.cluster, str(slots), slots).hold(timeout):
+                calls.append(process.engine.calls.copy())
+        assert calls[0] == calls[1]
+
+    play(story)
