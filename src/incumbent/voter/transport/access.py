@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import re
 import stat
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -136,7 +137,10 @@ def _names_covering(election: str) -> Iterator[str]:
     """The election's own name, then the name that its recipe was given: `lock/billing` is the lock `billing`."""
     yield election
     recipe, slash, name = election.partition("/")
-    if recipe == "semaphore" and "/" in name:  # semaphore/billing/queue, semaphore/billing/0, …
+    is_shard = recipe == "standby" and re.search(r"/\d+-of-\d+\Z", name)
+    if is_shard:
+        yield name  # a shard is also a standby of its own, which `billing/*` covers
+    if is_shard or (recipe == "semaphore" and "/" in name):  # semaphore/billing/queue, semaphore/billing/0, …
         name = name.rpartition("/")[0]
         yield f"{recipe}/{name}"
     if slash and recipe in RECIPES:
