@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Final
-from urllib.parse import parse_qsl, unquote
+from urllib.parse import parse_qsl, quote, unquote
 
 from incumbent.engines.sentinel_url import SENTINEL_SCHEME, rewrite_sentinel_url
 from incumbent.errors import InvalidInput
@@ -30,6 +31,12 @@ _DIALECTS: Final = (
     (SENTINEL_SCHEME, "redis"),
 )
 """Schemes of SQLAlchemy, Celery, Django's URL packages and Valkey. Unlike ALIASES, a third-party engine can claim them."""
+FILE_OPTIONS: Final = frozenset({
+    "password_file", "sentinel_password_file", "secret_file", "passfile", "read_default_file", "kubeconfig",
+    "unix_socket", "socket", "tls_ca", "tls_certificate", "tls_key", "ssl_ca", "ssl_cert", "ssl_key", "ssl-ca",
+    "ssl-cert", "ssl-key", "ssl_ca_certs", "ssl_certfile", "ssl_keyfile", "sslrootcert", "sslcert", "sslkey",
+    "sslcrl", "sslcrldir",
+})  # fmt: skip
 _LIBPQ_KEYWORDS: Final = re.compile(r"(host|hostaddr|port|dbname|user|password|service|sslmode)\s*=")
 _ESCAPE_PASSWORD: Final = "in a password, write / as %2F, ? as %3F and # as %23"  # noqa: S105
 
@@ -163,7 +170,21 @@ def read_url(url: str | EngineUrl) -> EngineUrl:
     parsed = EngineUrl.parse(url)
     _reject_ambiguous(url)
     _reject_stray_password(parsed)
+    for name, value in parsed.options.items():
+        if not value and (name in FILE_OPTIONS or name.startswith(("tls", "ssl"))):  # often an unset variable
+            logger.warning("the URL's option %s is empty; specify a value, or remove the option", name)
+        elif name in FILE_OPTIONS:
+            parsed = _with_absolute_file(parsed, name, value)
     return parsed
+
+
+def _with_absolute_file(url: EngineUrl, option: str, file: str) -> EngineUrl:
+    """The guardian runs in another directory, and the program may change its own."""
+    path = str(Path(os.path.expanduser(file)).absolute())  # noqa: PTH111  - Path's raises for an unknown user
+    if (option, file) == ("sslrootcert", "system") or (option == "sslkey" and ":" in path[2:]):
+        return url  # for libpq, these are the system's CAs and a key in an OpenSSL engine
+    text = re.sub(rf"(?<=[?&]{option}=)[^&]*", quote(os.fsencode(path)), url.text)
+    return url if path == file else replace(url, options={**url.options, option: path}, text=text)
 
 
 def without_line_ending(url: str) -> str:
@@ -190,7 +211,7 @@ def _reject_ambiguous(url: str) -> None:
     Earlier releases accepted any path, so one that may well be intended only causes a warning.
     """
     netloc, _, path = url.partition("://")[2].partition("?")[0].partition("/")
-    if ":" in netloc and re.search(r"@[^@]*[:/.]", path):
+    if ":" in netloc and re.search("@" if netloc.endswith(":") else r"@[^@]*[:/.]", path):
         raise _bad_url("has an @ after the first /", f"{_ESCAPE_PASSWORD}; in a path, write @ as %40")
     if netloc and "://" in f"{netloc}/{path}":
         raise _bad_url(

@@ -6,7 +6,6 @@ PyMySQL's own reader handles neither escapes nor comments at the end of a line, 
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from typing import Final
 
 from incumbent.errors import InvalidInput
@@ -21,7 +20,7 @@ _BEFORE_COMMENT: Final = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|[
 def read_option_file(file: str, group: str) -> dict[str, str]:
     """Return the options in GROUPS and in `group`, with underscores in their names. Raises InvalidInput."""
     options, is_wanted = dict[str, str](), False
-    text = read_text("read_default_file", Path(file).expanduser(), bytes_max=FILE_BYTES_MAX)
+    text = read_text("read_default_file", file, bytes_max=FILE_BYTES_MAX)
     for line in map(str.strip, text.split("\n")):
         if line.startswith("!"):  # the included file could specify another server
             raise InvalidInput(

@@ -9,12 +9,12 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, NamedTuple
-from urllib.parse import quote, unquote
+from urllib.parse import unquote
 
 from incumbent.engines.mysql.option_file import read_option_file
 from incumbent.engines.password import Password
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
-from incumbent.engines.url import EngineUrl, Host, read_url
+from incumbent.engines.url import FILE_OPTIONS, EngineUrl, Host, read_url
 from incumbent.errors import InvalidInput
 
 PORT: Final = 3306
@@ -37,10 +37,6 @@ IGNORED: Final = (
     *("conn_max_age", "conn_health_checks", "reconnect", "connection_limit", "pool_timeout", "program_name"),
 )
 """They configure the application's own driver or pool, and do not affect where or as whom it connects."""
-_FILE_OPTIONS: Final = (
-    *("password_file", "read_default_file", "unix_socket", "socket", "tls_ca", "tls_certificate", "tls_key"),
-    *(f"ssl{separator}{part}" for separator in "-_" for part in ("ca", "cert", "key")),
-)
 OPTIONS: Final = (
     *("table", "timeout", "poll", "standby", "accept", "user", "password", "password_file", "database"),
     *("unix_socket", "read_default_file", "read_default_group"),
@@ -81,14 +77,10 @@ class MysqlSettings:
         """Opens no file. Raises InvalidInput."""
         parsed = read_url(url)
         parsed.allow_options(OPTIONS)
-        text = parsed.text
-        # Paths become absolute, because the guardian may have another working directory.
-        for name in filter(parsed.options.__contains__, _FILE_OPTIONS):
+        for name in filter(FILE_OPTIONS.__contains__, parsed.options):
             if not parsed.options[name]:  # often an unset variable, which must not turn verification off
                 raise InvalidInput(name, "is empty", "specify a file, or remove the option")
-            path = Path(parsed.options[name]).expanduser().absolute()
-            text = re.sub(rf"(?<=[?&]{name}=)[^&]*", quote(str(path)), text)
-        options = _respelled(EngineUrl.parse(text).options)
+        options = _respelled(parsed.options)
         table = options.get("table", "incumbent_records")
         if not re.fullmatch(r"[a-z0-9_]{1,64}", table):  # whether case matters depends on the server
             raise InvalidInput(
@@ -101,7 +93,7 @@ class MysqlSettings:
         if not database and not options.get("read_default_file"):
             raise _no_database()
         return cls(
-            url=text,
+            url=parsed.text,
             shown=str(parsed),
             hosts=_hosts(hosts, options.get("unix_socket")),
             user=parsed.either("user", parsed.user),

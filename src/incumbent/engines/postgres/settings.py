@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias, cast, get_args
-from urllib.parse import quote, unquote
+from urllib.parse import unquote
 
 from incumbent.engines.password import Password
 from incumbent.engines.url import EngineUrl, read_url
@@ -113,11 +113,8 @@ class PostgresSettings:
         parameters.update({name: value for name, value in named.items() if value is not None})
         for name, value in _DEFAULTS.items():
             parameters.setdefault(name, value)
-        password, text = Password.from_url(parsed, named["password"]), parsed.text
-        if password.file is not None:  # the guardian gets this URL, and may have another working directory
-            text = re.sub(r"(?<=[?&]password_file=)[^&]*", quote(password.file), text)
         return cls(
-            text,
+            parsed.text,
             str(parsed),
             places or ({},),
             parameters,
@@ -127,7 +124,7 @@ class PostgresSettings:
             parsed.seconds("poll", 0.25),
             cast(Standby, _one_of(parsed, "standby", get_args(Standby))),
             parsed.options.get("assume_role") or None,
-            password,
+            Password.from_url(parsed, named["password"]),
             cast(OldPrimary, _one_of(parsed, "old_primary", get_args(OldPrimary))),
         )
 

@@ -6,13 +6,11 @@ import re
 import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 from typing import Final
-from urllib.parse import quote
 
 from incumbent.engines.password import Password
 from incumbent.engines.redis.wire import TIMEOUT_S
-from incumbent.engines.tls import TLS_FILE_OPTIONS, TLS_OPTIONS, ClientTls
+from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address
@@ -36,7 +34,6 @@ _IGNORED: Final = (
 )
 """They configure the application's own client, and do not affect where or as whom it connects."""
 _SENTINEL_OPTIONS: Final = ("sentinel_username", "sentinel_password", "sentinel_password_file")
-_FILE_OPTIONS: Final = ("password_file", "sentinel_password_file", *TLS_FILE_OPTIONS, *_REDIS_PY_FILES)
 SENTINEL_PORT: Final = 26379
 OPTIONS: Final = (
     *("accept", "namespace", "timeout", *TLS_OPTIONS, "tls_verify"),
@@ -110,7 +107,7 @@ class RedisSettings:
         addresses = sentinel.addresses if sentinel else tuple(hosts)
         user, password = parsed.either("username", parsed.user), parsed.either("password", parsed.password)
         return cls(
-            _with_absolute_files(parsed), str(parsed), addresses, *addresses[0], int(database), user,
+            parsed.text, str(parsed), addresses, *addresses[0], int(database), user,
             Password.from_url(parsed, password), namespace, parsed.seconds("timeout", TIMEOUT_S),
             accept == ADVISORY, _tls(parsed), sentinel,
         )  # fmt: skip
@@ -134,15 +131,6 @@ def _sentinel(url: EngineUrl) -> SentinelSettings | None:
         options.get("sentinel_username") or None,
         Password.from_url(url, options.get("sentinel_password") or None, "sentinel_password_file"),
     )
-
-
-def _with_absolute_files(url: EngineUrl) -> str:
-    """The guardian gets this text, and runs in another directory."""
-    text = url.text
-    for option in _FILE_OPTIONS:
-        if (file := url.options.get(option)) and not Path(file).is_absolute():
-            text = re.sub(f"(?<=[?&]{option}=)[^&]*", quote(bytes(Path(file).absolute())), text)
-    return text
 
 
 def _tls(url: EngineUrl) -> ClientTls | None:
