@@ -82,8 +82,8 @@ class RedisConnection:
             user = () if settings.user is None else (settings.user,)
             try:
                 await ask("AUTH", *user, password or "")
-            except ErrorReply as error:
-                raise NotAllowed(f"{settings.shown}: {error}") from error
+            except ErrorReply as error:  # a server without AUTH quotes the arguments
+                raise NotAllowed(f"{settings.shown}: {str(error).partition(', with args')[0]}") from None
         if settings.database:
             try:
                 await ask("SELECT", settings.database)

@@ -6,6 +6,7 @@ Most of this runs on kazoo's thread. It is the only place that uses kazoo's priv
 from __future__ import annotations
 
 import atexit
+import logging
 import random
 import socket
 import time
@@ -27,6 +28,8 @@ from incumbent.system import native
 from incumbent.text import get_logger
 
 log: Final = get_logger("incumbent.zookeeper")
+_kazoo_log: Final = get_logger("kazoo.client.incumbent")
+_kazoo_log.addFilter(lambda record: record.levelno > logging.DEBUG)  # the others quote passwords in requests
 
 
 def new_client(settings: ZooKeeperSettings, login: str | None, session_s: float) -> KazooClient:
@@ -39,6 +42,7 @@ def new_client(settings: ZooKeeperSettings, login: str | None, session_s: float)
             f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in settings.hosts
         ),
         timeout=session_s,
+        logger=_kazoo_log,
         handler=_KazooHandler(settings, session_s),
         connection_retry=retry,
         default_acl=CREATOR_ALL_ACL if settings.login is not None else OPEN_ACL_UNSAFE,
