@@ -73,7 +73,7 @@ class ClientTls:
             context.verify_mode = ssl.CERT_NONE
         if self.certificate:
             try:
-                context.load_cert_chain(self.certificate, self.key)
+                context.load_cert_chain(self.certificate, self.key, password="")  # or OpenSSL prompts
             except OSError as error:
                 files = (
                     self.certificate
@@ -85,8 +85,8 @@ class ClientTls:
 
 
 def _unusable(option: str, files: str, error: OSError) -> InvalidInput:
-    fix = "specify a readable PEM file" + ("" if option == "tls_ca" else ", and its key with tls_key")
-    return InvalidInput(option, f"{files} cannot be used: {error}", fix)
+    key = "" if option == "tls_ca" else ", and its unencrypted key with tls_key"
+    return InvalidInput(option, f"{files} cannot be used: {error}", f"specify a readable PEM file{key}")
 
 
 def checking_context(authorities: str | None = None, *, inline: str | None = None) -> ssl.SSLContext:

@@ -19,6 +19,7 @@ P = TypeVar("P")
 
 NEXT_ADDRESS_S: Final = 0.25
 """After this time without a connection, the next address is tried too (RFC 8305)."""
+CLOSED_IN_HANDSHAKE: Final = "the server closed the connection during the handshake, so it may not use TLS"
 
 
 async def open_streams(
@@ -78,6 +79,8 @@ async def _race(
                     await attempt
                 except ssl.SSLError:
                     raise  # the server was reached
+                except ConnectionResetError:  # asyncio's has no message
+                    errors.append(ConnectionResetError(CLOSED_IN_HANDSHAKE))
                 except OSError as error:
                     errors.append(error)
                 attempts.remove(attempt)

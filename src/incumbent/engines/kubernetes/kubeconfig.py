@@ -211,10 +211,10 @@ def _tls(cluster: KubeconfigPart, user: KubeconfigPart, from_plugin: bytes = b""
         with _loading(user, source), tempfile.NamedTemporaryFile() as pem:
             pem.write(from_plugin or certificate_data + b"\n" + key_data)
             pem.flush()
-            tls.load_cert_chain(pem.name)
+            tls.load_cert_chain(pem.name, password="")  # or OpenSSL prompts
     elif certificate:
         with _loading(user, "client-certificate or client-key"):
-            tls.load_cert_chain(certificate, key)
+            tls.load_cert_chain(certificate, key, password="")
     return tls
 
 
