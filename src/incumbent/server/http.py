@@ -126,11 +126,10 @@ class _Handler(BaseHTTPRequestHandler):
         cast(_Server, self.server).connections.restart(self.request)
 
     def do_GET(self) -> None:
-        above, slash, rest = self.path.rpartition("/")
-        if self.path in self.pages:
-            self._answer(*callbacks.call("pages", self.pages[self.path], ""))
-        elif above + slash in self.pages:
-            self._answer(*callbacks.call("pages", self.pages[above + slash], unquote(rest)))
+        path = self.path.partition("?")[0]
+        names = (name for name in self.pages if name == path or (name[-1:] == "/" and path.startswith(name)))
+        if name := max(names, key=len, default=""):
+            self._answer(*callbacks.call("pages", self.pages[name], unquote(path.removeprefix(name))))
         else:
             self._answer(HTTPStatus.NOT_FOUND, TEXT, f"no such page; there are {', '.join(self.pages)}\n")
 
