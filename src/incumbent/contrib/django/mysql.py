@@ -29,7 +29,7 @@ def mysql_url(parameters: Mapping[str, Any], driver: str) -> str:
     """`parameters` is the result of the backend's `get_connection_params()`, and `driver` the name of its module. Raises InvalidInput."""
     given = dict(parameters)
     if isinstance(ssl := given.get("ssl"), Mapping):
-        given |= {f"ssl_{name.removeprefix('ssl-')}": value for name, value in ssl.items()} | {"ssl": None}
+        given = _with_ssl_options(given, ssl, is_pymysql=driver == "pymysql")
     options = {
         SPELLINGS.get(name, name): _text(name, value)
         for name, value in given.items()
@@ -52,6 +52,20 @@ def mysql_url(parameters: Mapping[str, Any], driver: str) -> str:
     # The project writes to this database, so whichever server it leads to is the primary.
     query = urlencode(options | {"standby": "asynchronous"}, quote_via=quote)
     return f"mysql://{login and login + '@'}{address}/{database}?{query}"
+
+
+def _with_ssl_options(given: dict[str, Any], ssl: Mapping[str, Any], *, is_pymysql: bool) -> dict[str, Any]:
+    """Flatten the dictionary `ssl`. It can't weaken the other options, nor what PyMySQL derives from it."""
+    nested = {f"ssl_{name.removeprefix('ssl-')}": value for name, value in ssl.items()}
+    found = given | {SPELLINGS.get(name, name): value for name, value in nested.items()}
+    found |= {name: value for name, value in given.items() if value} | {"ssl": None}
+    if is_pymysql and ssl and not given.get("ssl_disabled"):  # it then requires TLS, and ignores any mode
+        found |= {"ssl": True, "ssl_disabled": None}
+        if str(found.get("ssl_mode")).upper() == "DISABLED":
+            del found["ssl_mode"]
+        if ssl.get("ca") and ssl.get("check_hostname", True):
+            found["ssl_verify_identity"] = True
+    return found
 
 
 def _text(name: str, value: object) -> str:
