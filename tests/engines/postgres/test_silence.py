@@ -117,6 +117,7 @@ def test_errors_say_what_they_mean(raised: type[psycopg.Error], means: type[Incu
         ("connection refused", EngineUnavailable),
         ("FATAL:  the database system is starting up", EngineUnavailable),
         ('FATAL:  LDAP authentication failed for user "app"', EngineUnavailable),  # its server may be down
+        ('FATAL:  PAM authentication failed for user "app"', NotAllowed),  # an expired token on RDS
         ('FATAL:  password authentication failed for user "app"', NotAllowed),
         ('FATAL:  no pg_hba.conf entry for host "10.0.0.1", user "app"', NotAllowed),
         ('FATAL:  database "app" does not exist', InvalidInput),

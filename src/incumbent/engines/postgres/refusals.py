@@ -22,8 +22,8 @@ _BAD_OPTION: Final = re.compile(
 )
 _NO_DATABASE: Final = re.compile(r'database "[^"]*" does not exist|no such database')
 _NO_ENTRY: Final = re.compile(
-    r'authentication failed|no password supplied|role "[^"]*" (does not exist|is not permitted to log in)'
-    r"|no pg_hba\.conf entry|pg_hba\.conf rejects|permission denied for database|no such user"
+    r'(password|PAM) authentication failed|role "[^"]*" (does not exist|is not permitted to log in)'
+    r"|no password supplied|no pg_hba\.conf entry|pg_hba\.conf rejects|permission denied for database|no such user"
 )
 """libpq gives the server's text and no code. In another language than English such an error counts as temporary, and is retried."""
 
