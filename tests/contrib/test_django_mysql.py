@@ -1,5 +1,6 @@
 """The engine's URL for a Django project on MySQL. `test_django_guide` runs such a project."""
 
+import ssl
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -82,3 +83,35 @@ def test_the_engine_follows_the_drivers_defaults(driver, checks_name, hosts):
         checks_name,
         hosts,
     )
+
+
+@pytest.mark.parametrize(
+    "outer", [{}, {"ssl_ca": "/ca"}, {"ssl_verify_identity": False}, {"ssl_verify_identity": True}]
+)
+@pytest.mark.parametrize(
+    "nested",
+    [
+        *({"check_hostname": False}, {"ca": None}, {"ca": "/ca"}, {"ca": "/ca", "check_hostname": False}),
+        *({"ssl-mode": "DISABLED"}, {"ssl-mode": "preferred"}, {"ca": "/ca", "mode": "VERIFY_CA"}),
+    ],
+)
+def test_the_engine_is_at_least_as_strict_about_tls_as_pymysql(outer, nested, monkeypatch):
+    monkeypatch.setattr(ssl, "create_default_context", lambda **_: ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+    driver = pymysql.Connection(defer_connect=True, ssl=nested, **outer)
+    tls = MysqlSettings.parse(mysql_url(PARAMETERS | outer | {"ssl": nested})).tls
+    assert tls.is_required >= driver._ssl_required
+    assert tls.client.verify >= (driver.ctx.verify_mode == ssl.CERT_REQUIRED)
+    assert tls.client.check_hostname >= driver.ctx.check_hostname
+
+
+def test_the_url_has_a_function_for_the_backends_password_of_the_same_account(monkeypatch):
+    set_up_django()
+    given = PARAMETERS | {"host": "db"}
+    database = SimpleNamespace(vendor="mysql", Database=pymysql, get_connection_params=lambda: given)
+    monkeypatch.setattr(adapter, "connections", {"default": database})
+    monkeypatch.delenv("INCUMBENT_URL", raising=False)
+    function = adapter.engine_url().password_function
+    given["password"] = "x" * 6900
+    assert function() == given["password"]
+    given["host"] = "other"
+    assert function() == PARAMETERS["password"]

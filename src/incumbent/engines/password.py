@@ -1,19 +1,35 @@
-"""The password of an engine's user: given in the URL, or read from ``password_file`` for every new connection."""
+"""The password of an engine's user: given in the URL, or taken from a file or a function for every new connection."""
 
 from __future__ import annotations
 
+import asyncio
+import re
+import time
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
+from urllib.parse import quote
 
+from incumbent.engines.reference import URL_BYTES_MAX
 from incumbent.engines.url import EngineUrl
-from incumbent.errors import InvalidInput
+from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed
+from incumbent.net.resolver import POLL_S, SLOW_S
+from incumbent.system import callbacks
 from incumbent.system.textfile import read_text
+from incumbent.system.threads import DaemonExecutor
 from incumbent.text import get_logger
 
+T = TypeVar("T")
 logger: Final = get_logger(__name__)
 PASSWORD_FILE_BYTES_MAX: Final = 16 * 1024
 """Large enough for the signed tokens that cloud providers use as passwords."""
+CALL_S_MAX: Final = 30.0
+"""After this time, a password function that hangs is called again, on one of THREADS_MAX threads."""
+THREADS_MAX: Final = 16
+_threads: Final = DaemonExecutor(THREADS_MAX, "incumbent-password")
 
 
 @dataclass(slots=True, unsafe_hash=True)
@@ -28,6 +44,8 @@ class Password:
     @classmethod
     def from_url(cls, url: EngineUrl, text: str | None, option: str = "password_file") -> Password:
         """`text` is the password in the URL, if any. Doesn't open the file. Raises InvalidInput."""
+        if isinstance(url, FunctionUrl) and option == "password_file":
+            return url.source
         file = url.options.get(option)
         if file is None:
             return cls(text)
@@ -36,6 +54,14 @@ class Password:
         if text is not None:
             raise InvalidInput(option, "the URL also contains a password", "remove one of them")
         return cls(None, str(Path(file).absolute()))  # the program may change its directory later
+
+    @classmethod
+    def with_user(cls, url: EngineUrl) -> Password:
+        """For servers that need both a user and a password, or neither. Raises InvalidInput."""
+        if (url.user is None) != ((password := cls.from_url(url, url.password)) == cls()):
+            fix = f"use {url.scheme}://user:password@host or user@host?password_file=FILE, or omit both"
+            raise InvalidInput("url", "contains only one of user name and password", fix)
+        return password
 
     def current(self) -> str | None:
         """Return the password for a new connection or login. Raises InvalidInput until the file has been read once.
@@ -53,6 +79,90 @@ class Password:
                 logger.warning("using the previous password: %s", error)
             self._last_problem = error.problem
         return self._last_read
+
+    async def log_in(self, connect: Callable[[], Awaitable[T]]) -> T:
+        """Call `connect`, which uses `current` and raises NotAllowed if the server rejects that."""
+        return await connect()
+
+
+class PasswordFunction(Password):
+    """`text` is the latest result. Callers poll, because callbacks would pile up on a call that hangs."""
+
+    def __init__(self, function: Callable[[], str]) -> None:
+        super().__init__("")
+        self.function, self._began_s, self._rejected = function, 0.0, self.text
+        self._call: Future[None] | None = None
+
+    def start(self, every_s: float = 0.0) -> Future[None]:
+        """Start a call in another thread, unless one is running or began less than `every_s` ago."""
+        now_s = time.monotonic()
+        if self._call is None or now_s >= self._began_s + (every_s if self._call.done() else CALL_S_MAX):
+            if self._call is not None:
+                self._call.cancel()  # if it is still queued
+            self._call, self._began_s = _threads.submit(self._run), now_s
+        return self._call
+
+    async def refresh(self, within_s: float = CALL_S_MAX) -> None:
+        """Raises EngineUnavailable if the function fails or is slow, and InvalidInput for a wrong result."""
+        call, end_s = self.start(), time.monotonic() + within_s
+        while not call.done() or call.cancelled():
+            if time.monotonic() > end_s:
+                raise EngineUnavailable(f"the password function did not return within {within_s:g} s")
+            await asyncio.sleep(POLL_S)
+        call.result()
+
+    async def log_in(self, connect: Callable[[], Awaitable[T]]) -> T:
+        """While the function is slow or fails, use its previous result until the server rejects that."""
+        try:
+            await self.refresh(SLOW_S)
+        except EngineUnavailable:
+            if (previous := self.text) != self._rejected:
+                with suppress(NotAllowed):
+                    return await connect()
+                self._rejected = previous
+            await self.refresh()
+        return await connect()
+
+    def _run(self) -> None:
+        try:
+            result: object = self.function()
+        except Exception as error:
+            problem = f"the password function raised {type(error).__name__}: {error}"
+            if problem != self._last_problem:
+                logger.warning("%s", problem)
+            self._last_problem = problem
+            raise EngineUnavailable(problem) from error
+        if not isinstance(callbacks.finished("password", result), str) or not result:
+            raise InvalidInput("password", "the function returned no text", "return a non-empty str")
+        self.text, self._last_problem = str(result), ""
+
+
+class UrlText(str):  # noqa: SLOT000  - a str can't have slots
+    """A URL that brings its password function to any API that accepts a URL."""
+
+    password_function: Callable[[], str]
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class FunctionUrl(EngineUrl):
+    """`source` replaces the URL's password. `text` has its first result, for the guardian."""
+
+    source: PasswordFunction = field(kw_only=True)
+
+    @classmethod
+    def of(cls, url: EngineUrl, source: PasswordFunction) -> FunctionUrl:
+        if other := url.options.keys() & {"password", "password_file"}:
+            raise InvalidInput("password", f"the URL also has the option {min(other)}", "remove one of them")
+        head, tail = re.split(r"(?<=://)(?:[^/?]*@)?", url.text, maxsplit=1)
+        head += quote(url.user or "", safe="")
+        text = f"{head}:{quote(source.text or '', safe='')}@{tail}"
+        text = text if len(text.encode()) <= URL_BYTES_MAX else f"{head}@{tail}"
+        return cls(url.scheme, url.hosts, url.path, url.options, url.user, None, text, source=source)
+
+    async def called(self) -> FunctionUrl:
+        """Return a copy for one engine, with the function's first result. This one stays picklable."""
+        await (source := PasswordFunction(self.source.function)).refresh()
+        return self.of(self, source)
 
 
 def read_password(file: str) -> str:

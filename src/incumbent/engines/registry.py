@@ -10,7 +10,7 @@ Built-in engines split `connect` into ``read_settings(url)``, ``check_driver(set
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, fields
 from importlib import import_module
@@ -37,6 +37,7 @@ BUILT_IN: Final = {
     "postgresql": "incumbent.engines.postgres",
     "redis": "incumbent.engines.redis",
 }
+WITH_PASSWORDS: Final = ("etcd", "mysql", "postgresql", "redis", "zookeeper")
 _SCHEME_HINTS: Final = {
     "http": "for etcd, use etcd://host:2379,host:2379",
     "https": "for etcd, use etcd://host:2379,host:2379?tls=1",
@@ -64,15 +65,22 @@ class ResolvedUrl:
         return f"ResolvedUrl({str(self)!r})"
 
 
-def resolve(url: str | ResolvedUrl) -> ResolvedUrl:
+def resolve(url: str | ResolvedUrl, password: Callable[[], str] | None = None) -> ResolvedUrl:
     """Find the engine and parse the URL, unless that is already done. Opens no file or connection. Raises InvalidInput."""
     if isinstance(url, ResolvedUrl):
         return url
+    password = password or getattr(url, "password_function", None)  # see `password.UrlText`
     url = without_line_ending(url)
     scheme = _engine_scheme(url)
     module, _ = _find(scheme)
+    if password is not None and scheme not in WITH_PASSWORDS:
+        raise InvalidInput("password", f"is not supported by {scheme}://", "remove it")
     if scheme in BUILT_IN and hasattr(package := import_module(module), "read_settings"):
         parsed = read_url(url)
+        if password is not None:
+            from incumbent.engines.password import FunctionUrl, PasswordFunction  # imports asyncio
+
+            parsed = FunctionUrl.of(parsed, PasswordFunction(password))
         return ResolvedUrl(url, scheme, parsed, package.read_settings(parsed))
     with suppress(InvalidInput):
         return ResolvedUrl(url, scheme, EngineUrl.parse(url))
@@ -138,7 +146,9 @@ async def connect(url: str | ResolvedUrl, *, require: Iterable[str] = (), **opti
     url = resolve(url)
     module, function = _find(url.scheme)
     package = import_module(module)
-    settings = url.settings.requiring(required) if hasattr(url.settings, "requiring") else url.settings
+    called = getattr(url.parsed, "called", None)
+    settings = url.settings if called is None else package.read_settings(await called())
+    settings = settings.requiring(required) if hasattr(settings, "requiring") else settings
     opening = getattr(package, function)(url.text) if settings is None else package.open_engine(settings)
     engine = cast(Engine, await opening)
     missing = [name for name in required if not getattr(engine.guarantees, name)]

@@ -60,6 +60,7 @@ def connect(
     require: Iterable[str] = (),
     guardian: bool | None = None,
     resume: str | os.PathLike[str] | None = None,
+    password: Callable[[], str] | None = None,
     engine: Engine | None = None,
     world: Environment | None = None,
 ) -> AbstractAsyncContextManager[Cluster]:
@@ -89,6 +90,8 @@ def connect(
         resume: A file that only this process uses. After a restart with the same file, the process ends its
             predecessor's sessions immediately if the kernel confirms that the predecessor is dead. Keep the
             file secret and on a local disk.
+        password: A function that returns the current password, instead of the one in the URL. It is called in
+            another thread for new connections. The guardian only gets its first result.
         engine: An engine object to use instead of a URL. The caller must close it.
         world: A replacement for the clock and randomness, used in tests.
 
@@ -99,8 +102,9 @@ def connect(
         EngineUnavailable: The engine is unreachable. Raised on entering the block.
     """
     return checked_opener(
-        url, ttl=ttl, require=require, guardian=guardian, resume=resume, engine=engine, world=world
-    )()
+        url, ttl=ttl, require=require, guardian=guardian, resume=resume, password=password, engine=engine,
+        world=world,
+    )()  # fmt: skip
 
 
 def checked_opener(
@@ -110,6 +114,7 @@ def checked_opener(
     require: Iterable[str] = (),
     guardian: bool | None = None,
     resume: str | os.PathLike[str] | None = None,
+    password: Callable[[], str] | None = None,
     engine: Engine | None = None,
     world: Environment | None = None,
 ) -> Callable[..., AbstractAsyncContextManager[Cluster]]:
@@ -126,7 +131,9 @@ def checked_opener(
         )
     if engine is not None and required:
         raise InvalidInput("require", "works only with a URL", "check the engine object's own guarantees")
-    resolved = None if url is None else registry.resolve(url)
+    if password is not None and (url is None or not callable(password)):
+        raise InvalidInput("password", "must be a function, and needs a URL", "pass a function and a URL")
+    resolved = None if url is None else registry.resolve(url, password)
     if resolved is not None:
         try:
             registry.check_url(resolved, require=required)

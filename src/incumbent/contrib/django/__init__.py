@@ -10,6 +10,9 @@ For example::
 from __future__ import annotations
 
 import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote, unquote, urlencode, urlsplit
@@ -21,12 +24,15 @@ from incumbent.contrib.django.engine_for_tests import is_under_test, temporary_u
 from incumbent.contrib.django.mysql import mysql_url
 from incumbent.contrib.django.transaction_locks import locks_of
 from incumbent.durations import Duration
+from incumbent.engines.password import UrlText
 from incumbent.engines.postgres.settings import LIBPQ_OPTIONS
+from incumbent.engines.url import EngineUrl
 from incumbent.errors import InvalidInput
 from incumbent.leadership.blocking.blocking import Cluster
 from incumbent.leadership.connect import checked_opener, checked_ttl
 from incumbent.leadership.term import Term
 from incumbent.recipes.blocking import Lock
+from incumbent.system.threads import in_thread
 from incumbent.text import get_logger
 
 __all__ = ["cluster", "engine_url", "lock_until_commit"]
@@ -42,11 +48,13 @@ TTL_S: Final = 5.0
 SET_URL: Final = "set INCUMBENT_URL, in the settings or the environment, to an engine's URL"
 
 
-def _connect(**arguments: Any) -> Any:
+@asynccontextmanager
+async def _connect(**arguments: Any) -> AsyncIterator[Any]:
     """Read the settings only now: at import time they may be incomplete, and the test runner changes them later."""
     private = is_under_test() and not getattr(settings, "INCUMBENT_URL", None)
-    url = temporary_url() if private else engine_url()
-    return checked_opener(url, ttl=TTL_S)(lease_ttl=ttl_setting(), **arguments)
+    url = temporary_url() if private else await in_thread(engine_url)  # the backend may fetch a password
+    async with checked_opener(url, ttl=TTL_S)(lease_ttl=ttl_setting(), **arguments) as connected:
+        yield connected
 
 
 def ttl_setting() -> float | None:
@@ -124,17 +132,34 @@ def engine_url(database: str = "default") -> str:
                 'variable, add INCUMBENT_URL = os.environ["INCUMBENT_URL"] to the settings',
                 database,
             )
-        return url
+        return _with_password_function(url, database)
     if variable:
         _warn_if_selected(database, "environment variable")
         return variable
     if connection.vendor == "mysql":
-        return mysql_url(connection.get_connection_params(), connection.Database.__name__)
+        return _with_password_function(_mysql_url(connection), database)
     if connection.vendor == "sqlite":
         return _sqlite_url(connection)
     raise InvalidInput(
         "DATABASES", f"{database!r} is not PostgreSQL, MySQL or SQLite, so it cannot hold elections", SET_URL
     )
+
+
+def _mysql_url(connection: Any) -> str:
+    return mysql_url(connection.get_connection_params(), connection.Database.__name__)
+
+
+def _with_password_function(url: str, database: str) -> str:
+    """Backends for short-lived passwords return a new one from each call of `get_connection_params`."""
+    first, text = EngineUrl.parse(url), UrlText(url)
+    text.password_function = partial(_current_password, first, database)
+    return text if first.password else url
+
+
+def _current_password(first: EngineUrl, database: str) -> str:
+    """Some projects point an alias at other accounts while they run. Those passwords are not for this server."""
+    now = EngineUrl.parse((_mysql_url if first.scheme == "mysql" else _postgres_url)(_connection(database)))
+    return (now if (now.user, now.hosts) == (first.user, first.hosts) else first).password or ""
 
 
 def _connection(alias: str) -> Any:

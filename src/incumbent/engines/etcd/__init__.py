@@ -8,13 +8,19 @@ Optional: a login (``etcd://user:password@…``), ``names=plain``, and TLS: ``tl
 
 from __future__ import annotations
 
+from typing import Any
+
 from incumbent.engines.api import Engine
-from incumbent.engines.etcd.layout import EtcdLayout
-from incumbent.engines.etcd.settings import ENDPOINTS_MAX, OPTIONS, EtcdSettings, parse
+from incumbent.engines.etcd.settings import ENDPOINTS_MAX, OPTIONS, parse
+from incumbent.engines.password import FunctionUrl
+from incumbent.engines.url import EngineUrl
 
 __all__ = ["ENDPOINTS_MAX", "OPTIONS", "connect", "open_engine", "parse", "read_settings"]
 
-read_settings = parse
+
+def read_settings(url: str | EngineUrl) -> tuple[Any, ...]:
+    """The result of `parse`, and then any password function, which can't be stored in references like the rest."""
+    return (*parse(url), url.source) if isinstance(url, FunctionUrl) else parse(url)
 
 
 async def connect(url: str) -> Engine:
@@ -23,7 +29,10 @@ async def connect(url: str) -> Engine:
     return await open_engine(parse(url))
 
 
-async def open_engine(settings: tuple[EtcdSettings, EtcdLayout, float]) -> Engine:
+async def open_engine(settings: tuple[Any, ...]) -> Engine:
     from incumbent.engines.etcd.engine import EtcdEngine
 
-    return await EtcdEngine.open(*settings)
+    engine = await EtcdEngine.open(*settings[:3])
+    if len(settings) > 3:
+        engine._gateway.login.password = settings[3]  # noqa: SLF001  - for the logins after the first
+    return engine

@@ -30,7 +30,7 @@ class Login:
         self._settings = settings
         self._post = post
         given = settings.password
-        self._password = Password(given) if isinstance(given, str) else Password(file=given.path)
+        self.password = Password(given) if isinstance(given, str) else Password(file=given.path)
         # None: not logged in. Empty: the URL has no login, or this etcd asks for none.
         self._token = None if settings.user else ""
         self._asking: asyncio.Task[str] | None = None
@@ -43,7 +43,7 @@ class Login:
         if self._token is not None:
             return self._token
         if self._asking is None:
-            self._asking = start_task(self._log_in(), name="incumbent-etcd-login")
+            self._asking = start_task(self.password.log_in(self._log_in), name="incumbent-etcd-login")
             self._asking.add_done_callback(self._on_answer)
         try:
             async with ResponseTimeout(timeout_s):
@@ -81,7 +81,7 @@ class Login:
     async def _log_in_once(self) -> str:
         with suppress(EtcdRefusal):  # a refusal shows as well that the member answers
             await self._post("/v3/maintenance/status", {}, ALIVE_S_MAX)
-        body = {"name": self._settings.user, "password": self._password.current()}
+        body = {"name": self._settings.user, "password": self.password.current()}
         try:
             told = await self._post("/v3/auth/authenticate", body, LOGIN_S_MAX)
         except EtcdRefusal as refusal:

@@ -53,13 +53,7 @@ def parse(url: str | EngineUrl) -> tuple[EtcdSettings, EtcdLayout, float]:
         raise InvalidInput("url", "has no host", f"use {EXAMPLE}")
     if len(parsed.hosts) > ENDPOINTS_MAX:
         raise InvalidInput("url", f"contains {len(parsed.hosts)} hosts", f"list at most {ENDPOINTS_MAX}")
-    password = Password.from_url(parsed, parsed.password)
-    if (parsed.user is None) != (password.text is None and password.file is None):
-        raise InvalidInput(
-            "url",
-            "contains only one of user name and password",
-            "use etcd://user:password@host or etcd://user@host?password_file=FILE, or omit both",
-        )
+    password = Password.with_user(parsed)
     settings = EtcdSettings(
         endpoints=tuple((host.name, host.port or PORT_DEFAULT) for host in parsed.hosts),
         user=parsed.user or "",

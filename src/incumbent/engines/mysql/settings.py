@@ -113,7 +113,8 @@ class MysqlSettings:
         """A takeover can't rule out that the old server still has a leader, so these guarantees turn it off."""
         if "standby" in self.options or not {"survives_partition", "linearizable"} & {*guarantees}:
             return self
-        return self.parse(f"{self.url}{'&' if '?' in self.url else '?'}standby=none")  # also for the guardian
+        url = f"{self.url}{'&' if '?' in self.url else '?'}standby=none"  # also for the guardian
+        return replace(self.parse(url), password=self.password)
 
     def completed(self) -> MysqlSettings:
         """Fill in what the URL omits, from the option file and the defaults. Raises InvalidInput."""

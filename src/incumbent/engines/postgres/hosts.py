@@ -60,7 +60,7 @@ class PostgresHosts:
     async def connect(self) -> PostgresConnection:
         """Raises EngineUnavailable, and NotAllowed for rejected credentials. Until the first success also InvalidInput."""
         generation = self.generation
-        link = await self._choose()
+        link = await self.settings.password.log_in(self._choose)
         link.generation, self._pooled, self.hides_wal = generation, link.pooled, link.hides_wal
         return link
 

@@ -50,6 +50,9 @@ class RedisConnection:
 
     async def open(self) -> None:
         """Raises EngineUnavailable, NotAllowed, InvalidInput."""
+        await self._settings.login.log_in(self._open)
+
+    async def _open(self) -> None:
         settings = self._settings
         try:
             async with ResponseTimeout(settings.timeout_s):

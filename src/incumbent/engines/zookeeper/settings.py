@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final
 
-from incumbent.engines.password import Password
+from incumbent.engines.password import CALL_S_MAX, Password, PasswordFunction
 from incumbent.engines.tls import TLS_FILE_OPTIONS, TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.engines.zookeeper.layout import QueueLayout
@@ -31,13 +31,16 @@ class ZooKeeperSettings:
     hosts: tuple[Address, ...]
     root: str = ROOT  # absolute, without a slash at its end
     layout: QueueLayout = QueueLayout.KAZOO
-    login: str | None = field(default=None, repr=False)  # user:password; only user: with `password_file`
+    login: str | None = field(default=None, repr=False)  # user:password; only user: with a file or function
     tls: ClientTls | None = None
     timeout_s: float = CALL_TIMEOUT_S
     password_file: Password | None = None
 
     def current_login(self) -> str | None:
         """Reads the password file. Raises InvalidInput if it has never been usable."""
+        if isinstance(self.password_file, PasswordFunction):
+            # ZooKeeper accepts any login as another identity, so nothing shows that a new password is due.
+            self.password_file.start(every_s=CALL_S_MAX)
         return self.login if self.password_file is None else f"{self.login}{self.password_file.current()}"
 
     def check_files(self) -> None:
@@ -60,21 +63,15 @@ def parse_text(url: str | EngineUrl) -> ZooKeeperSettings:
     parsed.allow_options(OPTIONS)
     if not parsed.hosts:
         raise InvalidInput("url", "has no host", f"use {EXAMPLE}")
-    password = Password.from_url(parsed, parsed.password)
-    if (parsed.user is None) != (password.text is None and password.file is None):
-        raise InvalidInput(
-            "url",
-            "contains only one of user name and password",
-            "use user:password@host or user@host?password_file=FILE",
-        )
+    password = Password.with_user(parsed)
     return ZooKeeperSettings(
         tuple((host.name, host.port or PORT) for host in parsed.hosts),
         _root(parsed.path),
         _layout(parsed.options.get("layout", QueueLayout.KAZOO)),
-        None if parsed.user is None else f"{parsed.user}:{password.text or ''}",
+        None if parsed.user is None else f"{parsed.user}:{parsed.password or ''}",
         _tls(parsed),
         parsed.seconds("timeout", CALL_TIMEOUT_S),
-        None if password.file is None else password,
+        None if parsed.user is None or parsed.password else password,
     )
 
 

@@ -50,6 +50,7 @@ def connect(
     require: Iterable[str] = (),
     guardian: bool | None = None,
     resume: str | os.PathLike[str] | None = None,
+    password: Callable[[], str] | None = None,
     engine: Engine | None = None,
     world: Environment | None = None,
 ) -> Cluster:
@@ -60,8 +61,9 @@ def connect(
     same errors as `incumbent.connect`.
     """
     opener = asynchronous.checked_opener(
-        url, ttl=ttl, require=require, guardian=guardian, resume=resume, engine=engine, world=world
-    )
+        url, ttl=ttl, require=require, guardian=guardian, resume=resume, password=password, engine=engine,
+        world=world,
+    )  # fmt: skip
     end_on_sigterm()
     return Cluster(opener, seconds("ttl", ttl))
 
