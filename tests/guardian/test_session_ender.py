@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
+from unittest import mock
 
 import pytest
 
-from incumbent.errors import ProtocolViolation
+from incumbent.errors import EngineUnavailable, NotAllowed, ProtocolViolation
 from incumbent.guardian.session_ender import (
     CommandReader,
     ReplyWriter,
@@ -15,7 +16,7 @@ from incumbent.guardian.session_ender import (
     _until_quit_or_death,
     end_session,
 )
-from incumbent.guardian.wire import COMMAND_CODEC, Command, GuardianHello, Quit
+from incumbent.guardian.wire import COMMAND_CODEC, Command, GuardianHello, Quit, WatchSession
 from incumbent.sim.loop import simulate
 from incumbent.system.helper_link import PipeEnd
 from incumbent.system.process_watch import PidfdWatch
@@ -96,3 +97,19 @@ def test_a_login_runs_during_the_release_delay_and_is_not_repeated(login_s, ende
         assert asyncio.get_running_loop().time() - began_s == pytest.approx(ended_s, abs=0.01)
 
     simulate(story)
+
+
+@pytest.mark.parametrize(
+    ("error", "trials"), [(NotAllowed("wrong password"), 1), (EngineUnavailable("down"), 3)]
+)
+async def test_a_rejected_login_is_not_tried_again_for_later_sessions(error, trials, monkeypatch):
+    one = mock.AsyncMock(**{"prepare.side_effect": error})
+    monkeypatch.setattr("incumbent.guardian.session_ender.ender", lambda _: one)
+    helper = SessionEnder(mock.Mock(), 1.0)
+    for number in range(3):
+        ref = b"%d" % number
+        helper.handle([WatchSession(id=number, scheme="mysql", ref=ref, release_delay_s=0.0)])
+        await helper._watched[ref].preparing
+    assert one.prepare.await_count == trials
+    assert await helper.end_all()
+    assert one.end.await_count == 3

@@ -24,7 +24,7 @@ from typing import Final
 
 from incumbent.engines.api import Ender
 from incumbent.engines.registry import ender
-from incumbent.errors import InvalidInput, ProtocolViolation, Unsupported
+from incumbent.errors import InvalidInput, NotAllowed, ProtocolViolation, Unsupported
 from incumbent.guardian.guests import Guests
 from incumbent.guardian.proof_reader import ProofReader
 from incumbent.guardian.wire import (
@@ -114,6 +114,7 @@ class SessionEnder:
         self._end_timeout_s = end_timeout_s
         self._watched: dict[bytes, _Watched] = {}
         self._dropping: set[asyncio.Task[None]] = set()
+        self._is_rejected = False  # then no login is tried in advance, because those can lock an account
         self.quit = False
 
     def handle(self, commands: Sequence[Command]) -> None:
@@ -168,8 +169,10 @@ class SessionEnder:
 
     async def _prepare(self, watch: WatchSession, one: Ender) -> None:
         try:
-            await prepare(one, watch.scheme, watch.ref, watch.release_delay_s)
+            if not self._is_rejected:
+                await prepare(one, watch.scheme, watch.ref, watch.release_delay_s)
         except Exception as error:
+            self._is_rejected |= isinstance(error, NotAllowed)
             text = f"could not prepare to end a session of {watch.scheme}://: {type(error).__name__}: {error}"
             self._replies.write(GuardianLogLine(logging.WARNING, text))
 

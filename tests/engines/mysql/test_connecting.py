@@ -11,6 +11,7 @@ import pytest
 from incumbent.engines import registry
 from incumbent.engines.api import CellWrite
 from incumbent.engines.inputs import NeverUsed
+from incumbent.engines.mysql.connection import MysqlConnection
 from incumbent.engines.mysql.store import schema
 from incumbent.engines.records.store import VersionedRecord
 from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, OutcomeUnknown, Unsupported
@@ -295,18 +296,75 @@ async def test_renewals_continue_at_the_connection_limit_and_after_cancelled_cal
         await engine.renew(session)
 
 
-async def test_an_address_check_that_cannot_log_in_warns_once_and_renewals_continue(server, caplog):
+@pytest.fixture
+def logins(monkeypatch):
+    """The password of each login from now on."""
+    passwords, log_in = [], MysqlConnection._log_in
+
+    def record(self, descriptor, settings, password, context):
+        passwords.append(password.decode())
+        log_in(self, descriptor, settings, password, context)
+
+    monkeypatch.setattr(MysqlConnection, "_log_in", record)
+    return passwords
+
+
+async def check_address(engine, session):
+    await engine.renew(session)
+    engine.store.raw.pool.check_address(0)
+    await asyncio.gather(*engine.store.raw.pool._checks)
+
+
+async def test_a_rejected_address_check_warns_once_and_waits_for_another_password(
+    server, caplog, logins, tmp_path
+):
     server.grant("rotated", "ALL")
-    async with opened(server.new_url(user="rotated")) as engine:
+    (file := tmp_path / "password").write_text(PASSWORD)
+    url = server.new_url(user="rotated").replace(f":{PASSWORD}@", "@")
+    async with opened(url, password_file=file) as engine:
         session, _ = await lead(engine)
-        pool = engine.store.raw.pool
-        for password, expected in (("other", 1), ("other", 0), (PASSWORD, 0), ("other", 1)):
+        await check_address(engine, session)
+        for valid, known, tried, warnings in (
+            ("new", PASSWORD, [PASSWORD], 1),
+            ("new", PASSWORD, [], 0),
+            ("new", "new", ["new"], 0),
+            ("newer", "new", ["new"], 1),
+        ):
             caplog.clear()
-            server.ask(f"ALTER USER rotated IDENTIFIED BY '{password}'")
-            await engine.renew(session)
-            pool.check_address(0)
-            await asyncio.gather(*pool._checks)
-            assert ["error 1045" in each for each in caplog.messages if "moved" in each] == [True] * expected
+            logins.clear()
+            server.ask(f"ALTER USER rotated IDENTIFIED BY '{valid}'")
+            file.write_text(known)
+            await check_address(engine, session)
+            assert logins == tried
+            assert ["error 1045" in each for each in caplog.messages if "moved" in each] == [True] * warnings
+
+
+@pytest.mark.parametrize("limit", ["CONNECTIONS", "QUERIES"])
+async def test_an_account_with_an_hourly_limit_gets_no_address_check(server, caplog, logins, limit):
+    server.grant(user := f"hourly_{limit.lower()}", "ALL")
+    server.ask(f"ALTER USER {user} WITH MAX_{limit}_PER_HOUR 1000")
+    async with opened(server.new_url(user=user)) as engine:
+        session, _ = await lead(engine)
+        await engine.renew(session)
+        logins.clear()
+        for _ in range(3):
+            await check_address(engine, session)
+    assert logins == []
+    assert caplog.text.count("hourly limit") == 1
+
+
+async def test_the_guardian_does_not_repeat_a_rejected_login(server, logins):
+    server.grant("expired", "ALL")
+    async with opened(server.new_url(user="expired")) as engine:
+        session, _ = await lead(engine)
+    server.ask("ALTER USER expired IDENTIFIED BY 'other'")
+    logins.clear()
+    ender = registry.ender("mysql")
+    for _ in range(3):
+        with pytest.raises(NotAllowed):
+            await ender.end(session.ref)
+    await ender.close()
+    assert logins == [PASSWORD]
 
 
 async def test_a_lost_response_is_an_unknown_outcome_only_for_a_write(server, url):

@@ -64,6 +64,7 @@ class MysqlConnection:
         self.host, self._is_secure = host, is_secure
         self.server = MysqlServer()
         self.identity, self.address, self.ip = "", b"", ""
+        self.has_hourly_limit = False
         self._socket: socket.socket = native.original("socket", "socket")(family)
         self._socket.setblocking(False)
         self._thread = DaemonExecutor(1, "incumbent-mysql")
@@ -144,6 +145,10 @@ class MysqlConnection:
             self._run(_GALERA)
             (state,) = self._pairs("SHOW STATUS LIKE 'wsrep_cluster_state_uuid'").values()
             cluster = re.sub(r"[^0-9a-f-]", "", state)
+        if settings.recovers and not settings.follows_promotions:  # only then are there address checks
+            with suppress(pymysql.Error):
+                ((account,),) = self._run("SHOW CREATE USER CURRENT_USER()").rows
+                self.has_hourly_limit = bool(re.search(rb"MAX_(CONNECTIONS|QUERIES)_PER_HOUR [1-9]", account))
         self.server = MysqlServer(variables, cluster, group)
         self.identity = self._run(f"SELECT {self.server.identity_sql}").rows[0][0].decode()
 

@@ -27,7 +27,7 @@ from incumbent.engines.mysql.guarantees import MysqlServer
 from incumbent.engines.mysql.settings import PORT, MysqlSettings
 from incumbent.engines.renewal_lanes import uses_own_connection
 from incumbent.engines.url import Host
-from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput
+from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed
 from incumbent.net.address import is_loopback
 from incumbent.net.pool import IDLE_S_MAX, ConnectionPool
 from incumbent.net.resolver import resolve
@@ -71,6 +71,8 @@ class MysqlPool:
         self._renewing: MysqlConnection | None = None
         self._checked_s, self._checks = 0.0, set[asyncio.Task[None]]()
         self._has_warned = False  # of a failed check, since the last one that succeeded
+        self._has_hourly_limit, self._is_ender = False, keeps_connections
+        self._rejected: dict[Host, str] = {}  # passwords, until a login to that host succeeds
         self._owner = OwningProcess()
 
     async def run(
@@ -119,8 +121,11 @@ class MysqlPool:
 
         async def check(current: MysqlConnection) -> None:
             try:
+                if self._has_hourly_limit:
+                    raise NotAllowed("the account has an hourly limit; remove it, or set the option standby")
                 async with ResponseTimeout(self.settings.timeout_s):
-                    with closing(await self._open(current.host)) as fresh:
+                    opening = self.settings.password.log_in(partial(self._open_optional, current.host))
+                    with closing(await opening) as fresh:
                         if fresh.identity != current.identity and fresh.address == current.address:
                             self.drop_connections()
                 self._has_warned = False
@@ -205,7 +210,7 @@ class MysqlPool:
 
     def _new_pool(self, size: int, idle_s: float) -> ConnectionPool[MysqlConnection]:
         return ConnectionPool(
-            self._connect,
+            partial(self.settings.password.log_in, self._connect),
             is_usable=lambda connection: connection.is_usable,
             close=MysqlConnection.close,
             idle_max=size,
@@ -219,7 +224,7 @@ class MysqlPool:
         for host in tuple(self._hosts):
             try:
                 async with ResponseTimeout(self.settings.timeout_s):
-                    connection = await self._open(host)
+                    connection = await (self._open_optional if self._is_ender else self._open)(host)
             except InvalidInput:
                 raise
             except asyncio.CancelledError:
@@ -237,6 +242,18 @@ class MysqlPool:
                 self.silent_hosts.discard(host)
                 return connection
         raise min(errors, key=lambda error: isinstance(error, EngineUnavailable))  # a permanent one first
+
+    async def _open_optional(self, host: Host) -> MysqlConnection:
+        """Never repeats a rejected login, because a few of them can lock the account."""
+        if (password := self.settings.current_password()) == self._rejected.get(host):
+            raise NotAllowed(f"{self.settings.shown}: the server has already rejected these credentials")
+        try:
+            return await self._open(host)
+        except Exception as error:
+            if isinstance(cause := translated(error, self.settings), NotAllowed):
+                self._rejected[host] = password
+                raise cause from error
+            raise
 
     async def _open(self, host: Host) -> MysqlConnection:
         self.read_only_servers.pop(host, None)
@@ -283,6 +300,8 @@ class MysqlPool:
             self._failed_s[address[0]] = asyncio.get_running_loop().time()
             connection.abort()
             raise
+        self._rejected.pop(host, None)
+        self._has_hourly_limit = connection.has_hourly_limit
         if connection.server.is_read_only:
             connection.close()
             self.read_only_servers[host] = connection.identity
