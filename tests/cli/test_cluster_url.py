@@ -39,7 +39,8 @@ def used(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[tuple[Any, ...
 
 def test_hosts_and_options_come_from_the_url(used: list[tuple[Any, ...]]) -> None:
     assert cli.main(["cluster", "status"]) == 0
-    assert used == [([("127.0.0.1", 1), ("127.0.0.1", 2)], "app", TlsFiles.of("c", "k", "ca"), (SECRET,))]
+    files = TlsFiles(*(Path.cwd() / name for name in ("c", "k", "ca")))
+    assert used == [([("127.0.0.1", 1), ("127.0.0.1", 2)], "app", files, (SECRET,))]
 
 
 def test_flags_and_variables_override_the_url(
@@ -49,7 +50,7 @@ def test_flags_and_variables_override_the_url(
     monkeypatch.setenv("INCUMBENT_CLUSTER", "other")
     assert cli.main(["cluster", "status"]) == 0
     assert [call[1] for call in used] == ["incumbent", "other"]
-    assert used[0][2] == TlsFiles.of("o", "p", "ca")
+    assert used[0][2] == TlsFiles.of("o", "p", str(Path.cwd() / "ca"))
 
 
 def test_url_and_its_credentials_are_ignored_with_endpoints(used: list[tuple[Any, ...]]) -> None:

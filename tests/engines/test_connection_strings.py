@@ -102,7 +102,7 @@ def test_a_postgresql_socket_as_the_host():
         ("valkeys://me:pw@h/2", ClientTls()),
         ("redis://me:pw@h/2?ssl=True", ClientTls()),
         ("rediss://me:pw@h/2?ssl_cert_reqs=CERT_REQUIRED", ClientTls()),
-        ("rediss://me:pw@h/2?ssl_ca_certs=a&ssl_certfile=c&ssl_keyfile=k", ClientTls("a", "c", "k")),
+        ("rediss://me:pw@h/2?ssl_ca_certs=/a&ssl_certfile=/c&ssl_keyfile=/k", ClientTls("/a", "/c", "/k")),
         ("rediss://me:pw@h/2?ssl_cert_reqs=none", ClientTls(verify=False)),
         ("redis://me:pw@h/2?tls_verify=0", ClientTls(verify=False)),
         ("rediss://me:pw@h/2?ssl_check_hostname=false", ClientTls(check_hostname=False)),

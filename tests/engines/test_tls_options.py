@@ -1,5 +1,7 @@
 """etcd, Redis, ZooKeeper and the cluster read the same TLS options, and reload renewed certificates."""
 
+from pathlib import Path
+
 import pytest
 
 from incumbent.engines import cluster, etcd, registry
@@ -28,7 +30,8 @@ READERS = {
 )
 def test_valid_options(scheme, query, files):
     tls = READERS[scheme](f"{scheme}://h?{query}")
-    assert (tls.ca or None, tls.certificate, tls.key) == files
+    expected = tuple(file and str(Path(file).absolute()) for file in files)
+    assert (tls.ca or None, tls.certificate, tls.key) == expected
 
 
 @pytest.mark.parametrize("scheme", [*READERS, "cluster"])

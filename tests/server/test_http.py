@@ -279,3 +279,11 @@ def test_it_listens_on_ipv6(board):
         pytest.skip("this machine has no IPv6 loopback address")
     with StatusServer(pages(board), ("::1", 0)) as server:
         assert get(server, "/livez") == (200, "ok\n")
+
+
+def test_a_query_is_ignored_and_a_name_may_contain_slashes(server, board):
+    board(event(EventKind.ELECTED, deadline_s=5))
+    for path in ("/livez?x=1", "/leader/e/1", "/leader/e%2F1?x=/"):
+        assert get(server, path)[0] == 200
+    assert get(server, "/leader/e/2")[0] == 503
+    assert get(server, "/livez/x")[0] == 404

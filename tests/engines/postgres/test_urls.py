@@ -19,7 +19,7 @@ HOSTED = {
     "Supabase": "postgresql://postgres.abcd:p%23w%2F@aws-0-eu-central-1.pooler.supabase.com:6543/postgres",
     "Azure": "postgresql://me%40server:pw@server.postgres.database.azure.com:5432/app?sslmode=require",
     "Cloud SQL": "postgresql://me:pw@/app?host=/cloudsql/project:region:instance",
-    "RDS": "postgresql://me@db.c1.rds.amazonaws.com/app?sslmode=verify-full&sslrootcert=global-bundle.pem",
+    "RDS": "postgresql://me@db.c1.rds.amazonaws.com/app?sslmode=verify-full&sslrootcert=/etc/global-bundle.pem",
     "Fly": "postgres://me:pw@[fdaa:0:1::3]:5432/app?sslmode=disable",
     "Vercel": "postgres://default:pw@ep-1.postgres.vercel-storage.com/verceldb?connect_timeout=15",
     "Patroni": "postgresql://me@a:5432,b:5433/app?target_session_attrs=read-write",
