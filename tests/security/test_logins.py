@@ -230,6 +230,28 @@ async def test_renewals_continue_while_the_function_is_broken(server, fault):
         released.set()
 
 
+@on("mysql", "postgresql", "redis")
+async def test_renewals_continue_while_other_calls_wait_for_a_new_password(server):
+    has_expired, released = False, threading.Event()
+
+    def password():
+        return SECOND if has_expired and released.wait() else PASSWORD
+
+    async with opened(registry.resolve(server.url("app"), password)) as engine:
+        try:
+            session = await engine.open_session(60.0, unique())
+            await engine.renew(session)
+            has_expired = True
+            server.set_password(SECOND)
+            burst = asyncio.gather(*(answered(lambda: engine.roster(unique())) for _ in range(200)))
+            for _ in range(10):
+                await engine.renew(session)
+                await asyncio.sleep(0.05)
+        finally:
+            released.set()
+        await burst
+
+
 @on("mysql", "postgresql")
 def test_django_locks_work_after_the_backend_has_changed_its_password(server, tmp_path):
     (tmp_path / "tokens").mkdir()
