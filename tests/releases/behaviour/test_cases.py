@@ -2,11 +2,13 @@
 
 import asyncio
 import json
+import pickle
 import subprocess
 import sys
 import threading
 import time
-from contextlib import asynccontextmanager, contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, contextmanager, suppress
 from unittest.mock import Mock
 
 import pytest
@@ -144,14 +146,18 @@ def test_locked_above_a_celery_task_locks_direct_calls(cluster):
     assert report()
 
 
-@pytest.mark.timeout(30)
-def test_blocking_run_returns_the_context_manager_that_its_work_returned(cluster):
-    @contextmanager
-    def opened(text):
-        yield text
+def test_blocking_run_enters_the_context_manager_that_its_work_returned(cluster):
+    class Started(Exception):
+        pass
 
-    with cluster.election("report").run(lambda _: opened("done")) as text:
-        assert text == "done"
+    @contextmanager
+    def consume(token):
+        raise Started(token == election.leader().token)
+        yield
+
+    election = cluster.election("orders")
+    with pytest.raises(Started, match="True"):
+        election.run(lambda term: consume(term.token))
 
 
 class Proxy:
@@ -205,3 +211,92 @@ async def test_slow_stop_finishes_after_its_leader_was_removed(url):
         assert log[:2] == ["start", "stop"]
         running.cancel()
         await asyncio.wait([running])
+
+
+async def test_lock_works_with_a_task_factory_that_accepts_no_context(url):
+    asyncio.get_running_loop().set_task_factory(lambda loop, work: asyncio.Task(work, loop=loop))
+    async with incumbent.connect(url, ttl=30) as cluster, Lock(cluster, "report").hold() as term:
+        assert term.is_valid
+
+
+@pytest.mark.parametrize(
+    ("base", "arguments", "attribute"), [(blocking.Lock, (), "term"), (blocking.Semaphore, (2,), "slot")]
+)
+def test_subclass_keeps_what_it_holds_in_its_own_attribute(cluster, base, arguments, attribute):
+    class Mutex(base):
+        def __enter__(self):
+            self.block = self.hold()
+            setattr(self, attribute, held := self.block.__enter__())
+            return held
+
+        def __exit__(self, *error):
+            delattr(self, attribute)
+            self.block.__exit__(*error)
+
+    mutex = Mutex(cluster, "mail", *arguments)
+    with mutex as held:
+        assert getattr(mutex, attribute) is held
+    assert getattr(mutex, attribute, None) is None
+
+
+CALLS_OF_A_LEADER = {
+    "proclaim": lambda election: election.proclaim("10.0.0.1:80"),
+    "handover": lambda election: election.handover().code != "no_leader",
+    "resign": lambda election: election.resign(),
+}
+
+
+@pytest.mark.parametrize("verb", CALLS_OF_A_LEADER)
+def test_process_that_leader_names_can_use_its_term(cluster, verb):
+    def work(term):
+        while term.is_valid and not done.wait(0.01):
+            pass
+
+    def lead(election):
+        with suppress(incumbent.LeadershipLost), election.campaign() as term:
+            work(term)
+
+    for number in range(10):
+        election, done = cluster.election(f"orders-{number}"), threading.Event()
+        (thread := threading.Thread(target=lead, args=[election])).start()
+        try:
+            while not election.leader():
+                pass
+            assert CALLS_OF_A_LEADER[verb](election)
+        finally:
+            done.set()
+            thread.join()
+
+
+def test_run_on_a_copy_of_a_cluster_stops_with_the_copys_block(url):
+    began = threading.Event()
+
+    def work(term):
+        began.set()
+        while True:
+            term.check()
+            time.sleep(0.01)
+
+    with ThreadPoolExecutor() as pool, pickle.loads(pickle.dumps(incumbent.blocking.connect(url))) as copy:
+        running = pool.submit(copy.election("orders").run, work)
+        assert began.wait(30)
+    assert running.exception().reason == "closed"
+
+
+JOB_WITH_A_CLUSTER = """
+import sys, incumbent.blocking
+from incumbent.contrib.apscheduler import BackgroundScheduler
+scheduler = BackgroundScheduler(sys.argv[1], "billing", ttl=30)
+scheduler.start()
+for tenant in "ab":
+    job = scheduler.add_job("builtins:print", "interval", days=1, args=[incumbent.blocking.connect(sys.argv[1]), tenant])
+print(job.id)
+scheduler.shutdown()
+"""
+
+
+def test_job_with_a_cluster_as_an_argument_keeps_its_default_id(url):
+    command = [sys.executable, "-c", JOB_WITH_A_CLUSTER, url]
+    released, today = [subprocess.check_output(command, env=env) for env in (released_env("0.5.0"), None)]
+    assert b"@" in released
+    assert today == released
