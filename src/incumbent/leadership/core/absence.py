@@ -22,7 +22,7 @@ ABSENT_S: Final = 1.5
 """How long after it was seen as the first a member is skipped."""
 LOOK_S: Final = 0.5
 """A holder looks this long after its release whether the next one has begun."""
-GUARDS_NOTHING: Final = b"turn"
+GUARDS_NOTHING: Final = b"incumbent: waits for a slot"
 """The value of a member of a semaphore's queue. Its term is only the turn to take a slot, so ending it is always safe."""
 HasFreeSlot: TypeAlias = Callable[[], Awaitable[bool]]
 
@@ -43,7 +43,7 @@ class AbsentWaiters:
         target = OtherMember(election, first.id, first.order)
         if self.may_be_absent(first):
             self._start(election, target, partial(self._skip, target, first))
-        elif has_free_slot is not None and read_member(first)[2] == GUARDS_NOTHING:
+        elif has_free_slot is not None and self.can_skip and read_member(first)[2] == GUARDS_NOTHING:
             self._start(election, target, partial(self._end_turn, target, first, has_free_slot))
         else:
             self.forget(election)
