@@ -353,7 +353,9 @@ def core_violations(where: str, tree: ast.Module) -> list[str]:
     bad, is_outside = [], not where.startswith(CORE)
     for node in ast.walk(tree):
         match node:
-            case ast.Attribute(attr="end_session" | "leave_others" | "leave" | "remove" as name, value=owner):
+            case ast.Attribute(
+                attr="end_session" | "leave_others" | "leave" | "remove" | "skip" as name, value=owner
+            ):
                 is_engine = name in ("end_session", "leave_others") or ast.unparse(owner).endswith("engine")
                 if is_engine and where != f"{CORE}release.py":
                     bad.append("removes")

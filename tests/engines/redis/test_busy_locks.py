@@ -87,7 +87,7 @@ async def test_a_contended_turn_takes_three_requests(server, clients):
 
 async def test_a_process_without_a_watch_leaves_the_common_channel_and_returns_for_the_next(server):
     def listeners():
-        return server.ask("PUBSUB", "NUMSUB", "{incumbent}wake")[1]
+        return int(server.ask("PUBSUB", "NUMSUB", "{incumbent}wake")[1])
 
     async def watch_once():
         async with aclosing(idle.watch("g", (await idle.roster("g")).cursor)) as wakeups:
@@ -160,9 +160,8 @@ async def test_a_mark_that_an_earlier_release_left_does_not_apply_to_the_next_me
         first, _ = await stand(engine)
         session = await engine.open_session(NEVER_S, secrets.token_hex(16))
         second, _ = await engine.stand(session, "g", "r", b"")
-        ((key, mark),) = [
-            (key, mark) for key in server.ask("KEYS", "*}s:*") if (mark := server.ask("HGET", key, "w:g"))
-        ]
+        (key,) = [key for key in server.ask("KEYS", "*}s:*") if b"w:g" in server.ask("HKEYS", key)]
+        mark = server.ask("HGET", key, "w:g")
         await engine.leave(second)
         await engine.leave(first)
         server.ask("HSET", key, "w:g", mark)

@@ -37,6 +37,7 @@ from tests.mutants.catalogue.resumes import RESUMES
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.mutants.catalogue.transfers import TRANSFERS
 from tests.mutants.catalogue.verbs import VERBS
+from tests.mutants.catalogue.waiters import WAITERS
 from tests.mutants.catalogue.zab import ZAB
 from tests.mutants.catalogue.zookeeper import ZOOKEEPER
 from tests.mutants.mutant import Mutant
@@ -54,6 +55,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *LEADERS,
     *BLOCKS,
     *RELEASES,
+    *WAITERS,
     *OUTLASTING,
     *DJANGO,
     *PROGRAMS,

@@ -212,8 +212,8 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a candidate that was cancelled leaves its member behind",
         CAMPAIGN,
-        "if self._queued_candidate is not None:\n                self.was_removed",
-        "if self._active is not None:\n                self.was_removed",
+        "if queued is not None and not (",
+        "if queued is not None and self._active is not None and not (",
         (suite(OF_CAMPAIGN),),
         promises=("P2", "P4"),
     ),
@@ -274,7 +274,7 @@ LEADERS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "whoever waits, waits for ever on a wake-up that was lost",
-        CANDIDACY,
+        "leadership/campaign/queue_wait.py",
         "CLAIM_AGAIN_S: Final = 30.0",
         "CLAIM_AGAIN_S: Final = 3e9",
         (suite(f"{OF_CAMPAIGN}::test_a_wake_up_that_is_lost_is_made_good"),),

@@ -14,7 +14,7 @@ OF_UNUSED = suite("tests/leadership/core/test_unused_sessions.py")
 PROGRESS = (
     Mutant(
         "fleet: a distant candidate leads on the queue that it saw when it joined",
-        "leadership/campaign/candidate.py",
+        "leadership/campaign/election_wait.py",
         "        self.policy.forget_queue()\n",
         "",
         (suite("tests/leadership/campaign/test_distant.py"),),
@@ -28,7 +28,7 @@ PROGRESS = (
     ),
     Mutant(
         "fleet: every change wakes the whole queue",
-        "leadership/campaign/candidate.py",
+        "leadership/campaign/election_wait.py",
         "self.only_as_first or state.is_near(answer.behind, attentive)",
         "True",
         (suite(OF_FLEETS + "test_a_new_candidate_wakes_only_the_front_of_a_long_queue[redis]"),),
@@ -93,7 +93,7 @@ PROGRESS = (
     ),
     Mutant(
         "progress: a cron job gives up behind a dead holder",
-        "leadership/campaign/candidate.py",
+        "leadership/campaign/election_wait.py",
         "            self._allow_for_expiry(ahead)\n",
         "            if self.policy.gives_up:\n                raise BehindAnother\n            self._allow_for_expiry(ahead)\n",
         (suite("tests/torture/engines/test_slices.py::test_a_slice_of_torture_is_survived[kubernetes]"),),
@@ -108,21 +108,21 @@ PROGRESS = (
     ),
     Mutant(
         "free lock: a try gives up behind a drained candidate",
-        "leadership/campaign/candidate.py",
+        "leadership/campaign/election_wait.py",
         "is_taken(ahead, state.control)",
         "is_taken(ahead)",
         (suite(f"{OF_FREE_LOCK}::test_a_try_does_not_give_up_behind_a_candidate_that_may_not_lead"),),
     ),
     Mutant(
         "free lock: a holder keeps the flag with which it was about to give up",
-        "leadership/campaign/candidate.py",
-        "await self._set_gives_up(member, gives_up=not self.policy.gives_up)",
-        "await self._set_gives_up(member, gives_up=True)",
+        "leadership/campaign/election_wait.py",
+        "await self._set_gives_up(gives_up=not self.policy.gives_up)",
+        "await self._set_gives_up(gives_up=True)",
         (suite(f"{OF_FREE_LOCK}::test_a_holder_that_was_about_to_give_up_delays_nobody"),),
     ),
     Mutant(
         "free lock: a try far back watches only the member in front",
-        "leadership/campaign/candidate.py",
+        "leadership/campaign/election_wait.py",
         "self.only_as_first or state.is_near(",
         "state.is_near(",
         (suite(f"{OF_FREE_LOCK}::test_a_try_far_back_learns_immediately_what_those_in_front_do"),),
@@ -136,7 +136,7 @@ PROGRESS = (
     ),
     Mutant(
         "free lock: an old response turns away a later task",
-        "leadership/campaign/candidate.py",
+        "leadership/campaign/election_wait.py",
         "queue_lock.turn_away(askers)",
         "queue_lock.turn_away(queue_lock.askers)",
         (suite(f"{OF_FREE_LOCK}::test_a_response_from_before_the_release_turns_no_later_task_away"),),

@@ -54,8 +54,8 @@ REDIS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "who stands on a Redis does not look who came before",
         SCRIPTS,
-        "local before, changes = living(group, -1)\n",
-        "local before, changes\n",
+        "if living(group, -1) then\n",
+        "if false then\n",
         (
             on_redis(
                 "conformance.py::test_the_redis_engine_conforms[persistent-check_a_stand_is_join_and_claim]"

@@ -198,11 +198,16 @@ local function lives(group, entry)
     local revision = call('HGET', key, field) or revive() or call('HGET', key, field)
     return revision and pad(revision) == string.sub(entry, 1, 19)
 end
+local function publish_to(session, message)  -- the permissions of earlier releases only cover the common channel
+    local channel = P .. 'wake:' .. session
+    if redis.acl_check_cmd and not redis.acl_check_cmd('publish', channel, message) then return false end
+    return type(redis.pcall('PUBLISH', channel, message)) == 'number'
+end
 local function has_bell(entry) return entry and call('HGET', P .. 's:' .. string.sub(entry, 21), 'bell') end
 local function ring(group, entry, place)
     if not has_bell(entry) then return end
     local revision, session = string.match(entry, '^0*(%d+):(.*)')
-    redis.pcall('PUBLISH', P .. 'wake:' .. session, place .. ' ' .. revision .. ' ' .. group)
+    publish_to(session, place .. ' ' .. revision .. ' ' .. group)
 end
 local function is_skippable(group, entry)
     local mark = call('HGET', P .. 's:' .. string.sub(entry, 21), 'w:' .. group)
@@ -406,9 +411,7 @@ else
     call('HSET', key, 'ttl', ARGV[3], 'lasts', ARGV[4], 'incarnation', incarnation)
     if run then
         call('HSET', KEYS[1], 'run', run, 's:' .. ARGV[2], ARGV[3] .. ' ' .. ARGV[4] .. ' ' .. incarnation)
-        -- The permissions of earlier releases only cover the common channel
-        local may_ring = (redis.acl_check_cmd or redis.pcall)('publish', P .. 'wake:' .. ARGV[2], '')
-        if may_ring == true or type(may_ring) == 'number' then call('HSET', key, 'bell', 1) end
+        if publish_to(ARGV[2], '') then call('HSET', key, 'bell', 1) end
     end
 end
 extend(key, call('HGET', key, 'lasts'))
@@ -464,9 +467,7 @@ call('HDEL', KEYS[1], 's:' .. ARGV[2])
 if drop_members({}) then
     wake(EVERY_GROUP)
     sessions(function(name)
-        if call('HGET', P .. name, 'waited') and call('HGET', P .. name, 'bell') then
-            redis.pcall('PUBLISH', P .. 'wake' .. string.sub(name, 2), EVERY_GROUP)
-        end
+        if call('HGET', P .. name, 'waited') then publish_to(string.sub(name, 3), EVERY_GROUP) end
     end)
 end
 return answer(call('DEL', KEYS[2]))
