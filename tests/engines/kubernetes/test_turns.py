@@ -65,7 +65,7 @@ def asked(lab: KubernetesLab) -> list[str]:
     return verbs
 
 
-async def test_a_turn_takes_four_writes_and_a_succession_one(lab: KubernetesLab) -> None:
+async def test_a_turn_takes_four_writes_and_a_succession_two(lab: KubernetesLab) -> None:
     """P41: the control cell comes with the Lease that was taken, as it was at that moment."""
     engine, other = await lab.engine(), await lab.engine()
     session, theirs = await opened(engine), await opened(other)
@@ -86,7 +86,7 @@ async def test_a_turn_takes_four_writes_and_a_succession_one(lab: KubernetesLab)
     await other._informer.reaches(lab.api.store.revision)
     asked(lab)
     await claimed(other, heir)
-    assert asked(lab) == ["update"]
+    assert [each for each in lab.api.requests if each[0] != "watch"] == [("update", heir.id), ("update", "e")]
 
 
 async def test_a_new_name_takes_four_writes_too(lab: KubernetesLab) -> None:

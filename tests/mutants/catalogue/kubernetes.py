@@ -15,9 +15,42 @@ LATE: Final = suite(
     "tests/engines/kubernetes/test_trouble.py::test_what_arrives_after_a_later_leave_is_deleted"
 )
 RESTORES: Final = suite("tests/engines/kubernetes/test_restores.py")
+SKIPPING: Final = suite("tests/engines/kubernetes/test_skipping.py")
 REFUSALS: Final = suite("tests/engines/kubernetes/test_refusals.py")
 
 KUBERNETES: Final[tuple[Mutant, ...]] = (
+    Mutant(
+        "a skip deletes a member's Lease without comparing its version",
+        PLACE + "engine.py",
+        "leases.delete_unchanged(id, uid_of(found.lease), version_of(found.lease))",
+        "leases.delete(found.lease)",
+        (SKIPPING,),
+        promises=("P1",),
+    ),
+    Mutant(
+        "a claim leaves a member's Lease skippable",
+        CLAIMS,
+        "if SKIPPABLE in labels(me.lease) or not",
+        "if not",
+        (SKIPPING,),
+        promises=("P1",),
+    ),
+    Mutant(
+        "a late label makes a holder's Lease skippable",
+        CLAIMS,
+        "labels(me.lease) or not has_joined(me.lease):",
+        "labels(me.lease):",
+        (SKIPPING,),
+        promises=("P1",),
+    ),
+    Mutant(
+        "a restore makes a holder's Lease skippable",
+        PLACE + "snapshot.py",
+        " and self.raised_at <= member.revision",
+        "",
+        (SKIPPING,),
+        promises=("P31",),
+    ),
     Mutant(
         "an API server's downtime counts against a Lease",
         PLACE + "client.py",

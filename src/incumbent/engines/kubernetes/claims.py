@@ -9,6 +9,9 @@ Both reads may use what the informer has seen instead of asking the server. Befo
 will do: a first member stays first, and if the election's Lease has changed since, the update fails. For a new name, the Lease is
 created with its holder instead, which fails if it exists. After the write, the informer must have seen its event. If that does not
 come in time, or shows anything but success, the group is read from the server.
+
+A waiter can be skipped until it claims. The label `SKIPPABLE` is set only by the update that writes its revision down, and is
+removed before it takes the election. Those updates and a skip all compare the version of the member's Lease, so only one can win.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from incumbent.engines.kubernetes.group_reader import GroupReader
 from incumbent.engines.kubernetes.leases import (
     JOINED,
     NS,
+    SKIPPABLE,
     Lease,
     acquired,
     changed,
@@ -32,6 +36,7 @@ from incumbent.engines.kubernetes.leases import (
     has_joined,
     holder_of,
     identity,
+    labels,
     name_of,
     new_election,
     session_of_member,
@@ -69,10 +74,17 @@ class Claims:
         return await self.at_once(leases, member, cell) or await self.by_lists(leases, member, cell)
 
     async def at_once(
-        self, leases: Leases, member: Member, cell: str | None, *, may_create: bool = False
+        self,
+        leases: Leases,
+        member: Member,
+        cell: str | None,
+        *,
+        is_new: bool = False,
+        may_create: bool = False,
     ) -> Claimed | None:
-        """Claim with one write and no read. Returns None when the informer has not seen enough; then nothing is decided.
+        """Claim without a read. Returns None when the informer has not seen enough; then nothing is decided.
 
+        `is_new`: this attempt created the member, so no other can make it skippable.
         Pass `may_create` only for a first attempt: a ResourceQuota counts and rejects a creation even if the Lease exists.
         """
         before = await self.groups.seen(member.group, member.revision)
@@ -86,6 +98,8 @@ class Claims:
         token = _next_token(election, before)
         write = leases.create if election is None else leases.update
         try:
+            if not is_new:
+                await _prevent_skip(leases, me)
             taken = await write(_taken(election or new_election(member.group), me, token, member.group))
         except (Conflict, Exists, NotThere):
             return None
@@ -97,14 +111,15 @@ class Claims:
             return await self._won(leases, member, after.election, token, cell)
         return await self._look_again(leases, member, taken, cell)
 
-    async def by_lists(self, leases: Leases, member: Member, cell: str | None) -> Claimed | Waiting:
+    async def by_lists(
+        self, leases: Leases, member: Member, cell: str | None, *, is_new: bool = False
+    ) -> Claimed | Waiting:
         """Claim with reads from the server. The first read comes before any write, because it detects a restored server by its low
         revision."""
         snapshot = await self.groups.settled(leases, member.group)
         me = _still_there(snapshot, member)
-        if not has_joined(me.lease):
-            await leases.update(written_down(me.lease, me.revision))
         if at := snapshot.members.index(me):
+            await _keep_place(leases, me, is_skippable=is_new)
             ahead, near = snapshot.members[at - 1], snapshot.members[: at + 1][-3:]
             keys = tuple(key for each in near for key in (each.name, name_of(each.session)))
             cursor = LeaseCursor(snapshot.revision, keys)
@@ -114,13 +129,16 @@ class Claims:
         if election is None:
             election = await leases.create(new_election(member.group))
         if holder_of(election) == me.identity:
+            await _prevent_skip(leases, me)
             return await self._won(leases, member, election, token_of(election), cell)
         holder = spec(election, "holderIdentity") or ""
         if holder and not self._may_take(election, snapshot, me):
+            await _keep_place(leases, me, is_skippable=is_new)
             ours = bool(holder_of(election))
             retry_after = BEHIND_OURS_RETRY_S if ours else self._retry_after(election)
             return Waiting(holder, LeaseCursor(snapshot.revision, (name_of(election), me.name)), retry_after)
         token = _next_token(election, snapshot)
+        await _prevent_skip(leases, me)
         taken = await leases.update(_taken(election, me, token, member.group))
         return await self._look_again(leases, member, taken, cell)
 
@@ -164,10 +182,22 @@ class Claims:
         return max(self._observed.left_ns(lease) / NS, RETRY_AFTER_S_MIN)
 
 
-def written_down(member: Lease, revision: int) -> Lease:
+def written_down(member: Lease, revision: int, *, is_skippable: bool = False) -> Lease:
     """Write the member's revision into its Lease. From then on its place in the queue does not depend on the Lease's version, which
     changes with each label."""
-    return changed(member, annotations={JOINED: str(revision)})
+    label = {SKIPPABLE: "true" if is_skippable else None}
+    return changed(member, labels=label, annotations={JOINED: str(revision)})
+
+
+async def _keep_place(leases: Leases, me: QueuedLease, *, is_skippable: bool) -> None:
+    if not has_joined(me.lease):
+        await leases.update(written_down(me.lease, me.revision, is_skippable=is_skippable))
+
+
+async def _prevent_skip(leases: Leases, me: QueuedLease) -> None:
+    """Until the revision is written down, the label may still be on its way. This update makes that request fail."""
+    if SKIPPABLE in labels(me.lease) or not has_joined(me.lease):
+        await leases.update(written_down(me.lease, me.revision))
 
 
 def member_gone(member: Member) -> MemberGone:

@@ -315,10 +315,12 @@ class KubernetesEngine:
                 answer: Claimed | Waiting | None = None
                 if is_new:
                     is_new_name = self._informer.lease(election_name(group)) is None
-                    answer = await self._claims.at_once(leases, member, cell, may_create=is_new_name)
+                    answer = await self._claims.at_once(
+                        leases, member, cell, is_new=True, may_create=is_new_name
+                    )
                 if answer is None:
                     await self._check_joined(leases, joining, session)
-                    answer = await self._claims.by_lists(leases, member, cell)
+                    answer = await self._claims.by_lists(leases, member, cell, is_new=is_new)
             except (NotAllowed, Unsupported, IncarnationChanged):
                 await leases.delete(joining.made)  # the caller never learns of this member
                 self._has_left(member, joining.session)
@@ -415,6 +417,31 @@ class KubernetesEngine:
         leaving = Leaving(id, revision)
         return await self._calls.finish(act, one_at_a_time=id)
 
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        """A skippable member holds no election, so one deletion removes it. Reports a lost response as `remove` does."""
+        member, unanswered = Member(group, id, revision), False
+
+        async def act(leases: Leases) -> bool:
+            nonlocal unanswered
+            snapshot = await self._claims.groups.settled(leases, group)
+            found = snapshot.find(member)
+            if found is None or not snapshot.may_skip(found):
+                return found is None and unanswered
+            try:
+                await leases.delete_unchanged(id, uid_of(found.lease), version_of(found.lease))
+            except OutcomeUnknown:
+                unanswered = True
+                raise
+            self._has_left(member, name_of(found.session))
+            return True
+
+        try:
+            return await self._calls.finish(act, one_at_a_time=id)
+        except IncarnationChanged:  # the restore may have undone a claim
+            if unanswered:
+                raise
+            return False
+
     def _has_left(self, member: Member, session: str) -> None:
         made = self._members.get(member.id)
         if made is not None and joined_of(made) != member.revision:
@@ -442,7 +469,14 @@ class KubernetesEngine:
         # A label from another program can raise the holder's revision. It must not look like a waiter.
         held_by = "" if election is None else holder_of(election)
         entries = [
-            Entry(m.name, m.revision, value_of(m.lease), ours=True, expires_in=expires_in(m.session))
+            Entry(
+                m.name,
+                m.revision,
+                value_of(m.lease),
+                ours=True,
+                expires_in=expires_in(m.session),
+                is_skippable=snapshot.may_skip(m),
+            )
             for m in sorted(snapshot.members, key=lambda member: not member.may_be(held_by))
         ]
         token = None

@@ -35,6 +35,7 @@ INCARNATION: Final = "incumbent-incarnation"
 IN: Final = "incumbent/in"  # labels: the group, or that all groups read it
 KIND: Final = "incumbent/kind"
 OF: Final = "incumbent/session"
+SKIPPABLE: Final = "incumbent/skippable"  # unlike an annotation, it wakes no watch
 COMMON: Final = "common"
 
 DURATION: Final = "incumbent/duration-ns"  # annotations: of a session, ttl + release_delay

@@ -13,6 +13,7 @@ from incumbent.engines.kubernetes.leases import (
     NUMBER,
     OF,
     SESSION_UID,
+    SKIPPABLE,
     Lease,
     election_name,
     has_joined,
@@ -88,6 +89,10 @@ class GroupSnapshot:
             if (seated.name, seated.revision) == (member.id, member.revision):
                 return seated
         return None
+
+    def may_skip(self, member: QueuedLease) -> bool:
+        """A restore may have brought back the label that a claim removed."""
+        return SKIPPABLE in labels(member.lease) and self.raised_at <= member.revision
 
     def ending_members(self) -> list[QueuedLease]:
         left = "" if self.election is None else left_of(self.election)
