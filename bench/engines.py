@@ -21,7 +21,6 @@ from typing import Any, Final
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
-from bench.relay import delay_for, delayed_in_thread, round_trip_s
 from bench.report import case, parser, show
 from tests.servers.every import EVERY, on_each
 
@@ -38,8 +37,7 @@ ROUNDS: Final = 15
 WARM_S: Final = 1.0
 WARM_TRIALS: Final = 2
 """Not counted."""
-ALONE, GUARDED, CALLS, LOCK = "alone", "guarded", "engine calls", "lock"
-"""The first two are elections, which also keep a history of their terms."""
+ALONE, GUARDED = "alone", "guarded"
 RIVALS: Final = {
     "local": (),
     "cluster": (),
@@ -51,8 +49,6 @@ RIVALS: Final = {
     "kubernetes": ("client-go's rules",),
 }
 """By engine; the first is what ours is compared with."""
-DISTANT: Final = ("postgresql", "mysql", "redis", "etcd")
-"""The engines that are also measured through a relay."""
 
 
 class Contender:
@@ -166,38 +162,24 @@ def turns_ms(recipes: Sequence[str], url: str) -> dict[str, list[float]]:
     return samples
 
 
-def measure(engine: str, url: str, trials: int, *, cycles_only: bool = False) -> list[dict[str, Any]]:
+def measure(engine: str, url: str, trials: int) -> list[dict[str, Any]]:
     rivals = RIVALS[engine]
-    recipes = [ALONE, *((LOCK, CALLS, *rivals[:1]) if cycles_only else rivals)]
-    if engine == "zookeeper" and not cycles_only:
+    recipes = [ALONE, *rivals]
+    if engine == "zookeeper":
         recipes.append("one quorum write")
     # Turns first: a server on a virtual machine has compiled by then what the one resignation in a second would wait for.
     samples = {("turns", recipe): took for recipe, took in turns_ms(recipes, url).items()}
-    if not cycles_only:
-        samples |= {("resign", recipe): resigned_ms(recipe, url, 4 * trials) for recipe in (ALONE, *rivals)}
-        samples |= {
-            ("killed", recipe): killed_ms(recipe, url, trials) for recipe in (GUARDED, ALONE, *rivals)
-        }
+    samples |= {("resign", recipe): resigned_ms(recipe, url, 4 * trials) for recipe in (ALONE, *rivals)}
+    samples |= {("killed", recipe): killed_ms(recipe, url, trials) for recipe in (GUARDED, ALONE, *rivals)}
     rows = {key: case(f"{engine} {key[0]}: {key[1]}", took) for key, took in samples.items()}
     for (what, recipe), row in rows.items():
         if what == "turns":
             row["per_s"] = round(1e3 / row["p50_ms"], 1)
         if what == "killed":
             row["ttl_ms"] = 1e3 * TTL_S
-        if rivals and recipe in (ALONE, GUARDED, CALLS, LOCK):
+        if rivals and recipe in (ALONE, GUARDED):
             row["ours_to_rival_p50"] = round(row["p50_ms"] / rows[what, rivals[0]]["p50_ms"], 3)
     return list(rows.values())
-
-
-def measure_distant(engine: str, url: str, round_trip_ms: float) -> list[dict[str, Any]]:
-    """The uncontended cycle, with every recipe behind the same relay."""
-    delay_s = delay_for(round_trip_ms / 1e3)
-    with delayed_in_thread(url, delay_s) as far:
-        rows = measure(engine, far, 0, cycles_only=True)
-    measured_ms = round(1e3 * round_trip_s(delay_s), 2)
-    if min(row["p50_ms"] for row in rows) < 2e3 * delay_s:
-        raise SystemExit(f"{engine}: a cycle bypassed the relay")
-    return [row | {"round_trip_ms": measured_ms} for row in rows]
 
 
 def main() -> None:
@@ -208,27 +190,8 @@ def main() -> None:
     arguments.add_argument(
         "--trials", type=int, default=5, help="kills for each case; four times as many resignations (5)"
     )
-    arguments.add_argument(
-        "--cycles-only",
-        action="store_true",
-        help="measure only the uncontended cycle of an election and a lock, and the engine calls alone",
-    )
-    arguments.add_argument(
-        "--round-trip-ms",
-        type=float,
-        help=f"like --cycles-only, through a relay with this round trip; for {', '.join(DISTANT)}",
-    )
     options = arguments.parse_args()
-    if not options.round_trip_ms:
-        rows = on_each(
-            options.engine, partial(measure, trials=options.trials, cycles_only=options.cycles_only)
-        )
-    elif set(options.engine or ()) <= set(DISTANT):
-        rows = on_each(
-            options.engine or DISTANT, partial(measure_distant, round_trip_ms=options.round_trip_ms)
-        )
-    else:
-        arguments.error(f"--round-trip-ms works only with {', '.join(DISTANT)}")
+    rows = on_each(options.engine, partial(measure, trials=options.trials))
     show("engines", rows, as_json=options.json)
 
 

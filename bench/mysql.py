@@ -1,6 +1,5 @@
-"""Measures locks on MySQL: a cycle, a handover, and the statements of an idle process.
+"""Measures locks on MySQL: a handover after a wait, a failover, and the statements of an idle process.
 
-*cycle*: one process takes and releases a lock. The baseline is a plain lease row on the same server.
 *handover*: processes take turns on one lock. A sample lasts from right before a release until the next holder has the
 lock. The baseline is our PostgreSQL engine, which is notified. The two alternate, so that other load slows both alike.
 *killed*: from SIGKILL until a candidate leads that has waited long enough to poll at the idle rate, with `fenced=True`.
@@ -20,7 +19,7 @@ from typing import Any, Final
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
-from bench.engines import GUARDED, RIVALS, TTL_S, WARM_TRIALS, killed_ms, turns_ms, two
+from bench.engines import GUARDED, RIVALS, TTL_S, WARM_TRIALS, killed_ms, two
 from bench.report import case, parser, show
 from tests.engines.leading import opened
 from tests.servers.mysql import Mysql, mysql
@@ -33,13 +32,6 @@ HOLDS_S: Final = (0.03, 0.1, 1.0)
 SETTLE_S: Final = 10.0
 """After this time, a waiting member polls at the idle rate."""
 LOCK: Final = "lock"
-
-
-def cycles(url: str) -> list[dict[str, Any]]:
-    ours, baseline = (
-        case(f"mysql cycle: {name}", took) for name, took in turns_ms((LOCK, *RIVALS["mysql"]), url).items()
-    )
-    return [ours | {"to_lease_row_p50": round(ours["p50_ms"] / baseline["p50_ms"], 2)}, baseline]
 
 
 def kills(url: str, trials: int) -> list[dict[str, Any]]:
@@ -105,8 +97,7 @@ def main() -> None:
     options = arguments.parse_args()
     with mysql() as server, postgres() as baseline:
         urls = {"mysql": server.url(), "postgresql": baseline.url()}
-        rows = cycles(server.url())
-        rows += [row for hold_s in HOLDS_S for row in handovers(urls, hold_s, options.trials)]
+        rows = [row for hold_s in HOLDS_S for row in handovers(urls, hold_s, options.trials)]
         rows += kills(server.url(), options.kills)
         rows += [asyncio.run(idle(server, elections, options.seconds)) for elections in (1, 100)]
     show("mysql", rows, as_json=options.json)

@@ -69,6 +69,12 @@ def show(bench: str, cases: Sequence[Mapping[str, Any]], *, as_json: bool) -> No
         print(f"{c['name']:{width}}  {c['n']:>5} {times}  {more}".rstrip())
 
 
+def markdown(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """A table that can be pasted into the manual."""
+    head, *body = (f"| {' | '.join(cells)} |" for cells in (columns, *rows))
+    return "\n".join([head, "|---" * len(columns) + "|", *body])
+
+
 def _cpu_model() -> str:
     try:
         lines = Path("/proc/cpuinfo").read_text().splitlines()

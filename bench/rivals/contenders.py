@@ -20,13 +20,10 @@ from typing import Final, Protocol
 from urllib.parse import parse_qs, urlsplit
 
 import incumbent
-from incumbent.engines.api import Engine, Session
-from incumbent.leadership.state.control import CONTROL_CELL
 from incumbent.recipes.lock import Lock
 
 RENEWALS: Final = 3
 """In a TTL."""
-CALLS_TTL_S: Final = 9.0
 
 
 class Contender(Protocol):
@@ -80,28 +77,6 @@ class OurLock(Ours):
 
     async def acquire(self) -> None:
         await self._term.enter_async_context(self._lock.hold())
-
-
-class EngineCalls:
-    """No contender: the two requests of a cycle, without a campaign."""
-
-    def __init__(self, engine: Engine, election: str) -> None:
-        self._engine = engine
-        self._group = f"{election}-calls"
-        self._session: Session | None = None
-        self._renewed_s = 0.0
-
-    async def acquire(self) -> None:
-        if self._session is None:
-            self._session = await self._engine.open_session(CALLS_TTL_S, secrets.token_hex(16))
-        elif now_s() > self._renewed_s + CALLS_TTL_S / RENEWALS:
-            await self._engine.renew(self._session)
-            self._renewed_s = now_s()
-        request_id = secrets.token_hex(16)
-        self._member, _ = await self._engine.stand(self._session, self._group, request_id, b"x", CONTROL_CELL)
-
-    async def release(self) -> None:
-        await self._engine.leave(self._member)
 
 
 async def ours(url: str, ttl_s: float, election: str, stack: AsyncExitStack, *, guardian: bool) -> Contender:
@@ -389,9 +364,6 @@ async def main(recipe: str, url: str, ttl_s: float, election: str) -> None:
             contender: Contender = Plain(BLOCKING[recipe](url, ttl_s, election))
         elif recipe in WAITING:
             contender = WAITING[recipe](url, ttl_s, election)
-        elif recipe == "engine calls":
-            cluster = await stack.enter_async_context(incumbent.connect(url, guardian=False))
-            contender = EngineCalls(cluster.engine, election)
         elif recipe == "lock":
             cluster = await stack.enter_async_context(incumbent.connect(url, ttl=ttl_s, guardian=False))
             contender = OurLock(Lock(cluster, election, fenced=True))

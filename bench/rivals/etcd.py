@@ -130,14 +130,17 @@ class Client:
         await self._keeping.write(field(1, lease))
         await self._keeping.read()
 
-    async def campaign(self, prefix: bytes, key: bytes, lease: int) -> None:
-        """Return as the leader."""
+    async def campaign(self, prefix: bytes, key: bytes, lease: int, *, wait: bool = True) -> bool:
+        """Return True as the leader. Without `wait`, withdraw and return False if there is another."""
         entered = parsed(await self.txn(put_if_absent(prefix + key, lease)))
         revision = parsed(entered[1][0])[3][0]
         while True:
             found = parsed(await self.range(first_before(prefix, revision)))
             if 2 not in found:
-                return
+                return True
+            if not wait:
+                await self.resign(prefix, key)
+                return False
             before = parsed(found[2][0])
             await self.wait_for_end(before[1][0], parsed(found[1][0])[3][0])
 
