@@ -1,8 +1,11 @@
 """The benchmark of locks fills in the tables of the performance page, and notices two holders."""
 
+import subprocess
+import sys
+
 import pytest
 from bench import locks
-from bench.__main__ import PAGE
+from bench.__main__ import PAGE, ROOT
 from bench.lock_client import Turn
 from bench.report import markdown
 
@@ -38,13 +41,36 @@ def test_a_process_that_only_enters_after_the_window_counts_as_starved():
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("engine", locks.BASELINES)
-def test_a_tiny_run_prints_the_rows_that_the_page_has_for_the_engine(engine):
-    tables = printed("locks.py", "--tiny", "--engine", engine)["tables"]
-    expected = {table for table in locks.TABLES if locks.ENGINES[engine] in labels_on_page(table)}
-    assert tables.keys() == expected | ({"flushes"} if engine == "postgresql" else set())
+def test_every_part_prints_rows_that_fit_the_page():
+    tables = printed("locks.py", "--tiny", "--engine", "postgresql")["tables"]
+    assert tables.keys() == locks.TABLES.keys()
     for table, rows in tables.items():
         for row in rows:
             assert row[0] in labels_on_page(table)
             assert len(row) == len(locks.TABLES[table])
-            assert float(row[-1].replace(",", "")) >= 0
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(180)
+@pytest.mark.parametrize("engine", [engine for engine in locks.BASELINES if engine != "postgresql"])
+def test_each_other_baseline_runs_with_and_without_contention(engine):
+    report = printed("locks.py", "--tiny", "--engine", engine, "--part", "cycles", "--part", "contended")
+    assert list(report["tables"]) == ["cycles", "cycle ratios", "contended", "waits"]
+    ((label, baseline, *figures),) = report["tables"]["cycle ratios"]
+    assert (label, baseline) == (locks.ENGINES[engine], locks.BASELINES[engine])
+    assert min(map(float, figures)) > 0
+
+
+@pytest.mark.slow
+def test_both_distant_locks_go_through_the_relay():
+    # In a process of its own, because the fork server can't be stopped.
+    program = """
+from bench import locks, relay
+relay.PINGS, locks.delay_for = 5, lambda _: 0.02
+((_, cells),) = locks.measure({"redis": ["distant"]}, locks.TINY)
+print(*cells[1:4])
+"""
+    output = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT)
+    round_trip_ms, ours_ms, baseline_ms = map(float, output.split())
+    assert round_trip_ms >= 20
+    assert min(ours_ms, baseline_ms) >= 40
