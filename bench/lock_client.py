@@ -7,6 +7,7 @@ import multiprocessing
 import os
 import random
 import secrets
+import sys
 import time
 import traceback
 from collections.abc import Callable, Iterator
@@ -139,10 +140,15 @@ class Work:
             while True:
                 time.sleep(random.uniform(*pause_s))
                 called_s = time.monotonic()
-                with suppress(*TAKEN), locks.hold(name, timeout_s):
-                    entered_s = time.monotonic()
-                    time.sleep(work_s)
-                    turns.append(Turn(called_s, entered_s, time.monotonic()))
+                try:
+                    with suppress(*TAKEN), locks.hold(name, timeout_s):
+                        entered_s = time.monotonic()
+                        time.sleep(work_s)
+                        turns.append(Turn(called_s, entered_s, time.monotonic()))
+                except incumbent.EngineUnavailable as error:
+                    if timeout_s is None:
+                        raise
+                    print(error, file=sys.stderr)  # in an overload, this is one more call without a turn
                 if time.monotonic() > window[1]:
                     return turns
 
