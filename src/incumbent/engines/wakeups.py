@@ -91,7 +91,7 @@ class Wakeups:
             RINGS_MAX
         )  # when, and whether the member in front has left
         self._watches = Counter[str]()  # by channel
-        self._unwanted = 0
+        self._unwanted, self._changes_channels = 0, False
         self._hearing: asyncio.Timeout | None = None
         self._losses = 0  # lost connections: a watch that began before one is lost too
         self._closed = False
@@ -138,6 +138,7 @@ class Wakeups:
     @asynccontextmanager
     async def until_channels_change(self) -> AsyncGenerator[None, None]:
         """Cancels the block when `channels` changes."""
+        self._changes_channels = True
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(None) as self._hearing:
@@ -258,7 +259,7 @@ class Wakeups:
 
     def _wake(self, group: str) -> None:
         self._unwanted = 0 if COMMON in self._watches else self._unwanted + 1
-        if self._unwanted > UNWANTED_MAX:
+        if self._unwanted > UNWANTED_MAX and self._changes_channels:
             self._want(self.channels - {COMMON})
         if (tally := self._tallies.get(group)) is not None:
             tally.changes += 1
