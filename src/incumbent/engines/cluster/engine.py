@@ -45,7 +45,8 @@ from incumbent.engines.transactions.cells import WRITER_BYTES, CellStep
 from incumbent.engines.transactions.distant import DistantMembers
 from incumbent.engines.transactions.incarnation import raise_incarnation
 from incumbent.engines.transactions.lost_answers import settle, until_known
-from incumbent.engines.transactions.members import WaitCursor, member_gone, updated
+from incumbent.engines.transactions.members import WaitCursor, member_gone, skipped, updated
+from incumbent.engines.transactions.waiters import Waiters
 from incumbent.engines.trips import claim_joined
 from incumbent.errors import (
     EngineUnavailable,
@@ -79,8 +80,8 @@ PATIENCE_S_MAX: Final = 0.05
 """A renewal can wait for a hundredth of its TTL, but no longer than a heartbeat. So one heartbeat round confirms many renewals."""
 CALL_TIMEOUT_S: Final = 5.0
 """The time limit of one call, with all its attempts."""
-JOINS_MAX: Final = 4
-"""The number of attempts to join, if the session leaves the group meanwhile."""
+JOINS_MAX: Final = 5
+"""The number of attempts to join, if the queue is not empty or the session leaves the group meanwhile."""
 NS: Final = 1_000_000_000
 
 
@@ -115,7 +116,7 @@ class ClusterEngine:
         self._closed = False
         self.idle = IdleTimer(disconnect)
         self._unanswered = UnansweredRequests()
-        self._distant = DistantMembers(INCARNATION_KEY, self._read)
+        self._waiters = Waiters(DistantMembers(INCARNATION_KEY, self._read))
         self._resent_leaves = 0
         self._revision = (
             0  # the newest revision in an answer; every leave that this engine knows of is not newer
@@ -175,35 +176,42 @@ class ClusterEngine:
     async def join(self, session: Session, group: str, request_id: str, value: bytes) -> Member:
         """The session and the group identify the member, so a repeated request finds it."""
         lease = self._reference(session.ref).lease
-        member, _ = await self._join(lease, group, lambda since: members.join(lease, group, value, since))
+        member, _ = await self._join(lease, group, lambda since, _: members.join(lease, group, value, since))
         return member
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
-        lease = _lease_of(member)
-        return await self._distant.confirm(member) or self._distant.remember(
-            member, members.claimed(member, await self._read(members.claim(member, cell), lease))
-        )
+        return await self._waiters.claim(member, partial(self._claim, _lease_of(member), member, cell))
+
+    async def _claim(
+        self, lease: LeaseId, member: Member, cell: str | None, *, unmarks: bool
+    ) -> Claimed | Waiting | None:
+        asked = members.claim(member, cell, unmarks=unmarks)
+        result = (await self._apply(asked))[0] if unmarks else await self._read(asked, lease)
+        return members.claimed(member, result, unmarks=unmarks)
 
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None
     ) -> tuple[Member, Claimed | Waiting]:
-        """Needs one round trip if the queue is short."""
+        """Needs one round trip if the queue is empty, and two if it is short."""
         lease = self._reference(session.ref).lease
         member, result = await self._join(
-            lease, group, lambda since: members.stand(lease, group, value, since, cell)
+            lease, group, lambda since, void: members.stand(lease, group, value, since, cell, void)
         )
-        answer = members.stood(member, result)
+        answer = members.stood(member, result, cell)
         return (member, answer) if answer is not None else await claim_joined(self, member, cell)
 
-    async def _join(self, lease: LeaseId, group: str, command: Callable[[int], Txn]) -> tuple[Member, Result]:
-        """Call `command` with a revision. A join has no effect if the session left the group after that revision."""
+    async def _join(
+        self, lease: LeaseId, group: str, command: Callable[[int, Result | None], Txn]
+    ) -> tuple[Member, Result]:
+        """Call `command` with a revision and the previous result. A join has no effect if the session left the group after that revision."""
         while revisions := [sent.leaves for sent in self._unanswered.of(lease, group) if sent.leaves]:
             # Otherwise this join could return the old member, and that leave could then remove it without a mark.
             self._resent_leaves += 1  # this copy may overtake the original
             await self._leave(lease, group, revisions[0])
+        result = None
         for _ in range(JOINS_MAX):
             sending = partial(self._unanswered.sending, lease, group)
-            result, _ = await self._apply(command(self._revision), sending)
+            result, _ = await self._apply(command(self._revision, result), sending)
             member = members.joined(lease, group, result)
             if member is not None:
                 return member, result
@@ -224,6 +232,12 @@ class ClusterEngine:
         """As in `end_session`: if an answer was lost and the member is gone, this call counts as the one that removed it."""
         return await self.leave(Member(group, id, revision)) is not False
 
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        """A restore ends all sessions, so no member outlasts a loss of writes."""
+        if (lease := lease_of(id)) is None or revision <= 0:
+            return False
+        return skipped(*await self._apply(members.remove(lease, group, revision, mark=True, skips=True)))
+
     async def _leave(self, lease: LeaseId, group: str, revision: int) -> bool | None:
         resent = self._resent_leaves
         earlier, mark = self._unanswered.of(lease, group), self._unanswered.needs_mark(lease, group)
@@ -243,7 +257,8 @@ class ClusterEngine:
         self._owner.check()
         match after:
             case WaitCursor(revision, keys):
-                return any_of([self._link.watch(key, None, revision) for key in keys])
+                changes = any_of({key: self._link.watch(key, None, revision) for key in keys})
+                return self._waiters.watch(after, changes)
             case int():
                 return self._link.watch(*group_range(group), Revision(after))
             case _:

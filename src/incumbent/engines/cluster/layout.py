@@ -2,6 +2,7 @@ r"""The keys of groups, members and cells. PURE.
 
     group NUL <group> NUL m NUL <lease id, 16 hexadecimal digits>     a member, attached to its session's lease
     group NUL <group> NUL l NUL <lease id, 16 hexadecimal digits>     a mark that voids that session's delayed joins, attached to its lease
+    group NUL <group> NUL l NUL w <lease id>                          a waiter's mark, attached to its lease; listings ignore this kind
     group NUL <group> NUL c NUL <cell>                                a cell, attached to nothing
     meta/incarnation                                                  decimal; absent = 0
 
@@ -53,6 +54,10 @@ def member_key(group: str, member: str) -> bytes:
 
 def left_key(group: str, member: str) -> bytes:
     return GROUP_PREFIX + b"%b\0l\0%b" % (group.encode(), member.encode())
+
+
+def waiter_key(group: str, member: str) -> bytes:
+    return left_key(group, f"w{member}")
 
 
 def cell_key(group: str, name: str) -> bytes:

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from typing import Protocol, runtime_checkable
 
 from incumbent.ids import LeaseId, Revision
@@ -51,22 +51,22 @@ class KeyListingLink(Protocol):
         ...
 
 
-async def any_of(watches: Sequence[AsyncIterator[None]]) -> AsyncIterator[None]:
-    """Yield when any of the watches does. Ends when the first one ends."""
-    waiting = {start_task(_next(watch)): watch for watch in watches}
+async def any_of(watches: Mapping[bytes, AsyncIterator[None]]) -> AsyncGenerator[list[bytes], None]:
+    """Yield the keys of the watches that have woken. Ends when the first one ends."""
+    waiting = {start_task(_next(watch)): key for key, watch in watches.items()}
     try:
         while True:
             await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-            for woken in [task for task in waiting if task.done()]:
-                watch = waiting.pop(woken)
+            done = {task: key for task, key in waiting.items() if task.done()}
+            for woken, key in done.items():
                 woken.result()
-                waiting[start_task(_next(watch))] = watch
-            yield None
+                waiting[start_task(_next(watches[key]))] = waiting.pop(woken)
+            yield list(done.values())
     finally:
         for task in waiting:
             task.cancel()
         await asyncio.gather(*waiting, return_exceptions=True)
-        for watch in watches:
+        for watch in watches.values():
             await watch.aclose()  # type: ignore[attr-defined]  # they are generators
 
 

@@ -20,9 +20,10 @@ from incumbent.engines.cluster.layout import (
     member_id,
     member_key,
     members_range,
+    waiter_key,
 )
 from incumbent.engines.transactions.cells import as_cell
-from incumbent.engines.transactions.members import WaitCursor, member_gone
+from incumbent.engines.transactions.members import KeyRange, WaitCursor, is_marked, member_gone
 from incumbent.errors import IncarnationChanged, SessionGone, invariant
 from incumbent.ids import LeaseId, make_token
 from incumbent.kv.api import (
@@ -75,61 +76,74 @@ def joined(lease: LeaseId, group: str, result: Result) -> Member | None:
     return Member(group, member_id(lease), found[0].create_revision) if found else None
 
 
-def claim(member: Member, cell: str | None) -> Txn:
-    """A read-only transaction. It tells whether the member is the first, or who the others are. Read it with the member's lease."""
+def claim(member: Member, cell: str | None, *, unmarks: bool) -> Txn:
+    """Tells whether the member is the first, or who the others are. Unless it `unmarks`, read it with the member's lease."""
+    mark = waiter_key(member.group, member.id)
     return Txn(
         conditions=is_first(member),
-        then=(Range(INCARNATION_KEY), *beside(member.group, cell)),
-        orelse=look(member.group),
+        then=(
+            DeleteRange(mark) if unmarks else Range(mark),
+            Range(INCARNATION_KEY),
+            *beside(member.group, cell),
+        ),
+        orelse=(Range(mark), *look(member.group)),
     )
 
 
-def claimed(member: Member, result: Result) -> Claimed | Waiting:
-    """Raises MemberGone; IncarnationChanged."""
+def claimed(member: Member, result: Result, *, unmarks: bool) -> Claimed | Waiting | None:
+    """None: the member is first, but has its mark. Raises MemberGone; IncarnationChanged."""
     if result.code is KvResultCode.LEASE_NOT_FOUND:
         raise member_gone(member)
     if result.succeeded:
-        incarnation, *cell = result.results
-        return _first(member, incarnation, cell)
-    found, incarnation = result.results
+        mark, incarnation, *cell = result.results
+        return _first(member, incarnation, cell) if unmarks or not is_marked(member.revision, mark) else None
+    mark, found, incarnation = result.results
     queue = _in_order(found)
     mine = member_key(member.group, member.id)
     if not any(kv.key == mine and kv.create_revision == member.revision for kv in queue):
         raise member_gone(member)
     if _raised_since(incarnation, member.revision):
         raise IncarnationChanged(f"member {member.id} joined before an engine bump: join again")
-    return _behind(member, queue, result)
+    return _behind(member, queue, result, mark)
 
 
-def stand(lease: LeaseId, group: str, value: bytes, since: int, cell: str | None) -> Txn:
-    """A join whose result also shows a short queue."""
-    asked = join(lease, group, value, since)
+def stand(lease: LeaseId, group: str, value: bytes, since: int, cell: str | None, void: Result | None) -> Txn:
+    """A join whose result also shows a short queue. `void` is the result of the previous attempt.
+
+    A transaction has only one condition for all its writes. So this joins only an empty queue, unless `void` has shown
+    members. Then it joins with a mark.
+    """
+    asked, (start, end) = join(lease, group, value, since), members_range(group)
+    mark = waiter_key(group, member_id(lease))
     after = (
-        Range(*members_range(group), limit=SHORT_QUEUE_MAX + 1),
+        Range(mark),
+        Range(start, end, limit=SHORT_QUEUE_MAX + 1),
         Range(INCARNATION_KEY),
         *beside(group, cell),
     )
-    return Txn(asked.conditions, (*asked.then, *after), (*asked.orelse, *after))
+    if void is not None and void.results[2].kvs:
+        return Txn(asked.conditions, (*asked.then, PutKey(mark, b"", lease), *after), (*asked.orelse, *after))
+    is_empty = Condition(start, Compare.CREATE, Is.EQUAL, 0, end)
+    return Txn((*asked.conditions, is_empty), (*asked.then, *after), (*asked.orelse, *after))
 
 
-def stood(member: Member, result: Result) -> Claimed | Waiting | None:
+def stood(member: Member, result: Result, cell_name: str | None) -> Claimed | Waiting | None:
     """The answer to the claim of a member that joined by `stand`. None: only a claim can tell."""
-    _, found, incarnation, *cell = result.results
+    mark, found, incarnation, *cell = result.results[-3 - len(beside(member.group, cell_name)) :]
     if len(found.kvs) > SHORT_QUEUE_MAX or _raised_since(incarnation, member.revision):
         return None
     queue = _in_order(found)
-    return (
-        _first(member, incarnation, cell)
-        if queue[0].create_revision == member.revision
-        else _behind(member, queue, result)
-    )
+    if queue[0].create_revision == member.revision:
+        return None if is_marked(member.revision, mark) else _first(member, incarnation, cell)
+    return _behind(member, queue, result, mark)
 
 
-def _behind(member: Member, queue: Sequence[KeyValue], result: Result) -> Waiting:
+def _behind(member: Member, queue: Sequence[KeyValue], result: Result, mark: OperationResult) -> Waiting:
     ahead = [kv for kv in queue if kv.create_revision < member.revision]
     invariant(ahead, "a live member that is not first has a predecessor", member=member)
     mine = member_key(member.group, member.id)
-    cursor = WaitCursor(result.revision, (*(kv.key for kv in ahead[-2:]), mine))
+    keys = (*(kv.key for kv in ahead[-2:]), mine)
+    cursor = WaitCursor(result.revision, keys, member, is_marked(member.revision, mark))
     return Waiting(_id(member.group, ahead[-1]), cursor, None, is_distant=len(ahead) > 1)
 
 
@@ -176,25 +190,31 @@ def update(lease: LeaseId, member: Member, value: bytes) -> Txn:
     return Txn(conditions=(_is_there(key, member.revision),), then=(PutKey(key, value, lease),))
 
 
-def remove(lease: LeaseId, group: str, revision: int, *, mark: bool) -> Txn:
+def remove(lease: LeaseId, group: str, revision: int, *, mark: bool, skips: bool = False) -> Txn:
     """The create revision is compared, so a delayed removal does not remove a member that joined again. The mark stops delayed joins."""
     member = member_id(lease)
-    key = member_key(group, member)
+    key, waiter = member_key(group, member), waiter_key(group, member)
     marks = (PutKey(left_key(group, member), b"", lease),) if mark else ()
-    return Txn(conditions=(_is_there(key, revision),), then=(DeleteRange(key), *marks))
+    conditions = (_is_there(key, revision), *([_is_there(waiter, revision)] if skips else []))
+    return Txn(conditions, then=(DeleteRange(key), DeleteRange(waiter), *marks))
 
 
 def roster(group: str) -> Txn:
-    return Txn(then=look(group))
+    return Txn(then=(*look(group), Range(*KeyRange.below(waiter_key(group, "")))))
 
 
 def as_roster(group: str, result: Result) -> Roster:
-    found, incarnation = result.results
-    queue = _in_order(found)
+    found, incarnation, marks = result.results
+    queue, marked = _in_order(found), {kv.create_revision for kv in marks.kvs}
     token = None
     if queue and not _raised_since(incarnation, queue[0].create_revision):
         token = make_token(incarnation_of(incarnation), queue[0].create_revision)
-    entries = tuple(Entry(_id(group, kv), kv.create_revision, kv.value, ours=True) for kv in queue)
+    entries = tuple(
+        Entry(
+            _id(group, kv), kv.create_revision, kv.value, ours=True, is_skippable=kv.create_revision in marked
+        )
+        for kv in queue
+    )
     return Roster(result.revision, entries, token)
 
 

@@ -19,6 +19,8 @@ from incumbent.system.recent import Recent
 SESSION_MEMBERS_MAX: Final = 20_000
 SESSION_BYTES_MAX: Final = 16 << 20
 """Of the members' keys, and of the values that they joined with."""
+MARKED_MEMBERS_MAX: Final = 1000
+"""A session with more members gives no further ones a waiter's mark, which is a second key."""
 SESSIONS_MAX: Final = 16_384
 """Sessions that are counted. The one that joined least recently is forgotten."""
 NOT_DONE: Final = (EngineUnavailable, InvalidInput, NotAllowed, Overloaded, SessionGone)
@@ -60,6 +62,9 @@ class SessionBudgets:
         usage.sizes[group] = size
         usage.total += size
         return True
+
+    def may_mark(self, session: LeaseId) -> bool:
+        return len(self._usage.get(session, _Usage()).sizes) <= MARKED_MEMBERS_MAX
 
     def release(self, session: LeaseId, group: str) -> None:
         if (usage := self._usage.get(session)) is not None:

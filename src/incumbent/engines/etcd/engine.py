@@ -10,6 +10,7 @@ import hashlib
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing
+from functools import partial
 from typing import Final
 
 from incumbent.engines.api import (
@@ -44,7 +45,8 @@ from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.transactions.cells import WRITER_BYTES, CellStep, as_cell
 from incumbent.engines.transactions.distant import DistantMembers
 from incumbent.engines.transactions.lost_answers import settle, until_known
-from incumbent.engines.transactions.members import WaitCursor, member_gone, updated
+from incumbent.engines.transactions.members import WaitCursor, member_gone, skipped, updated
+from incumbent.engines.transactions.waiters import Waiters
 from incumbent.engines.trips import claim_joined
 from incumbent.errors import (
     EngineUnavailable,
@@ -98,6 +100,7 @@ class EtcdEngine:
         self._leases = SessionLeases(self._store, layout, call_timeout_s)
         self._groups = Groups(layout)
         self._distant = DistantMembers(layout.incarnation_key, self._read)
+        self._waiters = Waiters(self._distant)
         self._watches = EtcdWatches(gateway, Range(layout.incarnation_key), Range(*layout.everything))
         self._calls = CallQueue(CALLS_MAX)  # calls for sessions bypass it
         self._marks = LeftMarks()
@@ -256,26 +259,34 @@ class EtcdEngine:
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
         _lease_of(member)
-        if (answer := await self._distant.confirm(member)) is not None:
-            self._check_since(member)
-            return answer
-        mark = self._history.mark()
-        result = await self._read(self._groups.claim(member, cell))
+        answer = await self._waiters.claim(member, partial(self._claim, member, cell))
+        self._check_since(member)
+        return answer
+
+    async def _claim(self, member: Member, cell: str | None, *, unmarks: bool) -> Claimed | Waiting | None:
+        mark, asked = self._history.mark(), self._groups.claim(member, cell, unmarks=unmarks)
+        if unmarks:
+            async with self._turn():
+                result, _ = await self._submit(asked)
+        else:
+            result = await self._read(asked)
         self._see_incarnation(mark, result.results[-1])  # the last one, whichever branch was taken
         self._check_since(member)
-        return self._distant.remember(member, self._groups.claimed(member, result))
+        return self._groups.claimed(member, result)
 
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None
     ) -> tuple[Member, Claimed | Waiting]:
-        """One round trip when there is no other candidate."""
+        """One round trip, unless the session is a member already."""
         lease = self._reference(session.ref).lease
         mark = self._history.mark()
         member, result = await self._join(
             lease,
             group,
             value,
-            lambda since, under: self._groups.stand(lease, group, value, since, under, cell),
+            lambda since, under: self._groups.stand(
+                lease, group, value, since, under, cell, may_mark=self._budgets.may_mark(lease)
+            ),
         )
         if not result.succeeded:  # the session was a member already
             return await claim_joined(self, member, cell)
@@ -285,7 +296,9 @@ class EtcdEngine:
         except ProtocolViolation:
             await self.leave(member)  # the caller never learns of this member, so it could not leave
             raise
-        return (member, claimed) if claimed is not None else await claim_joined(self, member, cell)
+        if claimed is None:
+            return await claim_joined(self, member, cell)
+        return member, self._distant.remember(member, claimed)
 
     async def _join(
         self, lease: LeaseId, group: str, value: bytes, command: Callable[[int, LeaseId], Txn]
@@ -322,6 +335,18 @@ class EtcdEngine:
         """
         return await self._remove(group, id, revision) is not False
 
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        if (lease := lease_of(id)) is None or revision <= 0:
+            return False
+        # This read also notices a restore, which may have brought back the mark of a member that has claimed.
+        (session,) = (await self._read(Txn(then=(Range(self._layout.session_key(lease)),)))).results
+        if not session.kvs or self._history.needs or self._history.is_over(revision):
+            return False
+        async with self._turn():
+            return skipped(
+                *await self._submit(self._groups.skip(Member(group, id, revision), session.kvs[0].lease))
+            )
+
     async def _remove(self, group: str, id: str, revision: int) -> bool | None:  # noqa: A002
         if not id or "/" in id or revision <= 0:
             return False
@@ -352,7 +377,8 @@ class EtcdEngine:
         self._owner.check()
         match after:
             case WaitCursor(revision, keys):
-                return self._watches.watch([Range(key) for key in keys], revision, only_deletions=True)
+                changes = self._watches.changes([Range(key) for key in keys], revision, only_deletions=True)
+                return self._waiters.watch(after, changes)
             case int():
                 ranges = [Range(*self._layout.members(group)), Range(*self._layout.cells(group))]
                 return self._watches.watch(ranges, Revision(after))

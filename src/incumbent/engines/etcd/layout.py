@@ -2,6 +2,7 @@
 
     <root><group>/<lease in hexadecimal>                  a member, attached to its session's lease: as etcd's own recipe has it
     <root>%incumbent/cells/<group>/<cell>                 a cell, attached to nothing
+    <root>%incumbent/cells/<group>/%waiting/<lease>       a waiter's mark, attached to its lease; the group's permissions cover it
     <root>%incumbent/sessions/<lease>                     the session itself, attached to its lease
     <root>%incumbent/sessions/<lease>/previous            the lease that it moved from last, in hexadecimal; attached to its lease
     <root>%incumbent/left/<lease>/<group>                 when that session left that group last, attached to its lease
@@ -90,6 +91,9 @@ class EtcdLayout:
 
     def cell_key(self, group: str, name: str) -> bytes:
         return self.cells(group).key + escaped(name).encode()
+
+    def waiter_key(self, group: str, member: str) -> bytes:
+        return self.cells(group).key + b"%waiting/" + member.encode(errors="replace")
 
     def members_from(self, prefix: str) -> list[KeyRange]:
         """The ranges with the members of all groups whose names start with `prefix`."""

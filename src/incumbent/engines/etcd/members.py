@@ -7,15 +7,15 @@ libraries, as `etcdctl elect`, stand in the same queue.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, cast
 
 from incumbent.engines.api import Claimed, Entry, Member, Roster, Waiting
 from incumbent.engines.etcd.layout import EtcdLayout, lease_of, member_id
-from incumbent.engines.etcd.wire import SAME_LEASE
+from incumbent.engines.etcd.wire import SAME_LEASE, NewestKeys
 from incumbent.engines.transactions.cells import as_cell
-from incumbent.engines.transactions.members import WaitCursor, member_gone
+from incumbent.engines.transactions.members import KeyRange, WaitCursor, is_marked, member_gone
 from incumbent.errors import IncarnationChanged, ProtocolViolation, SessionGone, invariant
 from incumbent.ids import TOKEN_INCARNATION_MAX, LeaseId, make_token
 from incumbent.kv.api import (
@@ -26,6 +26,7 @@ from incumbent.kv.api import (
     Is,
     KeyValue,
     KvResultCode,
+    Operation,
     OperationResult,
     PutKey,
     Range,
@@ -87,30 +88,51 @@ class Groups:
         return session.kvs[0].lease
 
     def stand(
-        self, lease: LeaseId, group: str, value: bytes, since: int, under: LeaseId, cell: str | None
+        self,
+        lease: LeaseId,
+        group: str,
+        value: bytes,
+        since: int,
+        under: LeaseId,
+        cell: str | None,
+        *,
+        may_mark: bool,
     ) -> Txn:
-        """A join that also reads whether there is any other member."""
+        """A join that marks a member behind others, and reads the two in front of it."""
         asked, (start, end) = self.join(lease, group, value, since, under), self.layout.members(group)
+        mark = self.layout.waiter_key(group, member_id(lease))
+        # etcd compares for a nested transaction before it does any operation.
+        is_empty = Condition(start, Compare.CREATE, Is.EQUAL, 0, end)
+        marking = cast("Operation", Txn((is_empty,), orelse=(PutKey(mark, b"", under),) if may_mark else ()))
         return Txn(
             asked.conditions,
-            (*asked.then, Range(start, end, limit=2), *self._beside(group, cell)),
+            (*asked.then, marking, Range(mark), NewestKeys(start, end, limit=3), *self._beside(group, cell)),
             asked.orelse,
         )
 
-    def stood(self, member: Member, result: Result) -> Claimed | None:
-        """The claim of a member that joined by `stand`, when its key is the only one in the group's range. None: ask by `claim`."""
-        _, found, *cell, incarnation = result.results
-        mine = self.layout.member_key(member.group, member.id)
-        alone = [(kv.key, kv.create_revision) for kv in found.kvs] == [(mine, member.revision)]
+    def stood(self, member: Member, result: Result) -> Claimed | Waiting | None:
+        """The answer for a member that `stand` has created. None: ask by `claim`, because keys of other groups were read."""
+        _, _, mark, found, *cell, incarnation = result.results
+        if len(queue := self.queue(member.group, found)) < len(found.kvs):
+            return None
+        alone = [kv.create_revision for kv in queue] == [member.revision]
         # No incarnation can have been raised since: all of this was read at the revision of the join.
-        return _first(member, incarnation, cell) if alone else None
+        return _first(member, incarnation, cell) if alone else self._behind(member, queue, result, mark)
 
     def remove(self, group: str, member: str, revision: int, mark_under: LeaseId = NO_LEASE) -> Txn:
         """Delete the member's key if it has this create revision, so that a delayed removal never hits a later member of the same session.
         With the session's current lease as `mark_under`, a delayed join becomes void; the mark costs space."""
         key, lease = self.layout.member_key(group, member), lease_of(member)
         mark = (PutKey(self.layout.left_key(lease, group), b"", mark_under),) if lease and mark_under else ()
-        return Txn(conditions=(_is_there(key, revision),), then=(DeleteRange(key), *mark))
+        waiter = DeleteRange(self.layout.waiter_key(group, member))
+        return Txn(conditions=(_is_there(key, revision),), then=(DeleteRange(key), waiter, *mark))
+
+    def skip(self, member: Member, mark_under: LeaseId) -> Txn:
+        """Like `remove`, if the member has its waiter's mark. After a bump, a restore may have brought that back."""
+        asked = self.remove(member.group, member.id, member.revision, mark_under)
+        is_waiter = _is_there(self.layout.waiter_key(member.group, member.id), member.revision)
+        no_bump = Condition(self.layout.incarnation_key, Compare.MOD, Is.LESS, member.revision)
+        return Txn((*asked.conditions, is_waiter, no_bump), asked.then)
 
     def leave_and_sweep(self, lease: LeaseId, member: Member, under: LeaseId) -> Txn:
         """Like `remove`, but replaces all of the session's marks with one that makes every delayed join void."""
@@ -164,21 +186,21 @@ class Groups:
             self.proven.add(member)
         return first
 
-    def claim(self, member: Member, cell: str | None) -> Txn:
-        """One read-only transaction. When the conditions fail it reads the members, which may still show that this one is first."""
-        beside = self._beside(member.group, cell)
+    def claim(self, member: Member, cell: str | None, *, unmarks: bool) -> Txn:
+        """Only reads, unless it `unmarks`. When the conditions fail it reads the members, which may still show that this one is first."""
+        beside, mark = self._beside(member.group, cell), self.layout.waiter_key(member.group, member.id)
         return Txn(
             conditions=self.is_first(member),
-            then=beside,
-            orelse=(Range(*self.layout.members(member.group)), *beside),
+            then=(DeleteRange(mark) if unmarks else Range(mark), *beside),  # a deletion returns no keys
+            orelse=(Range(mark), Range(*self.layout.members(member.group)), *beside),
         )
 
-    def claimed(self, member: Member, result: Result) -> Claimed | Waiting:
-        """Raises MemberGone, IncarnationChanged."""
+    def claimed(self, member: Member, result: Result) -> Claimed | Waiting | None:
+        """None: the member is first, but has its mark. Raises MemberGone, IncarnationChanged."""
         if result.succeeded:
-            *cell, incarnation = result.results
-            return _first(member, incarnation, cell)
-        found, *cell, incarnation = result.results
+            mark, *cell, incarnation = result.results
+            return None if is_marked(member.revision, mark) else _first(member, incarnation, cell)
+        mark, found, *cell, incarnation = result.results
         queue = self.queue(member.group, found)
         mine = self.layout.member_key(member.group, member.id)
         if not any(kv.key == mine and kv.create_revision == member.revision for kv in queue):
@@ -186,22 +208,28 @@ class Groups:
         if raised_since(incarnation, member.revision):
             raise IncarnationChanged(f"member {member.id} joined before an engine bump: join again")
         if self.was_first(member, found, incarnation):
-            return _first(member, incarnation, cell)
+            return None if is_marked(member.revision, mark) else _first(member, incarnation, cell)
+        return self._behind(member, queue, result, mark)
+
+    def _behind(
+        self, member: Member, queue: Sequence[KeyValue], result: Result, mark: OperationResult
+    ) -> Waiting:
         ahead = [kv for kv in queue if kv.create_revision < member.revision]
         invariant(ahead, "a live member that is not first has a predecessor", member=member)
-        cursor = WaitCursor(result.revision, (*(kv.key for kv in ahead[-2:]), mine))
+        keys = (*(kv.key for kv in ahead[-2:]), self.layout.member_key(member.group, member.id))
+        cursor = WaitCursor(result.revision, keys, member, is_marked(member.revision, mark))
         return Waiting(self._id(member.group, ahead[-1]), cursor, LOOK_AGAIN_S, is_distant=len(ahead) > 1)
 
     def roster(self, group: str) -> Txn:
-        return Txn(then=self.look(group))
+        return Txn(then=(*self.look(group), Range(*KeyRange.below(self.layout.waiter_key(group, "")))))
 
     def as_roster(self, group: str, result: Result) -> Roster:
-        found, incarnation = result.results
-        queue = self.queue(group, found)
+        found, incarnation, marks = result.results
+        queue, marked = self.queue(group, found), {kv.create_revision for kv in marks.kvs}
         token = None
         if queue and not raised_since(incarnation, queue[0].create_revision):
             token = make_token(incarnation_of(incarnation), queue[0].create_revision)
-        entries = tuple(self._entry(group, kv) for kv in queue)
+        entries = tuple(self._entry(group, kv, marked) for kv in queue)
         return Roster(result.revision, entries, token)
 
     def _beside(self, group: str, cell: str | None) -> tuple[Range, ...]:
@@ -216,9 +244,15 @@ class Groups:
             (kv for kv in found.kvs if b"/" not in kv.key[start:]), key=lambda kv: kv.create_revision
         )
 
-    def _entry(self, group: str, kv: KeyValue) -> Entry:
+    def _entry(self, group: str, kv: KeyValue, marked: Collection[int]) -> Entry:
         member = self._id(group, kv)
-        return Entry(member, kv.create_revision, kv.value, ours=lease_of(member) is not None)
+        return Entry(
+            member,
+            kv.create_revision,
+            kv.value,
+            ours=lease_of(member) is not None,
+            is_skippable=kv.create_revision in marked,
+        )
 
     def _id(self, group: str, kv: KeyValue) -> str:
         return kv.key.removeprefix(self.layout.members(group).key).decode(errors="backslashreplace")

@@ -76,18 +76,24 @@ class EtcdWatches:
         self._streams: defaultdict[Address, set[_Stream]] = defaultdict(set)
         self._pulses: dict[Address, asyncio.Task[None]] = {}
 
-    async def watch(
-        self, ranges: Sequence[Range], after: Revision, *, only_deletions: bool = False
-    ) -> AsyncIterator[None]:
+    async def watch(self, ranges: Sequence[Range], after: Revision) -> AsyncIterator[None]:
         """Wake-ups for changes in any of `ranges` after a revision. Raises WatchLost."""
-        wakes: AsyncGenerator[object, None]
+        async with aclosing(self.changes(ranges, after)) as changes:
+            async for _ in changes:
+                yield
+
+    async def changes(
+        self, ranges: Sequence[Range], after: Revision, *, only_deletions: bool = False
+    ) -> AsyncGenerator[list[bytes], None]:
+        """Like `watch`, with the keys that have changed. The shared stream doesn't report them."""
+        wakes: AsyncGenerator[list[KeyEvent] | None, None]
         if self._may_share and self._stream_count >= OWN_STREAMS_MAX and not self._gateway.closed:
             wakes = self._shared_watch(after).watch([wanted.key for wanted in ranges], after)
         else:
             wakes = self.events(ranges, after, only_deletions=only_deletions)
         async with aclosing(wakes):
-            async for _ in wakes:
-                yield
+            async for events in wakes:
+                yield [event.key for event in events or ()]
 
     @property
     def _stream_count(self) -> int:

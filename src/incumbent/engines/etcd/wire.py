@@ -47,6 +47,10 @@ ANY_KEY: Final = b""
 """As the key of a `KeyEvent`: any key may have changed, up to the event's revision."""
 
 
+class NewestKeys(Range, frozen=True):
+    """Reads the keys with the highest create revisions first, and no values."""
+
+
 class KeyEvent(NamedTuple):
     key: bytes
     revision: int
@@ -190,8 +194,11 @@ def _condition(condition: Condition) -> Json:
     return told
 
 
-def _operation(operation: Operation) -> Json:
+def _operation(operation: Operation | Txn) -> Json:
     match operation:
+        case NewestKeys():
+            order = {"sort_order": "DESCEND", "sort_target": "CREATE", "keys_only": True}
+            return {"request_range": {**_range(operation), **order}}
         case Range():
             return {"request_range": _range(operation)}
         case PutKey(key, value, lease) if lease == SAME_LEASE:
@@ -200,6 +207,8 @@ def _operation(operation: Operation) -> Json:
             return {"request_put": {"key": text(key), "value": text(value), "lease": str(lease)}}
         case DeleteRange(key, end):
             return {"request_delete_range": _range(Range(key, end))}
+        case Txn():
+            return {"request_txn": transaction(operation)}
 
 
 def _range(wanted: Range) -> Json:

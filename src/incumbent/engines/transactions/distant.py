@@ -22,6 +22,8 @@ class DistantMembers:
     def remember(self, member: Member, answer: Claimed | Waiting) -> Claimed | Waiting:
         if isinstance(answer, Waiting) and answer.is_distant:
             self._answers[member] = answer
+        else:
+            self._answers.pop(member, None)
         return answer
 
     async def confirm(self, member: Member) -> Claimed | Waiting | None:
@@ -37,4 +39,4 @@ class DistantMembers:
         result = await self._read(Txn(tuple(conditions), then=(Range(self._incarnation_key),)))
         if not result.succeeded:
             return None
-        return self.remember(member, replace(answer, cursor=WaitCursor(result.revision, cursor.keys)))
+        return self.remember(member, replace(answer, cursor=cursor._replace(revision=result.revision)))

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from incumbent.engines.api import Member
-from incumbent.errors import MemberGone
+from incumbent.errors import MemberGone, OutcomeUnknown
 from incumbent.ids import Revision
-from incumbent.kv.api import KvResultCode, Result, prefix_end
+from incumbent.kv.api import KvResultCode, OperationResult, Result, prefix_end
 
 
 class KeyRange(NamedTuple):
@@ -28,12 +28,25 @@ class WaitCursor(NamedTuple):
 
     revision: Revision
     keys: tuple[bytes, ...]  # of up to two members right in front, and its own
+    member: Member
+    is_marked: bool
+
+
+def is_marked(revision: int, marks: OperationResult) -> bool:
+    """Whether one of these marks is that of the member that joined at this revision: see `waiters`."""
+    return any(kv.create_revision == revision for kv in marks.kvs)
 
 
 def updated(member: Member, result: Result) -> None:
     """Read the answer to an update. Raises MemberGone."""
     if result.code is KvResultCode.LEASE_NOT_FOUND or not result.succeeded:
         raise member_gone(member)
+
+
+def skipped(result: Result, asked_before: bool) -> bool:  # noqa: FBT001  - as `until_known` returns it
+    if asked_before and not result.succeeded:
+        raise OutcomeUnknown("a response was lost, and an earlier attempt may have skipped the member")
+    return result.succeeded
 
 
 def member_gone(member: Member) -> MemberGone:

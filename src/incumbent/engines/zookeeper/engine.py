@@ -102,7 +102,7 @@ class ZooKeeperEngine:
         self.store.check_open()
         reference = self._reference(session.ref)
         async with self.store.turn():
-            member, _ = await self._members.stand(reference, group, request_id, value, None)
+            member, _ = await self._members.stand(reference, group, request_id, value, None, marks=False)
         return member
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
@@ -111,7 +111,7 @@ class ZooKeeperEngine:
             return await self._members.claim(member, cell)
 
     async def succeed(self, member: Member, cell: str | None = None) -> Claimed | None:
-        """One round trip to one server, where a claim needs a commit."""
+        """One round trip to one server, where a claim needs a commit. Removing a waiter's mark still needs one."""
         return await self._members.succeed(member, cell)
 
     async def stand(
@@ -120,7 +120,7 @@ class ZooKeeperEngine:
         self.store.check_open()
         reference = self._reference(session.ref)
         async with self.store.turn():
-            member, answer = await self._members.stand(reference, group, request_id, value, cell)
+            member, answer = await self._members.stand(reference, group, request_id, value, cell, marks=True)
         return (member, answer) if answer is not None else await claim_joined(self, member, cell)
 
     async def update(self, member: Member, value: bytes) -> None:
@@ -153,6 +153,12 @@ class ZooKeeperEngine:
             removed = await members.remove(self.store, member)
         self._members.forget(member)
         return removed
+
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        if layout.read_member(self.store.settings.layout, id) is None or "/" in id:
+            return False
+        async with self.store.turn():
+            return await members.skip(self.store, Member(group, id, revision))
 
     async def roster(self, group: str) -> Roster:
         async with self.store.turn():

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from kazoo import exceptions as kazoo_errors
 from kazoo.client import KazooClient, KazooState, KeeperState
+from kazoo.protocol.states import EventType, WatchedEvent
 
 from incumbent.engines.zookeeper import wire
 from incumbent.engines.zookeeper.kazoo_client import new_client
@@ -236,12 +237,14 @@ class KazooConnection:
             self._callbacks[path] = WatchCallback(self, path)
         return self._callbacks[path]
 
-    def changed(self, path: str) -> None:
+    def changed(self, path: str, event: str = EventType.CHANGED) -> None:
         callback = self._callbacks.get(path)
         if callback is None:
             return
         for watcher in callback.watchers:
             watcher.wake()
+            if event == EventType.DELETED:
+                watcher.deleted.add(path)
         if not callback.watchers:
             del self._callbacks[path]  # kazoo called it, and holds it no longer
 
@@ -321,8 +324,8 @@ class WatchCallback:
         self._kazoo = kazoo
         self._path = path
 
-    def __call__(self, _event: object) -> None:
-        self._kazoo._hand(self._kazoo.changed, self._path)  # noqa: SLF001  - both are one mechanism
+    def __call__(self, event: WatchedEvent) -> None:
+        self._kazoo._hand(self._kazoo.changed, self._path, event.type)  # noqa: SLF001  - both are one mechanism
 
 
 class PathWatcher:
@@ -330,6 +333,7 @@ class PathWatcher:
 
     def __init__(self, kazoo: KazooConnection, paths: Sequence[str]) -> None:
         self.paths = paths
+        self.deleted = set[str]()
         self._kazoo = kazoo
         self._news = asyncio.Event()
         self._lost = False

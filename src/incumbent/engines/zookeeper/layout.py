@@ -5,6 +5,8 @@
     <root>/<group>/_c_<who>-lock-<sequence>             a member, as Curator's InterProcessMutex does (?layout=curator)
     <root>/.incumbent/incarnation                       decimal
     <root>/.incumbent/sessions/<request>                one for each session, ephemeral; a renewal writes to it
+    <root>/.incumbent/sessions/<hash of a member's name>
+                                                        a waiter's mark, ephemeral: see `members`
     <root>/.incumbent/groups                            written with each prune of cells, so its counter counts them
     <root>/.incumbent/groups/<group>                    the group's change node: written with each change of a member's value or a
                                                         cell, because a watch of <root>/<group> does not show these
@@ -90,6 +92,9 @@ class NodePaths:
 
     def member(self, group: str, member: str) -> str:
         return f"{self.group(group)}/{member}"
+
+    def waiter_mark(self, member: str) -> str:
+        return f"{self.sessions}/{_digest(member)}"
 
     def change_node(self, group: str) -> str:
         return f"{self.groups}/{escape(group)}"

@@ -18,6 +18,8 @@ REQUEST_BYTES_MAX: Final = 1_000_000
 """The server's limit is 1,048,575."""
 SESSION_BYTES_MAX: Final = 1_900_000
 """The paths of one session's members. The server's limit is 2,097,150."""
+MARKED_BYTES_MAX: Final = 100_000
+"""Above this, new members get no waiter's mark. A mark's path is no longer than its member's, so the marks fit into the rest."""
 LENGTH_BYTES: Final = 4
 STEP_BYTES: Final = 64
 """An upper bound for what a step without data adds to a request, apart from its path."""
@@ -41,9 +43,14 @@ class SessionNodes:
         self._members: dict[str, Member] = {}
         self._sizes: dict[str, int] = {}
         self._bytes = 0
+        self.unmarked = set[Member]()  # they have no waiter's mark, and can't get one any more
 
     def __contains__(self, group: str) -> bool:
         return group in self._sizes
+
+    @property
+    def may_mark(self) -> bool:
+        return self._bytes <= MARKED_BYTES_MAX
 
     def get(self, group: str) -> Member | None:
         """None also while the response to a join is missing."""
@@ -71,7 +78,8 @@ class SessionNodes:
 
     def release(self, group: str) -> None:
         """Call this only when the session certainly has no node in the group."""
-        self._members.pop(group, None)
+        if (member := self._members.pop(group, None)) is not None:
+            self.unmarked.discard(member)
         self._bytes -= self._sizes.pop(group, 0)
 
     def forget(self, member: Member) -> None:

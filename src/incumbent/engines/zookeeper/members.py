@@ -11,6 +11,10 @@ node 7 leads; the one with node 9 waits until 7 is gone.
 A guarded write needs no list: once a member was seen as first, "its node exists", checked in the write's own transaction, means that it
 is first at that moment. A group whose order is not certain is refused: one with candidates of another layout, or with a counter near
 its end.
+
+**A member that has claimed is never skipped.** A waiter's mark is a node that is named after its member, whose name is never used again.
+It can only be created while the member in front exists. So a member that was seen as first, and that still exists after its mark
+was deleted, has none and never will. `skip` deletes both nodes in one transaction, which fails without the mark.
 """
 
 from __future__ import annotations
@@ -120,13 +124,20 @@ async def roster(store: ZooKeeperStore, group: str) -> Roster:
         queue = queued_nodes(store, listed)
         _remember_first(store, group, asked_after, listed, queue)
         cursor = GroupCursor.of(listed, change_node)
+        reads = [get(paths.member(group, queued.name)) for queued in queue]
+        reads += (
+            exists(paths.waiter_mark(first.name)) for first in queue[:1]
+        )  # only that one can block the queue
         nodes = list[Any]()
-        for at in range(0, len(queue), READS_MAX):
-            part = (get(paths.member(group, queued.name)) for queued in queue[at : at + READS_MAX])
-            nodes += await store.read(*part, deadline_s=deadline_s)
+        for at in range(0, len(reads), READS_MAX):
+            nodes += await store.read(*reads[at : at + READS_MAX], deadline_s=deadline_s)
+        marked = queue[0] if queue and nodes.pop() is not None else None
         if any(isinstance(node, NoNode) for node in nodes):
             continue  # a member has left since: list again
-        entries = tuple(_entry(queued, node) for queued, node in zip(queue, nodes, strict=True))
+        entries = tuple(
+            _entry(queued, node, is_skippable=queued is marked)
+            for queued, node in zip(queue, nodes, strict=True)
+        )
         return Roster(cursor, entries, _token_of_first(store, incarnation, entries))
     raise EngineUnavailable("the group changed during each attempt to read it")
 
@@ -159,13 +170,15 @@ async def update(store: ZooKeeperStore, member: Member, value: bytes) -> None:
 async def remove(store: ZooKeeperStore, member: Member) -> bool:
     """Returns False when there is no such member. Raises EngineUnavailable, OutcomeUnknown."""
     path, deadline_s = store.paths.member(member.group, member.id), store.deadline_s()
+    mark = store.paths.waiter_mark(member.id)
     unknown: OutcomeUnknown | None = None
     while True:
         try:
-            (stat,) = await store.fresh(exists(path), deadline_s=deadline_s)
+            stat, is_marked = await store.fresh(exists(path), exists(mark), deadline_s=deadline_s)
             if not _is(member, stat):
                 return unknown is not None and stat is None
-            (result,) = await store.write(commit(("delete", path)), deadline_s=deadline_s)
+            deletions = (commit(("delete", each)) for each in ((mark, path) if is_marked else (path,)))
+            *_, result = await store.write(*deletions, deadline_s=deadline_s)
         except OutcomeUnknown as error:
             if store.now_s() >= deadline_s:
                 raise
@@ -181,6 +194,23 @@ async def remove(store: ZooKeeperStore, member: Member) -> bool:
         if not isinstance(failed[1], NoNode):
             raise unexpected(failed[1])
         return unknown is not None
+
+
+async def skip(store: ZooKeeperStore, member: Member) -> bool:
+    """A restore may have brought back the mark of a member that has claimed. Raises EngineUnavailable, OutcomeUnknown."""
+    path = store.paths.member(member.group, member.id)
+    stat, incarnation = await store.fresh(exists(path), get(store.paths.incarnation))
+    try:
+        _check_joined_since(member, store.incarnation(incarnation))
+    except IncarnationChanged:
+        return False
+    if not _is(member, stat):
+        return False
+    (result,) = await store.write(commit(("delete", store.paths.waiter_mark(member.id)), ("delete", path)))
+    failed = failure(result)
+    if failed is not None and not isinstance(failed[1], NoNode):
+        raise unexpected(failed[1])
+    return failed is None
 
 
 def gone(member: Member) -> MemberGone:
@@ -215,12 +245,12 @@ def _remember_first(
         store.history.led(group, asked_after, (listed[1].czxid, queue[0].sequence))
 
 
-def _entry(queued: QueuedNode, node: Any) -> Entry:
+def _entry(queued: QueuedNode, node: Any, *, is_skippable: bool) -> Entry:
     if isinstance(node, Exception):
         raise unexpected(node)
     data, stat = node
     ours = queued.session is not None and queued.session == stat.ephemeralOwner & ((1 << 64) - 1)
-    return Entry(queued.name, stat.czxid, data, ours=ours)
+    return Entry(queued.name, stat.czxid, data, ours=ours, is_skippable=is_skippable)
 
 
 def _token_of_first(store: ZooKeeperStore, incarnation: Any, entries: tuple[Entry, ...]) -> int | None:

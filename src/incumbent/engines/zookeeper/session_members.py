@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TypeAlias, cast
 from weakref import WeakValueDictionary
@@ -49,7 +50,14 @@ class SessionMembers:
         self._distant = WeakValueDictionary[Member, QueueCursor]()
 
     async def stand(
-        self, reference: ZooKeeperReference, group: str, request_id: str, value: bytes, cell: str | None
+        self,
+        reference: ZooKeeperReference,
+        group: str,
+        request_id: str,
+        value: bytes,
+        cell: str | None,
+        *,
+        marks: bool,
     ) -> StandResult:
         """Join, and tell whether the member is first. When it is refused, no member is left behind.
 
@@ -63,7 +71,7 @@ class SessionMembers:
             await asyncio.wait([former])
             if self._joins.get(key) is former:
                 del self._joins[key]
-        joining = _Joining(self._store, self._sessions, reference, group, request_id, value, cell)
+        joining = _Joining(self._store, self._sessions, reference, group, request_id, value, cell, marks)
         task = start_task(joining.do())
         self._joins[key] = task
         task.add_done_callback(lambda _: self._joined(key, task))
@@ -108,6 +116,8 @@ class SessionMembers:
             return await self.claim(member, cell)
         answer = _decide(store, member, first, seen)
         self._remember_place(member, answer)
+        if isinstance(answer, Claimed):
+            await self._unmark(requests, member)
         if cell is None or isinstance(answer, Waiting) or answer.cell is not None:
             return answer
         return replace(answer, cell=await cell_steps.read_cell(store, member.group, cell))
@@ -126,12 +136,34 @@ class SessionMembers:
             if node.zxid < newest or node.stat is None or node.stat.czxid != member.revision:
                 return None
             answer = _decide(store, member, ANY_FIRST, seen)
+            if isinstance(answer, Claimed):
+                await self._unmark(requests, member)
         except IncumbentError:  # `claim` will raise the same error, unless it was of that moment
             return None
         self._distant.pop(member, None)  # the queue has changed, so the next claim lists it at once
         if isinstance(answer, Waiting) or (cell is not None and answer.cell is None):
             return None
         return answer
+
+    async def _unmark(self, requests: SessionRequests, member: Member) -> None:
+        """For a member that was seen as first. Raises MemberGone if it was skipped since, EngineUnavailable, NotAllowed."""
+        if member in requests.members.unmarked:
+            return
+        paths = self._store.paths
+        try:  # a deletion is committed also if there is no such node
+            deleted, node = await self._answered(
+                requests,
+                wire.delete(paths.waiter_mark(member.id)),
+                wire.exists(paths.member(member.group, member.id)),
+            )
+        except SessionGone as error:
+            raise members.gone(member) from error
+        if deleted.error not in (wire.OK, wire.NO_NODE):
+            raise EngineUnavailable(f"ZooKeeper returned error {deleted.error} for the removal of a mark")
+        if isinstance(as_read(node), NoNode):
+            raise members.gone(member)
+        if requests.members.get(member.group) == member:
+            requests.members.unmarked.add(member)
 
     async def _answered(self, requests: SessionRequests, *asked: wire.Request) -> list[wire.WireAnswer]:
         """Send requests that are harmless when done twice. A server may close the connection instead of saying that the session has ended."""
@@ -157,6 +189,8 @@ class SessionMembers:
         store, asked_after = self._store, self._store.history.newest
         if (unused := requests.idle_groups.leaving(member.group)) is not None:
             requests.post(wire.delete(store.paths.group(unused)))  # fails if somebody has joined since
+        if member not in requests.members.unmarked:
+            requests.post(wire.delete(store.paths.waiter_mark(member.id)))
         try:
             (deleted,) = await requests.do(wire.delete(store.paths.member(member.group, member.id)))
         except SessionGone:
@@ -191,6 +225,7 @@ class _Joining:
     request_id: str
     value: bytes
     cell: str | None
+    marks: bool
 
     async def do(self) -> StandResult:
         requests = self.sessions.requests_of(self.reference)
@@ -290,6 +325,15 @@ class _Joining:
             answer = _decide(store, member, asked_after, seen)
         except IncumbentError:
             return member, None  # `claim` will raise the same error
+        if isinstance(answer, Waiting) and self.marks and requests.members.may_mark:
+            nodes = (store.paths.member(group, name) for name in (answer.behind, member.id))
+            mark = wire.create_beside(
+                store.paths.waiter_mark(member.id), nodes, owned=store.settings.login is not None
+            )
+            with suppress(IncumbentError):  # it can wait without a mark
+                await requests.do(mark)
+        else:
+            requests.members.unmarked.add(member)
         whole = self.cell is None or isinstance(answer, Waiting) or answer.cell is not None
         return member, answer if whole else None
 

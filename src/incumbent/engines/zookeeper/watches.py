@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from incumbent.engines.wakeups import SECOND_S
 from incumbent.engines.zookeeper.store import NoNode, ZooKeeperStore, unexpected
 from incumbent.errors import EngineUnavailable, WatchLost
 
@@ -70,16 +72,20 @@ async def watch_turn(store: ZooKeeperStore, turn: QueueCursor) -> AsyncIterator[
     """Wakes when one of the cursor's members is gone, and then raises WatchLost: the candidate has to claim again."""
     watcher = store.kazoo.watcher(*turn.paths)
     try:
-        while True:
+        while not watcher.deleted:
             watcher.arm()
             stats = await _read(store, *(_exists(store, path) for path in turn.paths))
             watcher.check()
-            if any(stat is None for stat in stats):
-                yield None
-                raise WatchLost("the member ahead is gone: claim again")
-            await watcher.changed()
-            yield None
-            await asyncio.sleep(PAUSE_S)
+            watcher.deleted.update(path for path, stat in zip(turn.paths, stats, strict=True) if stat is None)
+            if not watcher.deleted:
+                await watcher.changed()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SECOND_S):
+                while watcher.deleted.isdisjoint(turn.paths[-2:]):  # the member in front is still there
+                    watcher.arm()
+                    await watcher.changed()
+        yield None
+        raise WatchLost("the member ahead is gone: claim again")
     finally:
         watcher.close()
 

@@ -8,7 +8,7 @@ when it has ended, so it cannot be used for sessions that mean leadership.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
@@ -24,7 +24,7 @@ XID_OF_CLOSE: Final = (1 << 31) - 1
 """First number of a session's requests, at most: see `SessionConnection`."""
 
 DELETE, EXISTS, GET_DATA, SET_DATA, GET_CHILDREN2, CHECK, MULTI, CREATE2 = 2, 3, 4, 5, 12, 13, 14, 15
-CREATE_CONTAINER, AUTH, CLOSE = 19, 100, -11
+CREATE, CREATE_CONTAINER, AUTH, CLOSE = 1, 19, 100, -11
 EPHEMERAL, SEQUENTIAL, CONTAINER = 1, 2, 4
 ALL_PERMISSIONS: Final = 31
 
@@ -157,8 +157,17 @@ def children(path: str) -> Request:
 
 def check(path: str) -> Request:
     """A transaction that only checks whether a node exists. As a transaction it needs a commit by a quorum."""
-    step = _STEP.pack(CHECK, False, -1) + _buffer(path.encode()) + struct.pack(">i", -1)
-    return Request(MULTI, step + _STEP.pack(-1, True, -1))
+    return Request(MULTI, _checking(path) + _STEP.pack(-1, True, -1))
+
+
+def create_beside(path: str, others: Iterable[str], *, owned: bool) -> Request:
+    """Create an empty ephemeral node if the others exist. The answer doesn't tell whether they did."""
+    step = _STEP.pack(CREATE, False, -1) + _creation(path, b"", EPHEMERAL, owned=owned)
+    return Request(MULTI, b"".join(map(_checking, others)) + step + _STEP.pack(-1, True, -1))
+
+
+def _checking(path: str) -> bytes:
+    return _STEP.pack(CHECK, False, -1) + _buffer(path.encode()) + struct.pack(">i", -1)
 
 
 def is_of_login(frame: bytes) -> bool:
