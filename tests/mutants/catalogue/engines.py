@@ -41,6 +41,28 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         promises=("P1",),
     ),
     Mutant(
+        "skipping: on the cluster, a member that is first when it joins keeps its mark",
+        "engines/cluster/members.py",
+        "return None if is_marked(member.revision, mark) else _first",
+        "return _first",
+        (
+            suite(
+                "tests/engines/test_waiter_marks.py::test_a_member_whose_predecessor_left_during_its_join_is_not_skipped"
+            ),
+        ),
+    ),
+    Mutant(
+        "skipping: on the cluster, a mark of an earlier member counts",
+        "engines/cluster/members.py",
+        "[_is_there(waiter, revision)]",
+        "[Condition(waiter, Compare.CREATE, Is.GREATER, 0)]",
+        (
+            suite(
+                "tests/engines/test_waiter_marks.py::test_a_mark_that_was_left_behind_applies_to_no_later_member"
+            ),
+        ),
+    ),
+    Mutant(
         "a join takes the part of a long queue that it read for all of it",
         "engines/cluster/members.py",
         "    if len(found.kvs) > SHORT_QUEUE_MAX or",

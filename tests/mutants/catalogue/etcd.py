@@ -18,6 +18,10 @@ def on_etcd(*tests: str) -> Suite:
     return suite(*(f"tests/engines/etcd/test_{test}" for test in tests))
 
 
+def on_marks(test: str) -> Suite:
+    return suite(f"tests/engines/test_waiter_marks.py::test_{test}")
+
+
 ETCD: Final[tuple[Mutant, ...]] = (
     Mutant(
         "an etcd's claim does not look at who came before",
@@ -70,8 +74,8 @@ ETCD: Final[tuple[Mutant, ...]] = (
     Mutant(
         "who stands in an etcd's group overlooks who is there",
         MEMBERS,
-        " if alone else None\n",
-        " if mine else None\n",
+        " if alone else ",
+        " if queue else ",
         (
             on_etcd("engine.py::test_who_stands_behind_others_does_not_claim"),
             on_etcd("conformance.py::test_the_etcd_engine_conforms[check_those_who_stand_at_once]"),
@@ -85,6 +89,27 @@ ETCD: Final[tuple[Mutant, ...]] = (
         "            asked.conditions[:1],\n",
         (on_etcd("lost_answers.py::test_a_late_join_brings_nobody_back"),),
         promises=("P2",),
+    ),
+    Mutant(
+        "skipping: on etcd, a read claims for a member that has its mark",
+        MEMBERS,
+        "return None if is_marked(member.revision, mark) else _first(member, incarnation, cell)\n        mark, found",
+        "return _first(member, incarnation, cell)\n        mark, found",
+        (on_marks("a_claim_through_another_engine_removes_the_mark[etcd-claim]"),),
+    ),
+    Mutant(
+        "skipping: on etcd, a member is skipped without its mark",
+        MEMBERS,
+        "is_waiter, no_bump), asked",
+        "no_bump), asked",
+        (on_marks("a_claim_through_another_engine_removes_the_mark[etcd-claim]"),),
+    ),
+    Mutant(
+        "skipping: on etcd, a mark counts after a restore",
+        ENGINE,
+        " or self._history.needs or self._history.is_over(revision):",
+        ":",
+        (on_marks("a_mark_that_a_restore_brought_back_does_not_count[etcd]"),),
     ),
     Mutant(
         "a renewal counts although etcd's leader changed meanwhile",

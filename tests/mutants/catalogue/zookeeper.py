@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.catalogue.etcd import on_marks
 from tests.mutants.mutant import Mutant, Suite, suite
 
 
@@ -19,6 +20,27 @@ ZOOKEEPER: Final[tuple[Mutant, ...]] = (
         "",
         (on_zookeeper("engine.py::test_a_woken_candidate_learns_by_reads_that_it_is_first"),),
         promises=("P1",),
+    ),
+    Mutant(
+        "skipping: on ZooKeeper, a mark can be set after the member in front has left",
+        "engines/zookeeper/session_members.py",
+        "(answer.behind, member.id)",
+        "(member.id,)",
+        (on_marks("a_late_request_for_a_mark_does_not_mark_a_holder"),),
+    ),
+    Mutant(
+        "skipping: on ZooKeeper, a claim overlooks a skip since its list",
+        "engines/zookeeper/session_members.py",
+        "if isinstance(as_read(node), NoNode):",
+        "if False:",
+        (on_marks("a_skip_between_the_list_and_the_removal_of_the_mark_fails_the_claim"),),
+    ),
+    Mutant(
+        "skipping: on ZooKeeper, a woken waiter keeps its mark",
+        "engines/zookeeper/session_members.py",
+        "                await self._unmark(requests, member)\n        except",
+        "                pass\n        except",
+        (on_marks("a_claim_through_another_engine_removes_the_mark[zookeeper-succeed]"),),
     ),
     Mutant(
         "a session on ZooKeeper is attached through a server that shortens it",

@@ -23,8 +23,15 @@ from incumbent.engines.cluster.layout import (
     waiter_key,
 )
 from incumbent.engines.transactions.cells import as_cell
-from incumbent.engines.transactions.members import KeyRange, WaitCursor, is_marked, member_gone
-from incumbent.errors import IncarnationChanged, SessionGone, invariant
+from incumbent.engines.transactions.members import (
+    KeyRange,
+    behind,
+    check_queued,
+    is_marked,
+    member_gone,
+    raised_since,
+)
+from incumbent.errors import SessionGone, invariant
 from incumbent.ids import LeaseId, make_token
 from incumbent.kv.api import (
     Compare,
@@ -79,15 +86,8 @@ def joined(lease: LeaseId, group: str, result: Result) -> Member | None:
 def claim(member: Member, cell: str | None, *, unmarks: bool) -> Txn:
     """Tells whether the member is the first, or who the others are. Unless it `unmarks`, read it with the member's lease."""
     mark = waiter_key(member.group, member.id)
-    return Txn(
-        conditions=is_first(member),
-        then=(
-            DeleteRange(mark) if unmarks else Range(mark),
-            Range(INCARNATION_KEY),
-            *beside(member.group, cell),
-        ),
-        orelse=(Range(mark), *look(member.group)),
-    )
+    then = DeleteRange(mark) if unmarks else Range(mark), Range(INCARNATION_KEY), *beside(member.group, cell)
+    return Txn(is_first(member), then, orelse=(Range(mark), *look(member.group)))
 
 
 def claimed(member: Member, result: Result, *, unmarks: bool) -> Claimed | Waiting | None:
@@ -99,12 +99,8 @@ def claimed(member: Member, result: Result, *, unmarks: bool) -> Claimed | Waiti
         return _first(member, incarnation, cell) if unmarks or not is_marked(member.revision, mark) else None
     mark, found, incarnation = result.results
     queue = _in_order(found)
-    mine = member_key(member.group, member.id)
-    if not any(kv.key == mine and kv.create_revision == member.revision for kv in queue):
-        raise member_gone(member)
-    if _raised_since(incarnation, member.revision):
-        raise IncarnationChanged(f"member {member.id} joined before an engine bump: join again")
-    return _behind(member, queue, result, mark)
+    check_queued(member, member_key(member.group, member.id), queue, incarnation)
+    return behind(member, queue, result.revision, mark)
 
 
 def stand(lease: LeaseId, group: str, value: bytes, since: int, cell: str | None, void: Result | None) -> Txn:
@@ -130,21 +126,12 @@ def stand(lease: LeaseId, group: str, value: bytes, since: int, cell: str | None
 def stood(member: Member, result: Result, cell_name: str | None) -> Claimed | Waiting | None:
     """The answer to the claim of a member that joined by `stand`. None: only a claim can tell."""
     mark, found, incarnation, *cell = result.results[-3 - len(beside(member.group, cell_name)) :]
-    if len(found.kvs) > SHORT_QUEUE_MAX or _raised_since(incarnation, member.revision):
+    if len(found.kvs) > SHORT_QUEUE_MAX or raised_since(incarnation, member.revision):
         return None
     queue = _in_order(found)
     if queue[0].create_revision == member.revision:
         return None if is_marked(member.revision, mark) else _first(member, incarnation, cell)
-    return _behind(member, queue, result, mark)
-
-
-def _behind(member: Member, queue: Sequence[KeyValue], result: Result, mark: OperationResult) -> Waiting:
-    ahead = [kv for kv in queue if kv.create_revision < member.revision]
-    invariant(ahead, "a live member that is not first has a predecessor", member=member)
-    mine = member_key(member.group, member.id)
-    keys = (*(kv.key for kv in ahead[-2:]), mine)
-    cursor = WaitCursor(result.revision, keys, member, is_marked(member.revision, mark))
-    return Waiting(_id(member.group, ahead[-1]), cursor, None, is_distant=len(ahead) > 1)
+    return behind(member, queue, result.revision, mark)
 
 
 def beside(group: str, cell: str | None) -> tuple[Range, ...]:
@@ -180,7 +167,7 @@ def was_first(member: Member, found: OperationResult, incarnation: OperationResu
         bool(queue)
         and queue[0].key == member_key(member.group, member.id)
         and queue[0].create_revision == member.revision
-        and not _raised_since(incarnation, member.revision)
+        and not raised_since(incarnation, member.revision)
     )
 
 
@@ -207,7 +194,7 @@ def as_roster(group: str, result: Result) -> Roster:
     found, incarnation, marks = result.results
     queue, marked = _in_order(found), {kv.create_revision for kv in marks.kvs}
     token = None
-    if queue and not _raised_since(incarnation, queue[0].create_revision):
+    if queue and not raised_since(incarnation, queue[0].create_revision):
         token = make_token(incarnation_of(incarnation), queue[0].create_revision)
     entries = tuple(
         Entry(
@@ -234,7 +221,3 @@ def _id(group: str, kv: KeyValue) -> str:
 
 def incarnation_of(found: OperationResult) -> int:
     return decode_incarnation(found.kvs[0].value) if found.kvs else 0
-
-
-def _raised_since(found: OperationResult, revision: int) -> bool:
-    return bool(found.kvs) and found.kvs[0].mod_revision > revision

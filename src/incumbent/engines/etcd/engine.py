@@ -35,7 +35,7 @@ from incumbent.engines.etcd.history import EtcdHistory, HistoryMark
 from incumbent.engines.etcd.layout import EtcdLayout, lease_for, lease_of, member_id
 from incumbent.engines.etcd.leases import SessionLeases
 from incumbent.engines.etcd.marks import LeftMarks
-from incumbent.engines.etcd.members import Groups, incarnation_of, raised_since
+from incumbent.engines.etcd.members import Groups, incarnation_of
 from incumbent.engines.etcd.reference import EtcdReference
 from incumbent.engines.etcd.settings import EtcdSettings
 from incumbent.engines.etcd.store import EtcdStore
@@ -45,7 +45,7 @@ from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.transactions.cells import WRITER_BYTES, CellStep, as_cell
 from incumbent.engines.transactions.distant import DistantMembers
 from incumbent.engines.transactions.lost_answers import settle, until_known
-from incumbent.engines.transactions.members import WaitCursor, member_gone, skipped, updated
+from incumbent.engines.transactions.members import WaitCursor, member_gone, raised_since, skipped, updated
 from incumbent.engines.transactions.waiters import Waiters
 from incumbent.engines.trips import claim_joined
 from incumbent.errors import (
@@ -338,8 +338,10 @@ class EtcdEngine:
     async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         if (lease := lease_of(id)) is None or revision <= 0:
             return False
-        # This read also notices a restore, which may have brought back the mark of a member that has claimed.
-        (session,) = (await self._read(Txn(then=(Range(self._layout.session_key(lease)),)))).results
+        try:
+            (session,) = (await self._read(Txn(then=(Range(self._layout.session_key(lease)),)))).results
+        except IncarnationChanged:  # a restore may have brought back the mark of a member that has claimed
+            return False
         if not session.kvs or self._history.needs or self._history.is_over(revision):
             return False
         async with self._turn():
@@ -377,7 +379,7 @@ class EtcdEngine:
         self._owner.check()
         match after:
             case WaitCursor(revision, keys):
-                changes = self._watches.changes([Range(key) for key in keys], revision, only_deletions=True)
+                changes = self._watches.changes([Range(key) for key in keys], revision, is_queue=True)
                 return self._waiters.watch(after, changes)
             case int():
                 ranges = [Range(*self._layout.members(group)), Range(*self._layout.cells(group))]

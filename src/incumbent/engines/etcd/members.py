@@ -8,15 +8,15 @@ libraries, as `etcdctl elect`, stand in the same queue.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, cast
 
 from incumbent.engines.api import Claimed, Entry, Member, Roster, Waiting
 from incumbent.engines.etcd.layout import EtcdLayout, lease_of, member_id
 from incumbent.engines.etcd.wire import SAME_LEASE, NewestKeys
 from incumbent.engines.transactions.cells import as_cell
-from incumbent.engines.transactions.members import KeyRange, WaitCursor, is_marked, member_gone
-from incumbent.errors import IncarnationChanged, ProtocolViolation, SessionGone, invariant
+from incumbent.engines.transactions.members import KeyRange, behind, check_queued, is_marked, raised_since
+from incumbent.errors import ProtocolViolation, SessionGone
 from incumbent.ids import TOKEN_INCARNATION_MAX, LeaseId, make_token
 from incumbent.kv.api import (
     NO_LEASE,
@@ -117,7 +117,7 @@ class Groups:
             return None
         alone = [kv.create_revision for kv in queue] == [member.revision]
         # No incarnation can have been raised since: all of this was read at the revision of the join.
-        return _first(member, incarnation, cell) if alone else self._behind(member, queue, result, mark)
+        return _first(member, incarnation, cell) if alone else _behind(member, queue, result, mark)
 
     def remove(self, group: str, member: str, revision: int, mark_under: LeaseId = NO_LEASE) -> Txn:
         """Delete the member's key if it has this create revision, so that a delayed removal never hits a later member of the same session.
@@ -202,23 +202,10 @@ class Groups:
             return None if is_marked(member.revision, mark) else _first(member, incarnation, cell)
         mark, found, *cell, incarnation = result.results
         queue = self.queue(member.group, found)
-        mine = self.layout.member_key(member.group, member.id)
-        if not any(kv.key == mine and kv.create_revision == member.revision for kv in queue):
-            raise member_gone(member)
-        if raised_since(incarnation, member.revision):
-            raise IncarnationChanged(f"member {member.id} joined before an engine bump: join again")
+        check_queued(member, self.layout.member_key(member.group, member.id), queue, incarnation)
         if self.was_first(member, found, incarnation):
             return None if is_marked(member.revision, mark) else _first(member, incarnation, cell)
-        return self._behind(member, queue, result, mark)
-
-    def _behind(
-        self, member: Member, queue: Sequence[KeyValue], result: Result, mark: OperationResult
-    ) -> Waiting:
-        ahead = [kv for kv in queue if kv.create_revision < member.revision]
-        invariant(ahead, "a live member that is not first has a predecessor", member=member)
-        keys = (*(kv.key for kv in ahead[-2:]), self.layout.member_key(member.group, member.id))
-        cursor = WaitCursor(result.revision, keys, member, is_marked(member.revision, mark))
-        return Waiting(self._id(member.group, ahead[-1]), cursor, LOOK_AGAIN_S, is_distant=len(ahead) > 1)
+        return _behind(member, queue, result, mark)
 
     def roster(self, group: str) -> Txn:
         return Txn(then=(*self.look(group), Range(*KeyRange.below(self.layout.waiter_key(group, "")))))
@@ -258,6 +245,10 @@ class Groups:
         return kv.key.removeprefix(self.layout.members(group).key).decode(errors="backslashreplace")
 
 
+def _behind(member: Member, queue: Sequence[KeyValue], result: Result, mark: OperationResult) -> Waiting:
+    return replace(behind(member, queue, result.revision, mark), retry_after=LOOK_AGAIN_S)
+
+
 def _first(member: Member, incarnation: OperationResult, cell: Sequence[OperationResult]) -> Claimed:
     token = make_token(incarnation_of(incarnation), member.revision)
     return Claimed(member, token, as_cell(cell[0]) if cell else None)
@@ -274,10 +265,6 @@ def incarnation_of(found: OperationResult) -> int:
             "incarnation"
         )
     return int(value)
-
-
-def raised_since(found: OperationResult, revision: int) -> bool:
-    return bool(found.kvs) and found.kvs[0].mod_revision > revision
 
 
 def _is_there(key: bytes, revision: int) -> Condition:

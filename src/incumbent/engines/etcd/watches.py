@@ -83,14 +83,14 @@ class EtcdWatches:
                 yield
 
     async def changes(
-        self, ranges: Sequence[Range], after: Revision, *, only_deletions: bool = False
+        self, ranges: Sequence[Range], after: Revision, *, is_queue: bool = False
     ) -> AsyncGenerator[list[bytes], None]:
         """Like `watch`, with the keys that have changed. The shared stream doesn't report them."""
         wakes: AsyncGenerator[list[KeyEvent] | None, None]
         if self._may_share and self._stream_count >= OWN_STREAMS_MAX and not self._gateway.closed:
             wakes = self._shared_watch(after).watch([wanted.key for wanted in ranges], after)
         else:
-            wakes = self.events(ranges, after, only_deletions=only_deletions)
+            wakes = self.events(ranges, after, is_queue=is_queue)
         async with aclosing(wakes):
             async for events in wakes:
                 yield [event.key for event in events or ()]
@@ -117,13 +117,13 @@ class EtcdWatches:
             raise
 
     async def events(
-        self, ranges: Sequence[Range], after: Revision, *, only_deletions: bool = False
+        self, ranges: Sequence[Range], after: Revision, *, is_queue: bool = False
     ) -> AsyncGenerator[list[KeyEvent], None]:
         """The changes after a revision, over a stream of their own. They can include ANY_KEY. Raises WatchLost."""
         pulses_max = SILENT_PULSES_WIDE_MAX if self._everything in ranges else SILENT_PULSES_MAX
         while True:
             stream = _Stream(after, pulses_max)
-            body = wire.watch(list(ranges), after, only_deletions=only_deletions)
+            body = wire.watch(list(ranges), after, is_queue=is_queue)
             try:
                 async with aclosing(self._read_stream(stream, body)) as batches:
                     async for batch in batches:
@@ -149,7 +149,9 @@ class EtcdWatches:
                     stream.connection.close()
                 async for answers in _lines(stream.connection, head):
                     stream.silent_pulses = 0
-                    if news := [event for told in answers for event in self._events_in(told)]:
+                    if news := [
+                        event for told in answers for event in self._events_in(told, stream.revision)
+                    ]:
                         stream.revision = news[-1].revision
                         yield news
         except (*LOST, OutcomeUnknown, EngineError) as error:
@@ -169,7 +171,7 @@ class EtcdWatches:
             pulse.cancel()
         await asyncio.gather(*self._pulses.values(), *self._sharing, return_exceptions=True)
 
-    def _events_in(self, told: Json) -> list[KeyEvent]:
+    def _events_in(self, told: Json, after: int) -> list[KeyEvent]:
         """Raises WatchLost when etcd says that this watch has ended."""
         if "error" in told:
             self._over(refusal_of(told))
@@ -177,12 +179,15 @@ class EtcdWatches:
         if not isinstance(result, dict):
             raise WatchLost("the server did not send a valid etcd response")
         # A member that lags behind may answer with lower revisions. That does not mean that the etcd was restored.
-        self._gateway.history.see(self._gateway.history.mark(), header_of(result), linearizable=False)
+        header = header_of(result)
+        self._gateway.history.see(self._gateway.history.mark(), header, linearizable=False)
         if result.get("canceled"):
             compacted = result.get("compact_revision")
             if compacted is not None:
                 raise WatchLost(f"changes up to revision {compacted} have been compacted")
             self._over(EtcdRefusal(0, str(result.get("cancel_reason", "cancelled"))))
+        if result.get("created") and result.get("watch_id") == wire.OF_SECOND and header.revision > after:
+            return [KeyEvent(ANY_KEY, header.revision, deleted=False)]
         return events_of(result)
 
     def _over(self, refusal: EtcdRefusal) -> None:

@@ -45,6 +45,8 @@ SAME_LEASE: Final = LeaseId(-1)
 """As the lease of a `PutKey`: the key must exist, and keeps its lease."""
 ANY_KEY: Final = b""
 """As the key of a `KeyEvent`: any key may have changed, up to the event's revision."""
+OF_SECOND: Final = "100"
+"""The id of the second member's watch from the present. The first member may have left before that began."""
 
 
 class NewestKeys(Range, frozen=True):
@@ -143,21 +145,17 @@ def readable_of(role: Json) -> list[KeyRange]:
     return ranges
 
 
-def watch(ranges: list[Range], after: Revision, *, only_deletions: bool) -> bytes:
-    """The requests of one stream. A gateway reads them one after the other."""
-    return b"".join(
-        msgspec.json.encode(
-            {
-                "create_request": {
-                    **_range(wanted),
-                    "start_revision": str(after + 1),
-                    "fragment": True,
-                    "filters": ["NOPUT"] if only_deletions else [],
-                }
-            }
-        )
-        for wanted in ranges
-    )
+def watch(ranges: list[Range], after: Revision, *, is_queue: bool) -> bytes:
+    """The requests of one stream. A gateway reads them one after the other. `is_queue`: the keys of a `WaitCursor`.
+
+    etcd serves a watch that begins in the past only every 100 ms, until it has caught up. So the member in front is also
+    watched from the present.
+    """
+    common = {"fragment": True, "filters": ["NOPUT"] if is_queue else []}
+    watches = [{**_range(wanted), "start_revision": str(after + 1)} for wanted in ranges]
+    if is_queue:
+        watches.append({**_range(ranges[-2]), "watch_id": "0" if ranges[:-2] else OF_SECOND})
+    return b"".join(msgspec.json.encode({"create_request": each | common}) for each in watches)
 
 
 def events_of(result: Json) -> list[KeyEvent]:
