@@ -35,8 +35,8 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "who stands behind another is first at once",
         "engines/cluster/members.py",
-        "        if queue[0].create_revision == member.revision\n",
-        "        if len(queue) < 3\n",
+        "    if queue[0].create_revision == member.revision:\n",
+        "    if len(queue) < 3:\n",
         (suite("tests/engines/cluster/test_conformance_memory.py"),),
         promises=("P1",),
     ),

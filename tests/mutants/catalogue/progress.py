@@ -21,9 +21,9 @@ PROGRESS = (
     ),
     Mutant(
         "fleet: a candidate on etcd doesn't notice that it is second",
-        "engines/etcd/members.py",
-        "for kv in ahead[-2:]",
-        "for kv in ahead[-1:]",
+        "engines/transactions/members.py",
+        "*ahead[-2:]",
+        "*ahead[-1:]",
         (suite(OF_FLEETS + "test_a_named_successor_at_the_back_warms_up_and_takes_over[etcd]"),),
     ),
     Mutant(
