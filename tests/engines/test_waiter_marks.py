@@ -198,6 +198,17 @@ async def test_a_claim_through_another_engine_removes_the_mark(clients, way):
     assert not await skip(engine, waiter)
 
 
+async def test_a_member_that_exists_gets_no_mark_from_a_later_stand(clients):
+    engine = await clients.connect()
+    _, holder, _ = await clients.stand(engine)
+    session = await engine.open_session(600.0, secrets.token_hex(16))
+    member = await engine.join(session, "g", "r", b"")
+    _, again, answer = await clients.stand(engine, session)
+    assert (again, answer.behind) == (member, holder.id)
+    await engine.leave(holder)
+    assert not await skip(engine, member)
+
+
 @pytest.mark.parametrize("way", ["leave", "remove"])
 async def test_a_waiter_that_goes_leaves_no_mark(clients, way):
     engine, operator = await clients.connect(), await clients.connect()

@@ -37,7 +37,11 @@ ENGINES: Final[tuple[Mutant, ...]] = (
         "engines/cluster/members.py",
         "    if queue[0].create_revision == member.revision:\n",
         "    if len(queue) < 3:\n",
-        (suite("tests/engines/cluster/test_conformance_memory.py"),),
+        (
+            suite(
+                "tests/engines/test_waiter_marks.py::test_a_member_that_exists_gets_no_mark_from_a_later_stand[cluster]"
+            ),
+        ),
         promises=("P1",),
     ),
     Mutant(
