@@ -159,6 +159,15 @@ async def test_a_turn_needs_the_same_requests_in_a_queue_of_any_length(clients, 
     assert await stored_marks(engine, length) == 0
 
 
+async def test_one_watch_wakes_a_member_when_it_is_second_and_when_it_is_first(clients):
+    engine = await clients.connect()
+    (_, holder, _), (_, front, _), (_, _, answer) = [await clients.stand(engine) for _ in range(3)]
+    async with asyncio.timeout(60), aclosing(engine.watch("g", answer.cursor)) as wakes:
+        for member in (holder, front):
+            await engine.leave(member)
+            await anext(wakes)
+
+
 async def test_a_holder_that_never_waited_sends_nothing_for_marks(clients):
     engine = await clients.connect()
     session, member, _ = await clients.stand(engine)

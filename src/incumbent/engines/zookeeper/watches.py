@@ -69,23 +69,26 @@ async def watch_group(store: ZooKeeperStore, group: str, after: GroupCursor) -> 
 
 
 async def watch_turn(store: ZooKeeperStore, turn: QueueCursor) -> AsyncIterator[None]:
-    """Wakes when one of the cursor's members is gone, and then raises WatchLost: the candidate has to claim again."""
+    """Wakes when one of the cursor's members is gone. After the one in front or its own, it raises WatchLost."""
     watcher = store.kazoo.watcher(*turn.paths)
     try:
-        while not watcher.deleted:
-            watcher.arm()
-            stats = await _read(store, *(_exists(store, path) for path in turn.paths))
-            watcher.check()
-            watcher.deleted.update(path for path, stat in zip(turn.paths, stats, strict=True) if stat is None)
-            if not watcher.deleted:
-                await watcher.changed()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(SECOND_S):
-                while watcher.deleted.isdisjoint(turn.paths[-2:]):  # the member in front is still there
-                    watcher.arm()
+        for paths in (turn.paths, turn.paths[-2:]):
+            while watcher.deleted.isdisjoint(paths):
+                watcher.arm()
+                stats = await _read(store, *(_exists(store, path) for path in paths))
+                watcher.check()
+                watcher.deleted.update(path for path, stat in zip(paths, stats, strict=True) if stat is None)
+                if watcher.deleted.isdisjoint(paths):
                     await watcher.changed()
-        yield None
-        raise WatchLost("the member ahead is gone: claim again")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(SECOND_S):
+                    while watcher.deleted.isdisjoint(paths[-2:]):  # it has only become second
+                        watcher.arm()
+                        await watcher.changed()
+            is_over = not watcher.deleted.isdisjoint(paths[-2:])
+            yield None
+            if is_over:
+                raise WatchLost("the member ahead is gone: claim again")
     finally:
         watcher.close()
 
