@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from incumbent.engines.wakeups import SECOND_S
 from incumbent.engines.zookeeper.store import NoNode, ZooKeeperStore, unexpected
 from incumbent.errors import EngineUnavailable, WatchLost
 
@@ -67,19 +69,26 @@ async def watch_group(store: ZooKeeperStore, group: str, after: GroupCursor) -> 
 
 
 async def watch_turn(store: ZooKeeperStore, turn: QueueCursor) -> AsyncIterator[None]:
-    """Wakes when one of the cursor's members is gone, and then raises WatchLost: the candidate has to claim again."""
+    """Wakes when one of the cursor's members is gone. After the one in front or its own, it raises WatchLost."""
     watcher = store.kazoo.watcher(*turn.paths)
     try:
-        while True:
-            watcher.arm()
-            stats = await _read(store, *(_exists(store, path) for path in turn.paths))
-            watcher.check()
-            if any(stat is None for stat in stats):
-                yield None
-                raise WatchLost("the member ahead is gone: claim again")
-            await watcher.changed()
+        for paths in (turn.paths, turn.paths[-2:]):
+            while watcher.deleted.isdisjoint(paths):
+                watcher.arm()
+                stats = await _read(store, *(_exists(store, path) for path in paths))
+                watcher.check()
+                watcher.deleted.update(path for path, stat in zip(paths, stats, strict=True) if stat is None)
+                if watcher.deleted.isdisjoint(paths):
+                    await watcher.changed()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(SECOND_S):
+                    while watcher.deleted.isdisjoint(paths[-2:]):  # it has only become second
+                        watcher.arm()
+                        await watcher.changed()
+            is_over = not watcher.deleted.isdisjoint(paths[-2:])
             yield None
-            await asyncio.sleep(PAUSE_S)
+            if is_over:
+                raise WatchLost("the member ahead is gone: claim again")
     finally:
         watcher.close()
 
