@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack, suppress
 
 import pytest
 
-from incumbent.errors import LeadershipLost, LockTaken, OutcomeUnknown
+from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, OutcomeUnknown
 from incumbent.recipes import Lock, Semaphore
 from incumbent.sim.loop import simulate
 from tests.engines.stranger import StrangerEngine
@@ -165,6 +165,20 @@ def test_a_skip_that_arrives_after_the_claim_removes_nobody():
         assert crowd.turns == ["holder", "slow"]
 
     play(story)
+
+
+def test_after_an_outage_a_waiter_has_time_to_reconnect():
+    async def story(crowd):
+        holder, late, early = await crowd.add("holder", "late", "early")
+        late.stall_s = 5.0
+        holder.engine.fail_next("leave", EngineUnavailable("restarting"))
+        crowd.lab.store.lose_watches()
+        holder.release.set()
+        await until(lambda: len(crowd.turns) == 2)
+        assert crowd.turns == ["holder", "late"]
+        assert "skip" not in early.engine.calls
+
+    play(story, "election")
 
 
 def test_the_first_of_a_full_semaphore_keeps_its_place():

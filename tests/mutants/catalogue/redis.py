@@ -67,7 +67,7 @@ REDIS: Final[tuple[Mutant, ...]] = (
         "who stands on a Redis waits for one whose session is over",
         SCRIPTS,
         "        if not entry or lives(group, entry) then return entry end\n",
-        "        if not entry or place < 0 or lives(group, entry) then return entry end\n",
+        "        if true then return entry end\n",
         (on_redis("failures.py::test_who_stands_alone_among_the_dead_is_first"),),
     ),
     Mutant(

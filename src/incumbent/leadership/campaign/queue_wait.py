@@ -16,6 +16,7 @@ from incumbent.engines.api import Claimed, Waiting
 from incumbent.engines.known_wait import is_known_wait
 from incumbent.leadership.campaign.wait_limit import time_left_s
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.core.absence import RETURN_S_MAX
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.core.member import OwnMember
 from incumbent.leadership.support.engine_status import RetryReport
@@ -31,8 +32,7 @@ POLLED_PATIENCE: Final = 20
 STALL_S: Final = 0.5
 """A queue has stalled once a member has been second for this long, or further back for twice as long."""
 RETURN_S_EACH: Final = 0.04
-RETURN_S_MAX: Final = 12.0
-"""After an outage, distant candidates spread their return over this time for each member of the queue, up to the maximum."""
+"""After an outage, distant candidates spread their return over this time for each member of the queue, up to RETURN_S_MAX."""
 GROUP: Final = "\0"
 """In place of a member's id: the watch is about the whole queue."""
 
@@ -146,6 +146,10 @@ class QueueWait:
             again_s *= POLLED_PATIENCE if answer.is_polled else 1
         due_s = min((limit for limit in limits_s if limit is not None), default=math.inf)
         self.changed = await self._watch.wait(min(due_s, again_s)) or due_s <= again_s
+        if self._watch.lost and (
+            self.watched == GROUP or not self._watch.woken
+        ):  # some end after their wake-up
+            self._context.engine_status.disturbed_s = self._context.engine_status.now_s()
 
     def wake(self) -> None:
         if self._watch is not None:

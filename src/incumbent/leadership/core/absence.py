@@ -20,6 +20,8 @@ from incumbent.leadership.support.environment import log
 
 ABSENT_S: Final = 1.5
 """How long after it was seen as the first a member is skipped."""
+RETURN_S_MAX: Final = 12.0
+"""After an outage, healthy waiters have this long to reconnect before they are skipped."""
 LOOK_S: Final = 0.5
 """A holder looks this long after its release whether the next one has begun."""
 GUARDS_NOTHING: Final = b"incumbent: waits for a slot"
@@ -42,7 +44,7 @@ class AbsentWaiters:
         first = roster.members[0]
         target = OtherMember(election, first.id, first.order)
         if self.may_be_absent(first):
-            self._start(election, target, partial(self._skip, target, first))
+            self._start(election, target, partial(self._remove, target, first, ReleaseReason.ABSENT))
         elif has_free_slot is not None and self.can_skip and read_member(first)[2] == GUARDS_NOTHING:
             self._start(election, target, partial(self._end_turn, target, first, has_free_slot))
         else:
@@ -86,19 +88,17 @@ class AbsentWaiters:
     async def _read(self, election: str) -> Roster:
         return await self._context.ask(lambda: self._context.engine.roster(election))
 
-    async def _skip(self, target: OtherMember, first: Entry) -> bool:
-        await asyncio.sleep(ABSENT_S)
-        return await self._remove(target, first, ReleaseReason.ABSENT)
-
     async def _end_turn(self, target: OtherMember, first: Entry, has_free_slot: HasFreeSlot) -> bool:
         await asyncio.sleep(LOOK_S)  # a busy semaphore has another first member by then
         roster = await self._read(target.group)
         if [each.order for each in roster.members[:1]] != [first.order] or not await has_free_slot():
             return False
-        await asyncio.sleep(ABSENT_S)
         return await self._remove(target, first, ReleaseReason.GUARDS_NOTHING)
 
     async def _remove(self, target: OtherMember, first: Entry, reason: ReleaseReason) -> bool:
+        status = self._context.engine_status
+        await asyncio.sleep(ABSENT_S)
+        await asyncio.sleep(max(0.0, status.disturbed_s + RETURN_S_MAX - status.now_s()))
         if removed := await self._context.ask(lambda: release(self._context.engine, target, reason)):
             log.warning("%s: skipped %s, which did not take its turn", target.group, candidate_of(first))
         return bool(removed)

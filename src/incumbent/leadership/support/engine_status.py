@@ -67,6 +67,7 @@ class EngineStatus:
         self._reported = ("", 0.0)  # the last report of a wait, and its time
         self._searched_s = -SILENT_S
         self._doubted_s = -math.inf
+        self.disturbed_s = -math.inf  # when a request last failed, or a waiter lost its watch
         self._wait_first_s = self._wait_last_s = -math.inf  # when the engine reported its latest known wait
 
     @property
@@ -152,6 +153,7 @@ class EngineStatus:
         """A call failed with these words. The error is logged once it has lasted `lasting_s`, with the traceback of `trace`.
         `about` says what could not be done."""
         now_s, kind = self.now_s(), _kind(words)
+        self.disturbed_s = now_s
         known = self._known.get(kind)
         if known is None or now_s - known.last_s > QUIET_S + lasting_s:
             known = self._known[kind] = _LastingError(now_s, now_s)
