@@ -4,7 +4,7 @@ A batch is one transaction. It collects queries until a connection is free, and 
 queries call the same functions as single ones do, so earlier releases see no difference.
 
 Reads and writes are in separate batches. A read must not wait for a lock or a standby, and the server must not hold locks while it
-sends a large value.
+sends a large value. So a claim that has to delete its member's mark is sent again as a write.
 
 If the server rolls a batch back, each caller sends its query again alone. An invalid query or a locked row therefore fails only the
 caller that it concerns.
@@ -13,6 +13,8 @@ caller that it concerns.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 import psycopg
@@ -25,6 +27,7 @@ from incumbent.engines.postgres.pool import (
     PostgresQuery,
     PostgresReply,
     PostgresTransaction,
+    RowLocks,
 )
 from incumbent.system.tasks import start_task
 
@@ -44,7 +47,7 @@ a new group blocks others like a lock, so it happens in the same pass.
 The rows are sent before the commit, and may not fit in the socket's buffer. Only `tcp_user_timeout` frees the locks if the client is
 then paused or partitioned. Systems other than Linux would log that they lack it.
 
-The commit gets the whole timeout, because it waits for all earlier commits that notify. Single queries would wait for each other too.
+The commit gets the whole timeout, because without `ringing` it waits for all earlier commits that notify, as single queries would.
 """
 
 
@@ -79,14 +82,17 @@ class PostgresBatch(PostgresTransaction):
         self._callers = {reply: query for reply, query in self._callers.items() if not reply.cancelled()}
         self.queries = list(self._callers.values())
 
-    def statements(self, link: PostgresConnection) -> bytes:
+    def statements(self, link: PostgresConnection, variants: Mapping[str, str]) -> bytes:
+        queries = super().statements(link, variants)
+        if len(self.queries) > 1 and not self.queries[0].writes:
+            return b"SET LOCAL incumbent.reading = on; " + queries
         locks = [query.locks for query in self.queries if query.locks is not None and any(query.locks)]
-        if len(locks) < 2:  # reads lock nothing, and a single write keeps nobody else waiting
-            return super().statements(link)
+        if len(locks) < 2:  # a single write keeps nobody else waiting
+            return queries
         values = {
             b"wait": LOCK_WAIT_MS,
             b"timeout": self._timeout_ms,
-            b"queries": super().statements(link),
+            b"queries": queries,
             b"sessions": link.literal(list({each.session for each in locks if each.session})),
             b"joined": link.literal([each.joined for each in locks if each.joined]),
             b"left": link.literal([each.left for each in locks if each.left]),
@@ -136,6 +142,8 @@ class BatchingPool(PostgresPool):
         except asyncio.CancelledError:
             batch.cancel_if_abandoned()
             raise
+        if reply is not None and reply.said == "marked":
+            return await self._send(replace(query, writes=True, locks=RowLocks(left=str(query.values[0]))))
         if reply is not None:
             return reply
         if batch.refused and len(batch.queries) > 1:

@@ -62,13 +62,15 @@ class PostgresConnection:
         self.pooled = False  # behind a connection pool: state of the server session may be lost
         self.follows = False  # the server is a standby
         self.hides_wal = False  # see `without_wal`
+        self.rings = False  # `schema` has found that it can use `ringing`
         self.read_only = False  # transactions are read-only by default
         self.retired = False  # that default is the server's or the database's
         self.generation = 0  # see `PostgresHosts.forget`
         self.place: HostParameters = {}
+        self._has_unsent = False  # notifications, which would pile up in the server's memory
         self._opened_s = time.monotonic()
         self._reported = connection.pgconn.parameter_status(_READ_ONLY)  # since PostgreSQL 14
-        self._set_role = b""
+        self.set_role = b""  # begins every transaction
         connection.add_notice_handler(self._on_notice)
 
     @classmethod
@@ -114,8 +116,8 @@ class PostgresConnection:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the server was retired, so that a new connection is needed to find its successor."""
-        if self.retired and time.monotonic() - self._opened_s > RETIRED_S_MAX:
+        """Whether the server was retired, so that a new connection is needed to find its successor, or could not notify."""
+        if self._has_unsent or (self.retired and time.monotonic() - self._opened_s > RETIRED_S_MAX):
             return True
         return self._connection.pgconn.parameter_status(_READ_ONLY) != self._reported
 
@@ -129,12 +131,12 @@ class PostgresConnection:
         if has_access == b"f":  # 0.2.0 ignored Django's `assume_role`, so the login role may own the schema
             _warn_role_unused(role, schema)
         else:
-            self._set_role = b"SET LOCAL ROLE %s; " % self.literal(role)
+            self.set_role = b"SET LOCAL ROLE %s; " % self.literal(role)
 
     async def run(self, statements: str, *values: object) -> list[Rows]:
         """The rows of each statement that returns rows. Raises psycopg.Error."""
         if self._connection.pgconn.transaction_status == TransactionStatus.IDLE:
-            statements = self._set_role.decode().replace("%", "%%" if values else "%") + statements
+            statements = self.set_role.decode().replace("%", "%%" if values else "%") + statements
         await readiness.on_selector_loop(self._cursor.execute(statements, values or None))
         found: list[Rows] = []
         while True:
@@ -161,11 +163,14 @@ class PostgresConnection:
         connection = self._connection.pgconn
         rows = list[Row]()
         last: bytes | None = None
-        connection.send_query(self._set_role + statements)
+        connection.send_query(self.set_role + statements)
         while connection.flush():
             await self._ready(sending=True)
             connection.consume_input()
         while (result := await self._next_result()) is not None:
+            if last == b"COMMIT":  # only `ringing.AFTER_COMMIT` follows, and watches also look without it
+                self._has_unsent |= result.status not in _SUCCEEDED
+                continue
             if result.status not in _SUCCEEDED:
                 error = error_from_result(result)
                 if (
@@ -203,8 +208,8 @@ class PostgresConnection:
             connection.consume_input()
         return connection.get_result()
 
-    async def notifications(self, timeout_s: float) -> list[str]:
-        """The payloads of new notifications; waits up to that time for the first. Raises psycopg.Error.
+    async def notifications(self, timeout_s: float) -> list[tuple[bytes, str]]:
+        """The channels and payloads of new notifications; waits up to that time for the first. Raises psycopg.Error.
 
         psycopg's own method, before 3.2.4, loses notifications that arrive during a query."""
         found = self._take_notifications()
@@ -216,8 +221,8 @@ class PostgresConnection:
             found = self._take_notifications()
         return found
 
-    def _take_notifications(self) -> list[str]:
-        return [found.extra.decode() for found in iter(self._connection.pgconn.notifies, None)]
+    def _take_notifications(self) -> list[tuple[bytes, str]]:
+        return [(each.relname, each.extra.decode()) for each in iter(self._connection.pgconn.notifies, None)]
 
     @property
     def plain_address(self) -> str:

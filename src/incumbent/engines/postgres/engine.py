@@ -44,7 +44,7 @@ from incumbent.engines.postgres.sweeper import PostgresSweeper
 from incumbent.engines.postgres.wakeups import GroupAnnouncer, wakeups
 from incumbent.engines.reference import Reference, check_url, session_id
 from incumbent.engines.renewal_lanes import RenewalLanes
-from incumbent.engines.wakeups import PlaceCursor
+from incumbent.engines.wakeups import BellCursor, PlaceCursor
 from incumbent.errors import (
     EngineUnavailable,
     IncarnationChanged,
@@ -101,6 +101,7 @@ class PostgresEngine:
         self._wakeups = wakeups(hosts, self._announcer)
         self._sweeper = PostgresSweeper(self._call)
         self._has_cleanup = False
+        self._is_pooled = False
         self._session_id = lru_cache(SESSION_IDS_MAX)(lambda ref: Reference.from_bytes(ref, SCHEME).session)
         self._history = PostgresHistory()
         self._standbys = Standbys(self._settings, clock)
@@ -128,6 +129,9 @@ class PostgresEngine:
                 await require(link, settings)
             else:
                 engine._unused = await settle(link, settings)
+        # It never changes, because waiters rely on the plus sign in a session's timestamp.
+        engine._calls.rings = engine._renewals.rings = link.rings
+        engine._is_pooled = link.pooled
         if engine._standbys.decides_guarantees:
             try:
                 await engine._standbys.read(engine._call, to_lead=False)
@@ -197,12 +201,13 @@ class PostgresEngine:
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
         await self._end_silent_sessions()
         query = queries.only_own(queries.claim(member, cell), self._own.get(member))
-        return self._answer(await self._call_to_lead(query, self._calls, member.group))
+        since = self._wakeups.sequence
+        return self._answer(await self._call_to_lead(query, self._calls, member.group), since)
 
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None
     ) -> tuple[Member, Claimed | Waiting]:
-        own = self._session_id(session.ref)
+        own, sequence = self._session_id(session.ref), self._wakeups.sequence
         await self._end_silent_sessions()
         member, found = await self._joined(
             own,
@@ -212,7 +217,7 @@ class PostgresEngine:
             ),
         )
         self._own[member] = own
-        return member, self._answer(found)
+        return member, self._answer(found, sequence)
 
     async def _joined(self, session: bytes, group: str, ask: Callable[[int], Awaitable[T | None]]) -> T:
         """`ask` gets the number of changes in the group that this client knows: a later leave makes the join void."""
@@ -222,9 +227,12 @@ class PostgresEngine:
                 return joined
         raise EngineUnavailable("the session left the group during each attempt to join")
 
-    def _answer(self, found: Claimed | queries.QueuedBehind) -> Claimed | Waiting:
+    def _answer(self, found: Claimed | queries.QueuedBehind, since: int) -> Claimed | Waiting:
         if isinstance(found, Claimed):
             return found
+        cursor: object = found.cursor
+        if found.bell and not (self._is_pooled or self._wakeups.polls):
+            cursor = BellCursor(found.bell[0], len(found.ahead) > 1, found.bell[1], since)
         looks = LOOKS_PER_TTL if len(found.ahead) == 1 else LOOKS_PER_TTL_BEHIND
         now_ns = self._clock.now_ns()
         again_ns = min(
@@ -233,9 +241,9 @@ class PostgresEngine:
         last, again_s = found.ahead[-1], max(again_ns, 1_000_000) / NS
         left_ns = self._left_ns(last.session, now_ns) - last.lasts_ns // looks
         if len(found.ahead) == 1:  # another client may have seen the last renewal one look earlier
-            return Waiting(found.behind, found.cursor, again_s, left_ns / NS)
+            return Waiting(found.behind, cursor, again_s, left_ns / NS)
         # If the member in front has missed a renewal, many may have died. Reading the queue starts the time for them all.
-        return Waiting(found.behind, found.cursor, again_s, is_distant=left_ns > 0)
+        return Waiting(found.behind, cursor, again_s, is_distant=left_ns > 0)
 
     def _left_ns(self, session: bytes, now_ns: int) -> int:
         seen = self._observed.get(session)
@@ -254,8 +262,11 @@ class PostgresEngine:
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         return await self._remove(Member(group, id, revision), None)
 
-    async def _remove(self, member: Member, session: bytes | None) -> bool:
-        query = queries.only_own(queries.remove(member), session)
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        return await self._remove(Member(group, id, revision), None, if_skippable=True)
+
+    async def _remove(self, member: Member, session: bytes | None, *, if_skippable: bool = False) -> bool:
+        query = queries.only_own(queries.remove(member, if_skippable=if_skippable), session)
         if (mark := await self._call(query) if queries.is_named(member) else None) is None:
             return False
         self._sweeper.left(member.group, mark)
@@ -318,14 +329,19 @@ class PostgresEngine:
     async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
         query = queries.fingerprint(prefix)
         names = self._announcer.watch(self._wakeups, prefix, lambda: self._ask(query, self._calls))
-        async with aclosing(names):
-            async for name in names:
-                yield name
+        with self._wakeups.watching():
+            async with aclosing(names):
+                async for name in names:
+                    yield name
 
     # --- watching -------------------------------------------------------------------------------------------------
 
     def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
         """Woken by notifications. Behind a connection pool it polls instead."""
+        if isinstance(after, BellCursor):
+            return self._wakeups.watch_bell(
+                group, after, lambda: self._call(queries.place(group, after.place))
+            )
         if isinstance(after, PlaceCursor):
             return self._wakeups.watch_place(group, lambda: self._call(queries.place(group, after)))
         return self._watch_group(group, after)

@@ -13,7 +13,7 @@ Each function returns one row: the header (`pool.PostgresHeader`), `said` (why i
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -85,6 +85,12 @@ _FIND_CELL: Final = """
 LEFT_PREFIX: Final = "repeat(' ', 256)"
 _LEFT: Final = f"{LEFT_PREFIX} || p_team"
 """The group name of the row that a member leaves behind: see `schema`. It is too long for a real group."""
+SKIPPABLE_PREFIX: Final = f"{LEFT_PREFIX} || E'\\x01skippable '"
+"""Begins the group name of a skippable member's mark. Earlier releases take that row for one that a member left behind."""
+SERVER_RUN: Final = "convert_to(concat_ws(' ', %s, extract(epoch FROM pg_postmaster_start_time())), 'UTF8')"
+"""A mark's value. Takes the incarnation. Any other run may have lost the claim that deleted the mark."""
+_HAS_MARK: Final = f"""mark.team = {SKIPPABLE_PREFIX} || %(team)s AND mark.revision = %(revision)s
+    AND mark.value = {SERVER_RUN % "(SELECT incarnation FROM meta)"}"""
 _CLAIMED: Final = (
     "r_changes bigint, r_revision bigint, r_own smallint, r_ahead text, r_value text, r_version bigint"
 )
@@ -106,7 +112,7 @@ class Function:
         )
 
 
-_FUNCTIONS: Final = {
+FUNCTIONS: Final = {
     "open_session": Function(
         "p_session bytea, p_ttl bigint, p_delay bigint",
         "r_beats bigint, r_ttl bigint, r_delay bigint, r_own smallint, r_lacks text",
@@ -363,13 +369,14 @@ _STAMPED: Final = b"""
     WITH done AS (%(call)s), stamp AS (
         INSERT INTO member
         SELECT '', ('x' || left(encode(id, 'hex'), 16))::bit(64)::bigint, id,
-               convert_to(extract(epoch FROM clock_timestamp())::text, 'UTF8')
+               convert_to('%(sign)s' || extract(epoch FROM clock_timestamp())::text, 'UTF8')
         FROM done, CAST(%(session)s AS bytea) AS id WHERE r_said IS NULL
         ON CONFLICT (team, revision) DO UPDATE SET value = excluded.value
     ) SELECT * FROM done"""
 """Records when a session was opened or renewed, as a hint for `Entry.expires_in`. A `member` row needs no
 migration or new grants, and every release deletes it with its session. It is written outside the functions
-so that their digest stays the same, and roles that do not own the schema can upgrade first."""
+so that their digest stays the same, and roles that do not own the schema can upgrade first. A plus sign tells
+waiters that the session's client rings bells."""
 WITH_GROUP_LOCK: Final = "+lock"
 """A suffix for operations whose first value is a group."""
 _LOCK_GROUP: Final = (
@@ -394,6 +401,13 @@ IF_OWN: Final = "+own"
 """A suffix for operations whose values are a group, a revision, any others, and then the member's session."""
 _OWN_REVISION: Final = b"(SELECT revision FROM member WHERE team = %s AND revision = %s AND session = %s)"
 """After a loss of writes, another session's member can have the same revision."""
+IF_SKIPPABLE: Final = "+skippable"
+"""A suffix for `remove`."""
+_SKIP: Final = f"""SELECT FROM team WHERE name = %(team)s FOR UPDATE;
+    WITH marked AS (DELETE FROM member mark WHERE {_HAS_MARK} RETURNING revision)
+    SELECT * FROM %(remove)s(%(team)s, (SELECT revision FROM marked))""".encode()
+_UNMARK: Final = f"DELETE FROM member WHERE team = {SKIPPABLE_PREFIX} || %s AND %s = %s; ".encode()
+"""Precedes the functions that don't know marks, because another client may have created the member."""
 WITH_MOVE: Final = "+move"
 """A suffix for `adopt`."""
 _MARK_MOVED: Final = b"""
@@ -437,7 +451,8 @@ _READS: Final = {
         ("team",),
         f"""changes, (SELECT string_agg(
             concat_ws(',', revision, encode(id, 'hex'), beats, ttl_ns + delay_ns, s.incarnation,
-                      encode(value, 'hex'), {RECENTLY_RENEWED}),
+                      encode(value, 'hex'), {RECENTLY_RENEWED},
+                      EXISTS (SELECT FROM member mark WHERE {_HAS_MARK.replace("%(revision)s", "member.revision")})),
             ' ' ORDER BY revision
         ) FROM member JOIN session s ON id = session WHERE team = %(team)s)""",
         "LEFT JOIN team ON name = %(team)s",
@@ -451,7 +466,7 @@ _READS: Final = {
 """By operation: the names of its values, its columns, and their source. These are plain queries, so that a client can read a schema in
 which this release has created no functions."""
 _DIGEST: Final = hashlib.sha256(
-    "".join(function.create("") for function in _FUNCTIONS.values()).encode()
+    "".join(function.create("") for function in FUNCTIONS.values()).encode()
 ).hexdigest()[:8]
 
 
@@ -460,28 +475,43 @@ def function(operation: str) -> str:
     return f"{operation}_{_DIGEST}"
 
 
-def statement(operation: str, values: Sequence[bytes]) -> bytes:
-    """The statement that runs the operation. `values` are SQL literals."""
-    if "+" not in operation and operation not in _READS:  # every suffix begins with "+"
-        return b"SELECT * FROM %s(%s)" % (function(operation).encode(), b", ".join(values))
-    if operation.endswith(WITH_TIMESTAMP):
-        call = statement(operation.removesuffix(WITH_TIMESTAMP), values)
-        return _STAMPED % {b"call": call, b"session": values[0]}
-    if operation.endswith(WITH_GROUP_LOCK):
-        return _LOCK_GROUP % values[0] + statement(operation.removesuffix(WITH_GROUP_LOCK), values)
-    if operation.endswith(IF_UNCHANGED):
-        return _ONLY_UNCHANGED % (*values, function(operation.removesuffix(IF_UNCHANGED)).encode())
-    if operation.endswith(WITH_WRITE_CHECK):
-        return _CHECK_WRITABLE + statement(operation.removesuffix(WITH_WRITE_CHECK), values)
-    if operation.endswith(WITH_PROMOTION):
-        return _RECORD_PROMOTION + statement(operation.removesuffix(WITH_PROMOTION), values)
+def statement(operation: str, values: Sequence[bytes], variants: Mapping[str, str]) -> bytes:
+    """The statement that runs the operation. `values` are SQL literals, and `variants` is `ringing.NAMES` or empty."""
+
+    def name(base: str) -> bytes:
+        return (variants.get(base) or function(base)).encode()
+
+    if operation in FUNCTIONS:
+        call = b"SELECT * FROM %s(%s)" % (name(operation), b", ".join(values))
+        if operation == "claim" and not variants:
+            return _UNMARK % (values[0], b"revision", values[1]) + call
+        if (
+            operation == "stand" and not variants
+        ):  # the locks make it wait for a concurrent copy of this request
+            locks = b"SELECT FROM session WHERE id = %s FOR KEY SHARE; " % values[0] + _LOCK_GROUP % values[1]
+            return locks + _UNMARK % (values[1], b"session", values[0]) + call
+        return call
+    if operation == "leave_others":
+        return LEAVE_OTHERS % (*values, name("remove"))
+    inner = operation.rpartition("+")[0]  # every suffix begins with "+"
     if operation.endswith(IF_OWN):
         team, revision, *others, session = values
-        return statement(
-            operation.removesuffix(IF_OWN), [team, _OWN_REVISION % (team, revision, session), *others]
-        )
+        return statement(inner, [team, _OWN_REVISION % (team, revision, session), *others], variants)
+    if operation.endswith(WITH_TIMESTAMP):
+        call = statement(inner, values, variants)
+        return _STAMPED % {b"call": call, b"session": values[0], b"sign": b"+" if variants else b""}
+    if operation.endswith(WITH_GROUP_LOCK):
+        return _LOCK_GROUP % values[0] + statement(inner, values, variants)
+    if operation.endswith(IF_UNCHANGED):
+        return _ONLY_UNCHANGED % (*values, name(inner))
+    if operation.endswith(IF_SKIPPABLE):
+        return _SKIP % {b"team": values[0], b"revision": values[1], b"remove": name(inner)}
+    if operation.endswith(WITH_WRITE_CHECK):
+        return _CHECK_WRITABLE + statement(inner, values, variants)
+    if operation.endswith(WITH_PROMOTION):
+        return _RECORD_PROMOTION + statement(inner, values, variants)
     if operation.endswith(WITH_MOVE):
-        return _MARK_MOVED % statement(operation.removesuffix(WITH_MOVE), values)
+        return _MARK_MOVED % statement(inner, values, variants)
     names, columns, source = _READS[operation]
     literals = {name.encode(): value for name, value in zip(names, values, strict=True)}
     return select_with_header(columns, source).encode() % literals
@@ -494,7 +524,7 @@ def select_with_header(columns: str, source: str = "") -> str:
 
 def create() -> str:
     """The statements that create all functions, in the first schema of the search path."""
-    return "".join(text.create(function(operation)) for operation, text in _FUNCTIONS.items())
+    return "".join(text.create(function(operation)) for operation, text in FUNCTIONS.items())
 
 
 ANY: Final = function("stand")
@@ -518,7 +548,7 @@ LEAVE_OTHERS: Final = select_with_header(
         SELECT team, revision FROM member
         WHERE session = %s AND team <> ALL(%s::text[]) AND team <> '' AND NOT starts_with(team, {LEFT_PREFIX})
         ORDER BY team LIMIT {LEFT_PER_QUERY_MAX}
-    ) AS others, {function("remove")}(team, revision)
+    ) AS others, %s(team, revision)
 )"""
 ).encode()
 """Removes a session's members outside the given groups, and returns how many it found."""

@@ -12,8 +12,8 @@ from incumbent.engines.expiry import Sighting
 from incumbent.engines.postgres import cleanup_sql
 from incumbent.engines.postgres.functions import (
     IF_OWN,
+    IF_SKIPPABLE,
     IF_UNCHANGED,
-    LEAVE_OTHERS,
     RETAIN,
     WITH_GROUP_LOCK,
     WITH_PROMOTION,
@@ -64,6 +64,7 @@ class QueuedBehind:
     behind: str
     ahead: tuple[RenewalCount, ...]
     cursor: int | PlaceCursor  # the number of changes, for the next in line
+    bell: tuple[PlaceCursor, str] | None  # with the channel, if the members in front ring it
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,9 +157,7 @@ def retain(session: bytes) -> PostgresQuery[None]:
 
 def leave_others(session: bytes, groups: Collection[str]) -> PostgresQuery[bool]:
     """Returns False if there was nothing left to remove."""
-    return PostgresQuery(
-        "leave_others", (session, list(groups)), lambda reply: _number(reply.found[0]) > 0, sql=LEAVE_OTHERS
-    )
+    return PostgresQuery("leave_others", (session, list(groups)), lambda reply: _number(reply.found[0]) > 0)
 
 
 def probe() -> PostgresQuery[None]:
@@ -236,8 +235,9 @@ def _claimed(reply: PostgresReply, member: Member, cell: str | None) -> Claimed 
         return Claimed(member, _token(reply.head, member.revision), beside)
     reply.seen.extend(beat for _, beat in beats)
     behind, _ = beats[-1]
-    cursor = PlaceCursor(behind, member.revision) if len(beats) > 1 else _number(changes)
-    return QueuedBehind(_member(member.group, behind).id, tuple(beat for _, beat in beats), cursor)
+    at = PlaceCursor(behind, member.revision)
+    cursor, bell = at if len(beats) > 1 else _number(changes), (at, value.decode()) if value else None
+    return QueuedBehind(_member(member.group, behind).id, tuple(beat for _, beat in beats), cursor, bell)
 
 
 def update(member: Member, value: bytes) -> PostgresQuery[None]:
@@ -249,7 +249,7 @@ def update(member: Member, value: bytes) -> PostgresQuery[None]:
     return PostgresQuery("update", (member.group, member.revision, value), read)
 
 
-def remove(member: Member) -> PostgresQuery[int | None]:
+def remove(member: Member, *, if_skippable: bool = False) -> PostgresQuery[int | None]:
     """The revision of the mark that it leaves, or None if there is no such member."""
 
     def read(reply: PostgresReply) -> int | None:
@@ -258,7 +258,8 @@ def remove(member: Member) -> PostgresQuery[int | None]:
         reply.changes[member.group] = _number(reply.found[0])
         return reply.changes[member.group]
 
-    return PostgresQuery("remove", (member.group, member.revision), read, locks=RowLocks(left=member.group))
+    operation = "remove" + IF_SKIPPABLE if if_skippable else "remove"
+    return PostgresQuery(operation, (member.group, member.revision), read, locks=RowLocks(left=member.group))
 
 
 def only_own(query: PostgresQuery[T], session: bytes | None) -> PostgresQuery[T]:
@@ -281,7 +282,9 @@ def roster(group: str) -> PostgresQuery[tuple[Roster, list[MemberSession]]]:
             may_claim = may_claim if members else incarnation == reply.head.incarnation
             reply.seen.append(beat)
             sessions.append(MemberSession(beat.session, recently_renewed=words[6] == "1"))
-            members.append(Entry(_member(group, revision).id, revision, value, ours=True))
+            members.append(
+                Entry(_member(group, revision).id, revision, value, ours=True, is_skippable=words[7] == "t")
+            )
         token = _token(reply.head, members[0].order) if may_claim else None
         return Roster(changes, tuple(members), token), sessions
 

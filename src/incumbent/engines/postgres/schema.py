@@ -7,7 +7,8 @@ To avoid deadlocks, locks are taken in this order: sessions by id, groups by nam
               rise under the row's lock, so they are committed in their order; the numbers of a SEQUENCE are not
     member    the lowest revision leads. A member that left keeps a row until it is swept (`sweeper`), under a name that no real group can
               have. The row's revision is the number of changes at that time; a join that was sent before it is void.
-              A session's row without a group holds the server's time of its last renewal: see `functions`
+              A session's row without a group holds the server's time of its last renewal: see `functions`.
+              A skippable member has a second row, its mark: see `ringing`
     cell      a deleted cell keeps its row and its version. The cell without a group records the server run on which the tables were
               last used: see `functions`. It is not a column, because adding a column would wait for every reader, even a dump
 """
@@ -19,7 +20,7 @@ from typing import Any, Final
 import psycopg
 
 from incumbent.engines.inputs import NeverUsed
-from incumbent.engines.postgres import cleanup_sql, functions, without_wal
+from incumbent.engines.postgres import cleanup_sql, functions, ringing, without_wal
 from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.refusals import first_line
 from incumbent.engines.postgres.settings import PostgresSettings
@@ -102,6 +103,7 @@ SELECT current_setting('server_version_num')::int AS version, current_setting('s
 _OPTIONAL: Final = (
     (cleanup_sql.ANY, cleanup_sql.CREATE, "unused names cannot be removed from"),
     (without_wal.ANY, without_wal.CREATE, "clients without the WAL functions cannot use"),
+    (ringing.ANY, ringing.CREATE, "busy locks are slower in"),
 )
 """For each set of functions: one of their names, their SQL, and what fails without them."""
 
@@ -120,6 +122,7 @@ async def settle(link: PostgresConnection, settings: PostgresSettings) -> bool:
             if await _make(link, settings):
                 await add_optional(link, settings)
                 await _require_substitutes(link, settings)
+                ((link.rings,),) = (await link.run(f"SELECT {ringing.are_usable(settings.quoted)}"))[0]
                 return made
             made = True
         except _RACED:
@@ -203,11 +206,12 @@ async def _is_ready(link: PostgresConnection, settings: PostgresSettings) -> boo
     try:
         server = await link.record(
             f"{_LOOK}, (SELECT format FROM {settings.quoted}.meta) = {FORMAT} "  # noqa: S608  - see Settings
-            f"AND NOT ({' OR '.join(missing)}) AS ready"
+            f"AND NOT ({' OR '.join(missing)}) AS ready, {ringing.are_usable(settings.quoted)} AS rings"
         )
     except psycopg.Error:  # the separate checks find the reason
         return False
     _check_server(server)
+    link.rings = server["rings"]
     return bool(server["ready"])
 
 

@@ -64,7 +64,7 @@ class GroupAnnouncer:
 def wakeups(hosts: PostgresHosts, announcer: GroupAnnouncer) -> Wakeups:
     settings = hosts.settings
 
-    async def listen(ready: Ready, wake: Wake) -> None:
+    async def listen(_: Ready, wake: Wake) -> None:
         link = await hosts.connect()
         try:
             if link.pooled and settings.wakeups == "auto":
@@ -74,19 +74,28 @@ def wakeups(hosts: PostgresHosts, announcer: GroupAnnouncer) -> Wakeups:
                     settings.poll_s,
                 )
                 return
-            async with ResponseTimeout(settings.timeout_s):
-                await link.exchange(f"LISTEN {settings.quoted}; SELECT 1".encode(), b"SELECT 1")
-            ready()
+            listening, heard = frozenset[str](), list[tuple[bytes, str]]()
             while hosts.is_current(link):
-                groups = await link.notifications(PROBE_EVERY_S)
-                for group in groups:
-                    wake(group)
-                    announcer.announce(group)
-                if groups:
-                    wake(ANY_GROUP)
-                    continue
-                async with ResponseTimeout(settings.timeout_s):
-                    await link.exchange(b"SELECT 1", b"SELECT 1")
+                wanted = source.channels
+                if wanted is not listening or not heard:  # without a change, this tests the connection
+                    changes = "".join(
+                        f'{"LISTEN" if each in wanted else "UNLISTEN"} "{each or settings.schema}"; '
+                        for each in wanted ^ listening
+                    )
+                    async with ResponseTimeout(settings.timeout_s):
+                        await link.exchange(f"{changes}SELECT 1".encode(), b"SELECT 1")
+                    source.subscribed(listening := wanted)
+                heard = []
+                if source.channels is listening:
+                    async with source.until_channels_change():
+                        heard = await link.notifications(PROBE_EVERY_S)
+                for channel, payload in heard:
+                    if channel != settings.schema.encode():
+                        source.ring(payload)
+                        continue
+                    wake(payload)
+                    announcer.announce(payload)
+                    source.news(ANY_GROUP).set()
             raise EngineUnavailable("another server may be the primary now")
         except psycopg.Error as error:
             raise translated(error) from error
@@ -96,4 +105,5 @@ def wakeups(hosts: PostgresHosts, announcer: GroupAnnouncer) -> Wakeups:
             link.abort()
             await link.close()
 
-    return Wakeups(None if settings.wakeups == "poll" else listen, poll_s=settings.poll_s)
+    source = Wakeups(None if settings.wakeups == "poll" else listen, poll_s=settings.poll_s)
+    return source
