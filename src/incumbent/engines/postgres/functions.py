@@ -494,6 +494,8 @@ def statement(operation: str, values: Sequence[bytes], variants: Mapping[str, st
     if operation == "leave_others":
         return LEAVE_OTHERS % (*values, name("remove"))
     inner = operation.rpartition("+")[0]  # every suffix begins with "+"
+    if operation.endswith(IF_OWN) and variants:
+        return statement(inner, values, variants)
     if operation.endswith(IF_OWN):
         team, revision, *others, session = values
         return statement(inner, [team, _OWN_REVISION % (team, revision, session), *others], variants)

@@ -29,7 +29,7 @@ _BELL: Final = "'incumbent_' || left(encode(sha256(session), 'hex'), 32)"
 """A session's channel. Anybody may see it, and the session's id is secret."""
 _RINGS: Final = f"""ARRAY(
         SELECT concat_ws(' ', {_BELL}, place, rung.revision, gone.team)
-        FROM unnest(v_gone) AS gone(team, revision, own),
+        FROM %s AS gone(team, revision, own),
         LATERAL (SELECT EXISTS (SELECT FROM member WHERE team = gone.team AND revision < gone.revision) AS waited) AS front,
         LATERAL (
             (SELECT session, revision, row_number() OVER (ORDER BY revision) AS place FROM member
@@ -37,7 +37,10 @@ _RINGS: Final = f"""ARRAY(
             UNION ALL SELECT own, gone.revision, 1 WHERE waited
         ) AS rung WHERE place = 1 OR NOT waited
     )"""
-"""For members that were removed: see `Wakeups.ring`."""
+"""Takes the members that were removed: see `Wakeups.ring`."""
+_IF_OWN: Final = """
+    p_revision := (SELECT revision FROM member WHERE team = p_team AND revision = p_revision AND coalesce(session = p_session, true));
+"""
 _MARK: Final = f"team = {SKIPPABLE_PREFIX} || p_team AND revision = r_revision"
 _UNMARK_OR_FIND_BELL: Final = f"""
     IF r_ahead IS NOT NULL THEN
@@ -68,21 +71,19 @@ _MARK_IF_CREATED: Final = f"""
         ON CONFLICT (session, team) DO UPDATE SET revision = excluded.revision, value = excluded.value;
     END IF;
 """
+_REMOVED: Final = f"(SELECT p_team, p_revision, session FROM member WHERE team = {LEFT_PREFIX} || p_team AND revision = r_changes)"
 _AFTER_REMOVE: Final = f"""
-    -- Only a member that waited has a mark, and only one with neighbours has somebody to ring.
-    IF EXISTS (SELECT FROM member WHERE team IN (p_team, {SKIPPABLE_PREFIX} || p_team)) THEN
-        DELETE FROM member WHERE team = {SKIPPABLE_PREFIX} || p_team AND revision = p_revision;
-        v_gone := ARRAY(SELECT (p_team, p_revision, session, value) FROM member
-                        WHERE team = {LEFT_PREFIX} || p_team AND revision = r_changes);
-        v_nothing := {_POST % _RINGS};
+    IF EXISTS (SELECT FROM member WHERE team = p_team) THEN
+        v_nothing := {_POST % (_RINGS % _REMOVED)};
     END IF;
+    DELETE FROM member WHERE team = {SKIPPABLE_PREFIX} || p_team AND revision = p_revision;
 """
 _END_SESSIONS: Final = f"""
     v_gone := ARRAY(SELECT (team, revision, session, '') FROM member WHERE session = ANY(v_over) AND team IN (SELECT unnest(v_teams)));
     DELETE FROM session WHERE id = ANY(v_over);
     WITH changed AS (UPDATE team SET changes = changes + 1 WHERE name = ANY(v_teams) RETURNING name)
     SELECT array_agg(current_schema() || ' ' || name) INTO v_teams FROM changed;
-    v_nothing := {_POST % f"v_teams || {_RINGS}"};
+    v_nothing := {_POST % ("v_teams || " + _RINGS % "unnest(v_gone)")};
 """
 
 
@@ -91,6 +92,8 @@ def _extended(operation: str, ending: str = "", variables: str = "", cut_at: str
     original = FUNCTIONS[operation]
     body = original.body.partition(cut_at)[0]
     body = body.replace("pg_notify(current_schema(), name)", _POST % "(current_schema() || ' ' || name)")
+    if "p_revision" in original.given:  # `IF_OWN` as an argument, because a subquery is planned for each call
+        original, body = replace(original, given=f"{original.given}, p_session bytea = NULL"), _IF_OWN + body
     return replace(original, body=body + ending, variables=original.variables + variables)
 
 
@@ -99,7 +102,7 @@ _FUNCTIONS: Final = {
     "claim": _extended("claim", _UNMARK_OR_FIND_BELL, "v_ahead text[]; v_alone boolean := false;"),
     "update": _extended("update"),
     "write_cells": _extended("write_cells"),
-    "remove": _extended("remove", _AFTER_REMOVE, "v_gone member[];"),
+    "remove": _extended("remove", _AFTER_REMOVE),
     "end_sessions": _extended("end_sessions", _END_SESSIONS, "v_gone member[];", "DELETE FROM session"),
 }
 _NOTIFY: Final = f"""() RETURNS void LANGUAGE plpgsql AS $function$
