@@ -318,6 +318,7 @@ async def test_a_batch_of_one_waits_for_its_row(server, engine, url, sent):
 
 async def test_a_slow_commit_neither_delays_reads_nor_splits_other_batches(server, engine, sent):
     """A commit that notifies holds a lock for the whole server, even while it waits for a standby."""
+    engine._calls.rings = engine._renewals.rings = False  # the other functions notify after their commit
     session = await new_session(engine)
     try:
         server.ask("ALTER SYSTEM SET synchronous_standby_names = 'missing'")

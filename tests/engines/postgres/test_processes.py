@@ -160,5 +160,5 @@ def waiting(url: str, members: int) -> bool:
     plain, _, options = url.partition("?")
     schema = dict(option.split("=") for option in options.split("&"))["schema"]
     with psycopg.connect(plain, autocommit=True) as connection:
-        query = f"SELECT count(*) FROM {schema}.member WHERE team <> ''"  # not the sessions' timestamps
+        query = f"SELECT count(*) FROM {schema}.member WHERE team ~ '^[^ ]'"  # not timestamps or marks
         return connection.execute(query.encode()).fetchone() == (members,)

@@ -8,6 +8,7 @@ from tests.mutants.mutant import Mutant, Suite, suite
 
 BATCHES: Final = "engines/postgres/batches.py"
 FUNCTIONS: Final = "engines/postgres/functions.py"
+RINGING: Final = "engines/postgres/ringing.py"
 
 
 def on_postgres(*tests: str) -> Suite:
@@ -265,5 +266,40 @@ POSTGRES: Final[tuple[Mutant, ...]] = (
         "SELECT unnest(%(joined)s::text[]) AS name",
         'SELECT unnest(%(joined)s::text[]) COLLATE "C" AS name',
         (on_postgres("batches.py::test_a_batch_does_not_deadlock_with_the_end_of_a_session"),),
+    ),
+    Mutant(
+        "a PostgreSQL claim succeeds after it waited for a skip",
+        RINGING,
+        "r_said := 'member';",
+        "NULL;",
+        (on_postgres("busy_locks.py::test_a_claim_that_waited_for_a_skip_finds_its_member_gone"),),
+    ),
+    Mutant(
+        "a repeated stand marks a member on PostgreSQL",
+        RINGING,
+        " AND joins = r_revision",
+        "",
+        (on_postgres("busy_locks.py::test_only_the_stand_that_creates_a_member_marks_it"),),
+    ),
+    Mutant(
+        "a mark stays valid on a promoted PostgreSQL",
+        FUNCTIONS,
+        ", extract(epoch FROM pg_postmaster_start_time())), 'UTF8')",
+        "), 'UTF8')",
+        (on_postgres("busy_locks.py::test_a_mark_whose_deletion_was_lost_in_a_promotion_is_void"),),
+    ),
+    Mutant(
+        "a role with the former PostgreSQL functions claims and keeps the mark",
+        FUNCTIONS,
+        "|| %s AND %s = %s; ",
+        "|| %s AND %s = %s AND false; ",
+        (on_postgres("busy_locks.py::test_no_member_is_skipped_after_a_claim_through_any_client"),),
+    ),
+    Mutant(
+        "a failed notification makes a committed PostgreSQL write fail",
+        "engines/postgres/connection.py",
+        'if last == b"COMMIT":',
+        'if last == b"COMMIT" and result.status in _SUCCEEDED:',
+        (on_postgres("busy_locks.py::test_a_write_succeeds_although_its_notification_fails"),),
     ),
 )
