@@ -209,11 +209,11 @@ async def test_slow_commits_wait_side_by_side_and_notify_afterwards(server, url)
 
 async def test_a_write_succeeds_although_its_notification_fails(server, engine, schema):
     """P3: an error would mean that nothing was written."""
-    session = await new_session(engine)
+    _, member, _ = await stand(engine)
     server.ask(f"DROP FUNCTION {schema}.{ringing.ANY}")
     (link,) = engine._calls._idle
-    assert isinstance((await engine.stand(session, "g", "r", b""))[1], Claimed)
-    assert len((await engine.roster("g")).members) == 1
+    assert await engine.leave(member)
+    assert (await engine.roster("g")).members == ()
     assert link not in engine._calls._idle
 
 

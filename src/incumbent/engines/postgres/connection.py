@@ -168,7 +168,7 @@ class PostgresConnection:
             await self._ready(sending=True)
             connection.consume_input()
         while (result := await self._next_result()) is not None:
-            if last == b"COMMIT":  # only `ringing.AFTER_COMMIT` follows, and watches also look without it
+            if last == b"COMMIT":  # only notifications follow, and watches also look without them
                 self._has_unsent |= result.status not in _SUCCEEDED
                 continue
             if result.status not in _SUCCEEDED:

@@ -91,7 +91,8 @@ def _extended(operation: str, ending: str = "", variables: str = "", cut_at: str
     """The ending only runs if the original has succeeded."""
     original = FUNCTIONS[operation]
     body = original.body.partition(cut_at)[0]
-    body = body.replace("pg_notify(current_schema(), name)", _POST % "(current_schema() || ' ' || name)")
+    post = "NULL" if operation == "stand" else _POST % "(current_schema() || ' ' || name)"
+    body = body.replace("pg_notify(current_schema(), name)", post)
     if "p_revision" in original.given:  # `IF_OWN` as an argument, because a subquery is planned for each call
         original, body = replace(original, given=f"{original.given}, p_session bytea = NULL"), _IF_OWN + body
     return replace(original, body=body + ending, variables=original.variables + variables)
@@ -126,7 +127,8 @@ CREATE: Final = f"CREATE FUNCTION {ANY}{_NOTIFY}" + "".join(
     function.create(NAMES[operation]) for operation, function in _FUNCTIONS.items()
 )
 AFTER_COMMIT: Final = f"SELECT %s.{ANY}()".encode()
-"""Takes the schema."""
+"""Takes the schema. A `stand` concerns only its own group and rarely fails, so a plain NOTIFY follows it instead, which is cheaper."""
+COLLECTING: Final = frozenset(["update", "write_cells", "remove", "end_sessions", "leave_others"])
 
 
 def are_usable(schema: str) -> str:
