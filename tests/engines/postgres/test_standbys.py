@@ -167,12 +167,17 @@ async def test_a_retired_server_confirms_nothing_unless_the_url_overrides_it():
         async with opened(server.url()) as engine:
             session, claimed = await lead(engine)
             await engine.renew(session)
+            waiter = await engine.join(await engine.open_session(60.0, secrets.token_hex(16)), "g", "r", b"")
             server.make_read_only()
             for _ in ("an open connection", "a new one"):
-                for call in (lambda: engine.renew(session), lambda: engine.claim(claimed.member)):
+                for call in (
+                    lambda: engine.renew(session),
+                    lambda: engine.claim(claimed.member),
+                    lambda: engine.claim(waiter),
+                ):
                     with pytest.raises(EngineUnavailable, match="default_transaction_read_only"):
                         await call()
-            assert len((await engine.roster("g")).members) == 1
+            assert len((await engine.roster("g")).members) == 2
         assert "postgresql-read-only" in await codes(server.url())
         async with opened(f"{server.url()}?options=-c%20default_transaction_read_only%3Doff") as engine:
             await lead(engine, "overridden")
