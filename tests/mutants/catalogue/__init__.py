@@ -18,6 +18,7 @@ from tests.mutants.catalogue.guests import GUESTS
 from tests.mutants.catalogue.kubernetes import KUBERNETES
 from tests.mutants.catalogue.leaders import LEADERS
 from tests.mutants.catalogue.leases import LEASES
+from tests.mutants.catalogue.local import LOCAL
 from tests.mutants.catalogue.logs import LOGS
 from tests.mutants.catalogue.memberships import MEMBERSHIPS
 from tests.mutants.catalogue.outlasting import OUTLASTING
@@ -69,6 +70,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *GATES,
     *ETCD,
     *KUBERNETES,
+    *LOCAL,
     *POSTGRES,
     *RECORDS,
     *REDIS,

@@ -158,6 +158,10 @@ class LocalEngine:
         member = Member(group, id, revision)
         return await self._call(lambda store: store.remove(member))
 
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        member = Member(group, id, revision)
+        return await self._call(lambda store: store.remove(member, only_skippable=True))
+
     async def roster(self, group: str) -> Roster:
         return await self._call(lambda store: store.roster(group))
 

@@ -31,6 +31,7 @@ from incumbent.engines.api import (
 from incumbent.engines.local.boot import UNKNOWN_BOOT, Boot
 from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.reference import LocalReference
+from incumbent.engines.local.schema import ADDITIONS
 from incumbent.errors import (
     IncarnationChanged,
     InvalidInput,
@@ -94,6 +95,8 @@ class LocalStore:
         """
         note, clock = None, split_token(first_revision)[1]
         with self._write() as now_ns:
+            for statement in ADDITIONS:
+                self._connection.execute(statement)
             boot, namespace, revision = self._one("SELECT boot, time_namespace, revision FROM meta")
             first_revision = max(first_revision, make_token(split_token(revision)[0], clock))
             live = self._one("SELECT count(*) FROM session")[0]
@@ -206,7 +209,7 @@ class LocalStore:
 
     # --- members --------------------------------------------------------------------------------------------------
 
-    def join(self, secret: bytes, group: str, value: bytes) -> Member:
+    def join(self, secret: bytes, group: str, value: bytes, *, may_be_skipped: bool = False) -> Member:
         with self._write():
             self._check_session(secret)
             found = self._find(
@@ -215,6 +218,8 @@ class LocalStore:
             if found is not None:
                 return _member(group, found[0])
             revision = self._change([group])
+            if may_be_skipped and self._find("SELECT 1 FROM member WHERE group_name = ? LIMIT 1", group):
+                self._connection.execute("INSERT INTO skippable VALUES (?)", (revision,))
             self._connection.execute(
                 "INSERT INTO member VALUES (?, ?, ?, ?)", (group, revision, secret, value)
             )
@@ -227,8 +232,11 @@ class LocalStore:
                 ahead = self._ahead(member)
                 cursor = self._revision()
                 beside = None if ahead or cell is None else self._cell(member.group, cell)
+                is_marked = not ahead and self._is_skippable(member)
             if split_token(member.revision)[0] < split_token(cursor)[0]:
                 raise IncarnationChanged(f"member {member.id} joined before an engine bump: join again")
+            if is_marked:
+                self._unmark(member)
             if not ahead:
                 return Claimed(member, Token(member.revision), beside)
             # Check the first member, which blocks the lead, and the one right in front, which this member would wait for.
@@ -239,8 +247,18 @@ class LocalStore:
     def stand(
         self, secret: bytes, group: str, value: bytes, cell: str | None
     ) -> tuple[Member, Claimed | Waiting]:
-        member = self.join(secret, group, value)
+        member = self.join(secret, group, value, may_be_skipped=True)
         return member, self.claim(member, cell)
+
+    def _unmark(self, member: Member) -> None:
+        """Needs no flush if a reboot is noticed, because that ends the member's session."""
+        with self._write(durable=self._boot.id == UNKNOWN_BOOT):
+            self._check_member(member)  # it may have been skipped since it was read
+            self._change([])  # so that `settle` notices a database that has lost this write
+            self._connection.execute("DELETE FROM skippable WHERE revision = ?", (member.revision,))
+
+    def _is_skippable(self, member: Member) -> bool:
+        return self._find("SELECT 1 FROM skippable WHERE revision = ?", member.revision) is not None
 
     def update(self, member: Member, value: bytes) -> None:
         with self._write(durable=False):
@@ -251,9 +269,9 @@ class LocalStore:
                 (value, member.group, member.revision),
             )
 
-    def remove(self, member: Member) -> bool:
+    def remove(self, member: Member, *, only_skippable: bool = False) -> bool:
         with self._write(durable=False):
-            if not self._is_member(member):
+            if not self._is_member(member) or (only_skippable and not self._is_skippable(member)):
                 return False
             self._change([member.group])
             self._connection.execute(
@@ -265,10 +283,14 @@ class LocalStore:
         self._mark_dead_in_front(group)
         with self._read():
             rows = self._connection.execute(
-                "SELECT revision, value FROM member WHERE group_name = ? ORDER BY revision", (group,)
+                "SELECT revision, value, revision IN skippable FROM member WHERE group_name = ? ORDER BY revision",
+                (group,),
             ).fetchall()
             cursor = self._revision()
-        members = tuple(Entry(_member(group, r).id, r, bytes(value), ours=True) for r, value in rows)
+        members = tuple(
+            Entry(_member(group, r).id, r, bytes(value), ours=True, is_skippable=bool(mark))
+            for r, value, mark in rows
+        )
         return Roster(cursor, members, Token(members[0].order) if members else None)
 
     def peek(self, group: str) -> GroupPeek:
