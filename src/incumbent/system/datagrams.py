@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
 import socket
@@ -15,16 +16,26 @@ from incumbent.system import native
 
 LOOPBACK: Final = "127.0.0.1"
 SWEEP_EVERY_S: Final = 1.0
+DEAD: Final = (errno.ECONNREFUSED, errno.ENOENT)
+"""The errors for a socket whose owner has died or closed it."""
+LABEL_END: Final = "+"
+"""The entry LABEL+NAME attaches a label to the socket NAME. A label begins with a letter."""
 
 
 class DatagramDirectory(Protocol):
     """Each socket has a name in the directory. The owner must call `close`."""
 
-    def bind(self) -> tuple[socket.socket, str]:
-        """A new non-blocking socket, and its name."""
+    def bind(self, suffix: str = "") -> tuple[socket.socket, str]:
+        """A new non-blocking socket, and its name, which ends with `suffix`."""
         ...
 
-    def names(self) -> list[str]: ...
+    def add_label(self, entry: str) -> None:
+        """Create an entry that earlier releases neither remove nor reach. Raises OSError."""
+        ...
+
+    def names(self) -> list[str]:
+        """The entries of sockets and labels."""
+        ...
 
     def send(self, name: str, message: bytes) -> None:
         """Raises OSError without waiting. ConnectionRefusedError means that the socket's owner is dead."""
@@ -37,7 +48,7 @@ class DatagramDirectory(Protocol):
     def remove(self, name: str) -> None: ...
 
     def copy(self) -> DatagramDirectory:
-        """For `remove`, after this object was closed."""
+        """For `add_label` and `remove`, after this object was closed."""
         ...
 
     def close(self) -> None: ...
@@ -55,17 +66,20 @@ class LoopbackDatagrams:
         self._sender.setblocking(False)
         self._sweep_at_s = 0.0
 
-    def bind(self) -> tuple[socket.socket, str]:
+    def bind(self, suffix: str = "") -> tuple[socket.socket, str]:
         box = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         try:
             box.setblocking(False)
             box.bind((LOOPBACK, 0))
-            name = f"{box.getsockname()[1]}-{secrets.token_hex(16)}"
+            name = f"{box.getsockname()[1]}-{secrets.token_hex(16)}{suffix}"
             (self._directory / name).touch(0o600)
         except OSError:
             box.close()
             raise
         return box, name
+
+    def add_label(self, entry: str) -> None:
+        (self._directory / entry).touch(0o600, exist_ok=False)
 
     def names(self) -> list[str]:
         try:
@@ -98,8 +112,8 @@ class LoopbackDatagrams:
 
 
 def _port_of(name: str) -> int:
-    """0 for a file that is not a socket's name."""
-    digits = name.partition("-")[0]
+    """0 for a file that is neither a socket's name nor its label."""
+    digits = name.rpartition(LABEL_END)[2].partition("-")[0]
     return int(digits) if digits.isdecimal() and int(digits) < 1 << 16 else 0
 
 
@@ -121,8 +135,9 @@ if sys.platform == "linux":
             self._directory_fd = directory_fd
             self._sender: socket.socket | None = None
 
-        def bind(self) -> tuple[socket.socket, str]:
-            name = f"{os.getpid()}-{secrets.token_hex(8)}"
+        def bind(self, suffix: str = "") -> tuple[socket.socket, str]:
+            self._sweep()
+            name = f"{os.getpid()}-{secrets.token_hex(8)}{suffix}"
             box = _unix_socket()
             try:
                 box.bind(self._address(name))
@@ -130,6 +145,16 @@ if sys.platform == "linux":
                 box.close()
                 raise
             return box, name
+
+        def _sweep(self) -> None:
+            """Remove the entries of dead processes, to which nobody may ever send. Connecting doesn't wake a live one."""
+            with _unix_socket() as probe:
+                for name in self.names():
+                    if probe.connect_ex(self._address(name.rpartition(LABEL_END)[2])) in DEAD:
+                        self.remove(name)
+
+        def add_label(self, entry: str) -> None:
+            os.symlink("nowhere", entry, dir_fd=self._directory_fd)
 
         def names(self) -> list[str]:
             return os.listdir(self._directory_fd)  # noqa: PTH208  - a path has no descriptor
@@ -147,7 +172,7 @@ if sys.platform == "linux":
             return b""
 
         def remove(self, name: str) -> None:
-            with suppress(FileNotFoundError):  # another process removed it
+            with suppress(OSError):  # another process removed it
                 os.unlink(name, dir_fd=self._directory_fd)
 
         def copy(self) -> DatagramDirectory:

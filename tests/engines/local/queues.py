@@ -14,8 +14,8 @@ from tests.releases.processes import held
 own = SimpleNamespace()
 
 
-async def stand(engine, group="g", **options):
-    session = await engine.open_session(600.0, secrets.token_hex(16), **options)
+async def stand(engine, group="g"):
+    session = await engine.open_session(600.0, secrets.token_hex(16))
     return await engine.stand(session, group, secrets.token_hex(16), b"")
 
 
@@ -52,3 +52,7 @@ async def leave():
 
 async def remove(member_id, revision):
     return await own.engine.remove("g", member_id, revision)
+
+
+async def join_group(group):
+    await stand(own.engine, group)

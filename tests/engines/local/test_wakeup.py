@@ -55,7 +55,7 @@ def test_what_nobody_of_us_sent_says_nothing(
 async def test_who_is_told_of_its_group_is_woken_without_a_look(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
 ) -> None:
-    """And nobody is woken for the groups of others, which every process is told of."""
+    """A change of another group causes no look either."""
     one, two = close_later(await LocalEngine.open(tmp_path)), close_later(await LocalEngine.open(tmp_path))
     session = await one.open_session(30.0, secrets.token_hex(16))
     member = await one.join(session, "g", "r", b"")
@@ -72,12 +72,11 @@ async def test_who_is_told_of_its_group_is_woken_without_a_look(
     while not looks:
         await asyncio.sleep(0.001)
     await one.write_cells("other", [CellWrite("c", b"", None)], None)
-    while len(looks) < 2:
-        await asyncio.sleep(0.001)
+    await two.roster("g")
     assert not waiting.done()
     await one.leave(member)
     await asyncio.wait_for(waiting, 5)
-    assert looks == ["g", "g"]
+    assert looks == ["g"]
     again = asyncio.ensure_future(anext(watch))
     await asyncio.sleep(0.05)
     assert not again.done()  # once for each change

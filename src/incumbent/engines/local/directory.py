@@ -1,7 +1,8 @@
 """The engine's directory: checks it, creates the database, and detects that it was deleted.
 
     <directory>/incumbent.db (-wal, -shm)   the state
-    <directory>/wake/<pid>-<random>         the wake-up sockets
+    <directory>/wake/<pid>-<random>-quiet   the wake-up sockets
+    <directory>/wake/<label>+<socket>       what each socket's process watches
     <directory>/new-…                       an unfinished database; linked into place when it is complete
 
 The database uses WAL with synchronous=FULL: one fsync for each commit, and readers never wait for a writer. A commit was measured at

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
-from contextlib import ExitStack, suppress
+import math
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -30,9 +31,10 @@ from incumbent.engines.local.guarantees import GUARANTEES
 from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.reference import LocalReference
 from incumbent.engines.local.reopening_store import ReopeningStore
-from incumbent.engines.local.store import GroupPeek, LocalStore
-from incumbent.engines.local.wakeups import WakeupSocket, mark_of
+from incumbent.engines.local.store import GroupPeek, LocalPlace, LocalStore
+from incumbent.engines.local.wakeups import LATER, WakeupSocket, bell_of, mark_of
 from incumbent.engines.local.watchers import LocalWatch, LocalWatchers
+from incumbent.engines.wakeups import SECOND_S
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, Overloaded, WatchLost
 from incumbent.system import readiness
 from incumbent.system.capabilities import why_no_proof_of_death
@@ -203,13 +205,17 @@ class LocalEngine:
 
     async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
         """Woken by datagrams from other processes, by the death of a member's process in front, and by the end of a session's time."""
-        if not isinstance(after, int):
+        read, marks, openings = partial(LocalStore.peek, group=group), [mark_of(group)], self._openings
+        if isinstance(after, LocalPlace):
+            read = partial(LocalStore.peek_place, group=group, place=after)
+            marks.insert(0, bell_of(after.own))  # the group stays, because earlier releases ring no bell
+        elif not isinstance(after, int):
             raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
-        seen, openings = after, self._openings
-        with self._watchers.watching(mark_of(group)) as watch:
+        seen = after if isinstance(after, int) else 0
+        with self._watching(*marks) as watch:
             while True:
                 watch.woken.clear()  # before looking, so that no change is missed
-                peek = await self._look(lambda store: store.peek(group), openings)
+                peek = await self._look(read, openings)
                 if peek.changed_at > seen:
                     seen = peek.changed_at
                     yield
@@ -217,11 +223,16 @@ class LocalEngine:
                 await self._wait(watch, peek)
                 if watch.changed_at > seen and self._openings == openings:
                     seen = watch.changed_at
+                    watch.woken.clear()
                     yield  # without a look here: the caller reads the group
+                    if isinstance(
+                        after, LocalPlace
+                    ):  # its claim normally ends the watch, so postpone the next look
+                        await self._wait(watch, GroupPeek(0, None, ()), SECOND_S)
 
     async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
         seen, openings = -1, self._openings
-        with self._watchers.watching(None) as watch:
+        with self._watching(None) as watch:
             while True:
                 watch.woken.clear()
                 seen, changed = await self._look(partial(LocalStore.changes_since, revision=seen), openings)
@@ -234,6 +245,20 @@ class LocalEngine:
                     async with asyncio.timeout(LOOK_EVERY_S):
                         await watch.woken.wait()
 
+    @contextmanager
+    def _watching(self, mark: int | None, *others: int) -> Iterator[LocalWatch]:
+        """The thread works in order, so the socket has its label before the watch's first look."""
+        self._owner.check()
+        if (box := self._wakeup_socket) is None:
+            raise WatchLost("the watch cannot continue: this engine is closed")
+        subscribed = self._thread.submit(box.subscribe, mark)
+        try:
+            with self._watchers.watching(mark, *others) as watch:
+                yield watch
+        finally:
+            if box is self._wakeup_socket and self._owner.is_current:
+                self._thread.submit(lambda: box.unsubscribe(subscribed.result()))
+
     async def _look(self, read: Callable[[LocalStore], T], openings: int) -> T:
         try:
             found = await self._call(read)
@@ -243,9 +268,9 @@ class LocalEngine:
             raise WatchLost("the directory was deleted and created again")
         return found
 
-    async def _wait(self, watch: LocalWatch, peek: GroupPeek) -> None:
+    async def _wait(self, watch: LocalWatch, peek: GroupPeek, limit_s: float = math.inf) -> None:
         """Wait for a wake-up, the death of a member's process in front, the next end of a session, or `LOOK_EVERY_S`."""
-        limit_s = LOOK_EVERY_S
+        limit_s = min(limit_s, LOOK_EVERY_S)
         if peek.next_end_ns is not None:
             limit_s = min(limit_s, max(0.0, (peek.next_end_ns - self._clock.now_ns()) / 1e9))
         with suppress(TimeoutError, ProcessLookupError), ExitStack() as deaths:
@@ -256,7 +281,10 @@ class LocalEngine:
 
     def _on_mail(self) -> None:
         """Datagrams can be dropped, so groups that they do not name may have changed too."""
-        self._watchers.wake({} if self._wakeup_socket is None else self._wakeup_socket.drain())
+        named = {} if self._wakeup_socket is None else self._wakeup_socket.drain()
+        self._watchers.wake(named)
+        if list(named.values()) == [LATER]:
+            return  # a single ring doesn't fill the queue
         if self._watchers.count <= FEW_WATCHES:
             self._watchers.wake_all()
             return

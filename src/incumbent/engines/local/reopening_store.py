@@ -138,7 +138,7 @@ class ReopeningStore:
             logger.warning("%s: %s", self._directory, note)
         self._store, self._identity = store, identity_of(self._directory)
         if self._on_open is not None:
-            self._on_open(self._wakeups.bind())
+            self._on_open(self._wakeups.bind(quiet=True))
         return store
 
     def _vanished(self) -> bool:

@@ -49,7 +49,7 @@ CREATE TABLE cell (
 ADDITIONS: Final = (
     # The join revisions of waiters that have had no successful claim.
     "CREATE TABLE IF NOT EXISTS skippable (revision INTEGER PRIMARY KEY)",
-    "CREATE TRIGGER IF NOT EXISTS unmark AFTER DELETE ON member "
-    "BEGIN DELETE FROM skippable WHERE revision = old.revision; END",
+    """CREATE TRIGGER IF NOT EXISTS unmark AFTER DELETE ON member
+    BEGIN DELETE FROM skippable WHERE revision = old.revision; END""",
 )
 """Applied at every opening. Earlier releases ignore the table, and the trigger cleans up after their removals too."""

@@ -12,10 +12,10 @@ import secrets
 import sqlite3
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, Final, NamedTuple, cast
 
 from incumbent.engines.api import (
     Cell,
@@ -63,8 +63,16 @@ class GroupPeek:
     holders: tuple[HolderProcess, ...]  # the processes whose death is to be noticed
 
 
+class LocalPlace(NamedTuple):
+    """The cursor of a waiter: its revision, and that of the member right in front."""
+
+    own: int
+    behind: int
+    is_distant: bool
+
+
 class LocalStore:
-    """One connection. After every commit that changed groups, calls `on_change` with the revision and their names."""
+    """One connection. After every commit that changed groups, calls `on_change` like `WakeupSender.wake_all`."""
 
     def __init__(
         self,
@@ -74,7 +82,7 @@ class LocalStore:
         now_ns: Callable[[], int],
         boot: Boot,
         holder: HolderProcess,
-        on_change: Callable[[int, Collection[str]], None],
+        on_change: Callable[[int, Collection[str], Mapping[int, bool]], None],
     ) -> None:
         self._connection = connection
         self.directory = directory
@@ -83,6 +91,7 @@ class LocalStore:
         self._holder = holder
         self._on_change = on_change
         self._changed = set[str]()  # groups that the open transaction has changed
+        self._rings: dict[int, bool] = {}  # the waiters that it concerns
         self._recent: dict[str, None] = {}  # groups that this connection has changed, oldest first
         self.revision_seen = 0
 
@@ -241,8 +250,8 @@ class LocalStore:
                 return Claimed(member, Token(member.revision), beside)
             # Check the first member, which blocks the lead, and the one right in front, which this member would wait for.
             if not self._mark_dead({ahead[0], ahead[-1]}):
-                behind = _member(member.group, ahead[-1].revision).id
-                return Waiting(behind, cursor, None, is_distant=ahead[0] != ahead[-1])
+                behind, place = _member(member.group, ahead[-1].revision).id, _place(member, ahead)
+                return Waiting(behind, place, None, is_distant=place.is_distant)
 
     def stand(
         self, secret: bytes, group: str, value: bytes, cell: str | None
@@ -274,10 +283,20 @@ class LocalStore:
             if not self._is_member(member) or (only_skippable and not self._is_skippable(member)):
                 return False
             self._change([member.group])
-            self._connection.execute(
-                "DELETE FROM member WHERE group_name = ? AND revision = ?", (member.group, member.revision)
-            )
+            self._drop(member.group, member.revision)
             return True
+
+    def _drop(self, group: str, revision: int) -> None:
+        """Delete a member. Ring for it, for the one behind it, and less urgently for one that has become second."""
+        self._connection.execute(
+            "DELETE FROM member WHERE group_name = ? AND revision = ?", (group, revision)
+        )
+        self._rings[revision] = True
+        after = "SELECT revision FROM member WHERE group_name = ? AND revision > ? ORDER BY revision LIMIT 1"
+        if behind := self._find(after, group, revision):
+            self._rings[behind[0]] = True
+            if (second := self._find(f"{after} OFFSET 1", group, 0)) and second[0] > revision:
+                self._rings.setdefault(second[0], False)
 
     def roster(self, group: str) -> Roster:
         self._mark_dead_in_front(group)
@@ -297,12 +316,30 @@ class LocalStore:
         """For a watch. Also ends the sessions of dead members in front, so that watching is enough to find the next leader."""
         self._mark_dead_in_front(group)
         with self._read():
-            row = self._find("SELECT revision FROM changed WHERE group_name = ?", group)
-            changed_at = self._one("SELECT forgotten FROM meta")[0] if row is None else row[0]
-            (next_end_ns,) = self._one(
-                "SELECT min(ends_ns) FROM session JOIN member USING (secret) WHERE group_name = ?", group
-            )
-            front = self._front(group)
+            return self._peek(group, self._front(group))
+
+    def peek_place(self, group: str, place: LocalPlace) -> GroupPeek:
+        """Like `peek`, but reports no change while the waiter has this place.
+
+        It checks the first member, and the nearest one in front whose death it could prove. So if several die together, the
+        next survivor finds them one by one.
+        """
+        member = _member(group, place.own)
+        while True:
+            with self._read():
+                ahead = self._ahead(member) if self._is_member(member) else []
+                nearest = self._find(_NEAREST, group, place.own, self._holder.namespace)
+                suspects = {*ahead[:1], *([_Ahead.of(nearest)] if nearest else [])}
+                peek = self._peek(group, suspects)
+            if not self._mark_dead(suspects):
+                return replace(peek, changed_at=0) if ahead and _place(member, ahead) == place else peek
+
+    def _peek(self, group: str, front: Collection[_Ahead]) -> GroupPeek:
+        row = self._find("SELECT revision FROM changed WHERE group_name = ?", group)
+        changed_at = self._one("SELECT forgotten FROM meta")[0] if row is None else row[0]
+        (next_end_ns,) = self._one(
+            "SELECT min(ends_ns) FROM session JOIN member USING (secret) WHERE group_name = ?", group
+        )
         return GroupPeek(changed_at, next_end_ns, tuple(one.holder for one in front if not one.dead))
 
     def _check_member(self, member: Member) -> None:
@@ -471,13 +508,14 @@ class LocalStore:
         except BaseException:
             # Roll back everything, also the end of expired sessions: the next transaction repeats that.
             self._changed.clear()
+            self._rings.clear()
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK")
             raise
         self.revision_seen = max(self.revision_seen, revision)
         if self._changed:
-            changed, self._changed = self._changed, set()
-            self._on_change(revision, changed)
+            changed, rings, self._changed, self._rings = self._changed, self._rings, set(), {}
+            self._on_change(revision, changed, rings)
 
     @contextmanager
     def _read(self) -> Iterator[None]:
@@ -508,9 +546,12 @@ class LocalStore:
             return
         groups = set[str]()
         for secret in over:
-            rows = self._connection.execute("SELECT group_name FROM member WHERE secret = ?", secret)
-            groups.update(row[0] for row in rows)
-            self._connection.execute("DELETE FROM member WHERE secret = ?", secret)
+            rows = self._connection.execute(
+                "SELECT group_name, revision FROM member WHERE secret = ?", secret
+            )
+            for group, revision in rows.fetchall():
+                groups.add(group)
+                self._drop(group, revision)
             self._connection.execute("DELETE FROM session WHERE secret = ?", secret)
         self._change(sorted(groups))
 
@@ -576,6 +617,11 @@ class _Ahead:
 _AHEAD: Final = (
     "SELECT revision, secret, dead, pid, start_ticks, pid_namespace FROM member JOIN session USING (secret)"
 )
+_NEAREST: Final = f"{_AHEAD} WHERE group_name = ? AND revision < ? AND pid_namespace = ? AND NOT dead ORDER BY 1 DESC LIMIT 1"
+
+
+def _place(member: Member, ahead: Sequence[_Ahead]) -> LocalPlace:
+    return LocalPlace(member.revision, ahead[-1].revision, is_distant=ahead[0] != ahead[-1])
 
 
 def _member(group: str, revision: int) -> Member:

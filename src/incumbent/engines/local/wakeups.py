@@ -1,4 +1,7 @@
-"""Wake-ups between processes: each binds a datagram socket in the directory, and a process that changes a group writes to all of them.
+"""Wake-ups between processes: each binds a datagram socket in the directory, and a process that changes a group writes to those concerned.
+
+Each watch labels its process's socket with a *mark*: that of a group, or the *bell* of one waiter, which rings when the member in
+front leaves. A quiet socket only gets what its labels ask for. Earlier releases write to every socket, and theirs are not quiet.
 
 A datagram means "look again at everything you watch". So a full queue loses nothing: an unread datagram in it makes its reader look
 after our change. A datagram also names the groups that changed, so that their watches wake without looking first.
@@ -10,11 +13,13 @@ import errno
 import socket
 import struct
 import zlib
+from collections import Counter
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Final
 
-from incumbent.system.datagrams import DatagramDirectory, open_datagrams
+from incumbent.system import native
+from incumbent.system.datagrams import DEAD, LABEL_END, DatagramDirectory, open_datagrams
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -25,8 +30,11 @@ GROUPS_MAX: Final = 64
 """How many groups one datagram names. Watches of other groups look."""
 MESSAGES_READ_MAX: Final = 1024
 """Datagrams read at once, so that a flood cannot block the event loop."""
-_DEAD = (errno.ECONNREFUSED,)  # the owner of this socket is dead
-_GONE = (errno.ENOENT,)  # its owner closed it after we listed the directory
+LABELS_MAX: Final = 8
+"""Every change lists the directory, so a socket with this many labels asks for all groups instead of adding more."""
+LATER: Final = 0
+"""Replaces the revision in the ring for a waiter that has only become second."""
+_QUIET: Final = "-quiet"
 _FULL = (errno.EAGAIN, errno.ENOBUFS)  # loses nothing: see above
 
 
@@ -34,27 +42,39 @@ _MESSAGE_BYTES_MAX: Final = _REVISION.size + GROUPS_MAX * _GROUP.size
 
 
 class WakeupSender:
-    """Writes to all wake-up sockets of a directory."""
+    """Writes to the wake-up sockets of a directory."""
 
     def __init__(self, directory: Path) -> None:
         directory.mkdir(mode=0o700, exist_ok=True)
         self._directory = open_datagrams(directory)
 
-    def bind(self) -> WakeupSocket:
-        """Create a socket for this process. It receives every datagram that is sent after this returns."""
-        return WakeupSocket(*self._directory.bind(), self._directory)
+    def bind(self, *, quiet: bool = False) -> WakeupSocket:
+        """Create a socket for this process. Unless it is quiet, it is notified of every later change."""
+        return WakeupSocket(*self._directory.bind(_QUIET if quiet else ""), self._directory)
 
-    def wake_all(self, revision: int, groups: Collection[str]) -> None:
-        """Tell all processes that these groups changed at that revision. Removes the sockets of dead processes."""
-        named = (_GROUP.pack(mark_of(group)) for group, _ in zip(groups, range(GROUPS_MAX), strict=False))
-        message = _REVISION.pack(revision) + b"".join(named)
-        for name in self._directory.names():
+    def wake_all(
+        self, revision: int, groups: Collection[str], rings: Mapping[int, bool] | None = None
+    ) -> None:
+        """Announce that these groups changed at that revision. Removes the entries of dead processes that it addresses.
+
+        `rings` has the join revisions of the waiters to wake, and whether each is urgent.
+        """
+        marks = [mark_of(group) for group in groups]
+        change = _REVISION.pack(revision) + b"".join(map(_GROUP.pack, marks[:GROUPS_MAX]))
+        messages = dict.fromkeys(("", *map(_label, (None, *marks))), change)
+        for member, is_urgent in (rings or {}).items():
+            bell = bell_of(member)
+            messages[_label(bell)] = _REVISION.pack(revision if is_urgent else LATER) + _GROUP.pack(bell)
+        for entry in self._directory.names():
+            label, _, name = entry.rpartition(LABEL_END)
+            if label not in messages or (not label and name.endswith(_QUIET)):
+                continue
             try:
-                self._directory.send(name, message)
+                self._directory.send(name, messages[label])
             except OSError as error:
-                if error.errno in _DEAD:
-                    self._directory.remove(name)
-                elif error.errno not in (*_GONE, *_FULL):
+                if error.errno in DEAD:
+                    self._directory.remove(entry)
+                elif error.errno not in _FULL:
                     logger.warning(
                         "cannot notify %s: %s; that process will notice the change a few seconds later",
                         name,
@@ -70,6 +90,15 @@ def mark_of(group: str) -> int:
     return zlib.crc32(group.encode(errors="surrogatepass"))
 
 
+def bell_of(revision: int) -> int:
+    """The mark of the member that joined at this revision."""
+    return revision % (1 << 8 * _GROUP.size)
+
+
+def _label(mark: int | None) -> str:
+    return "all" if mark is None else f"m{mark:x}"
+
+
 class WakeupSocket:
     """The wake-up socket of this process."""
 
@@ -78,6 +107,32 @@ class WakeupSocket:
         self._name = name
         self._prefix = directory.prefix_of(name)
         self._directory = directory.copy()
+        self._watches = Counter[int | None]()  # by the mark that has a label
+        self._lock = native.new_lock()  # labels change on the engine's thread, and the event loop closes
+
+    def subscribe(self, mark: int | None) -> int | None:
+        """Ask for this mark, or for all groups. Returns the argument for `unsubscribe`."""
+        with self._lock:
+            if mark not in self._watches and len(self._watches) >= LABELS_MAX:
+                mark = None
+            if mark not in self._watches and self.fileno() >= 0:
+                try:
+                    self._directory.add_label(self._entry(mark))
+                except OSError as error:
+                    logger.warning(
+                        "cannot ask for wake-ups: %s; changes are noticed a few seconds later", error
+                    )
+            self._watches[mark] += 1
+        return mark
+
+    def unsubscribe(self, mark: int | None) -> None:
+        with self._lock:
+            self._watches -= Counter([mark])
+            if mark not in self._watches and self.fileno() >= 0:
+                self._directory.remove(self._entry(mark))
+
+    def _entry(self, mark: int | None) -> str:
+        return f"{_label(mark)}{LABEL_END}{self._name}"
 
     def fileno(self) -> int:
         return self._box.fileno()
@@ -101,6 +156,8 @@ class WakeupSocket:
         return found
 
     def close(self) -> None:
-        self._box.close()
-        self._directory.remove(self._name)
-        self._directory.close()
+        with self._lock:
+            self._box.close()
+            for entry in (*map(self._entry, self._watches), self._name):
+                self._directory.remove(entry)
+            self._directory.close()

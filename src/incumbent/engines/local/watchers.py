@@ -9,14 +9,17 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from incumbent.engines.local.holder import HolderProcess
+from incumbent.engines.local.wakeups import LATER
+from incumbent.engines.wakeups import SECOND_S
 from incumbent.system.process_watch import ProcessWatch
 
 
 @dataclass(slots=True, eq=False)
 class LocalWatch:
+    mark: int | None
     woken: asyncio.Event = field(default_factory=asyncio.Event)
     changed_at: int = 0
-    """The newest revision at which a wake-up named the group."""
+    """The newest revision at which a wake-up named its mark."""
 
 
 @dataclass(slots=True, eq=False)
@@ -35,25 +38,30 @@ class LocalWatchers:
         self._pidfds: dict[HolderProcess, _SharedDeath] = {}
 
     @contextmanager
-    def watching(self, mark: int | None) -> Iterator[LocalWatch]:
-        """Watch the group with this mark, or all groups."""
-        watch = LocalWatch()
-        watches = self._watches.setdefault(mark, set())
-        watches.add(watch)
+    def watching(self, mark: int | None, *others: int) -> Iterator[LocalWatch]:
+        """Watch this mark, or all groups. The other marks only set `woken`."""
+        watch, marks = LocalWatch(mark), {mark, *others}
+        for each in marks:
+            self._watches.setdefault(each, set()).add(watch)
         self.count += 1
         try:
             yield watch
         finally:
             self.count -= 1
-            watches.remove(watch)
-            if not watches:
-                del self._watches[mark]
+            for each in marks:
+                self._watches[each].remove(watch)
+                if not self._watches[each]:
+                    del self._watches[each]
 
     def wake(self, changed: Mapping[int, int]) -> None:
-        """Wake the watches of these groups, given as revisions by mark, and the watches of all groups."""
+        """Wake the watches of these marks, which come with their revisions, and the watches of all groups."""
         for mark, revision in (*changed.items(), (None, 0)):
             for watch in self._watches.get(mark, ()):
-                watch.changed_at = max(watch.changed_at, revision)
+                if mark is not None and revision == LATER:
+                    self._loop.call_later(SECOND_S, watch.woken.set)
+                    continue
+                if mark == watch.mark:
+                    watch.changed_at = max(watch.changed_at, revision)
                 watch.woken.set()
 
     def wake_all(self) -> None:
