@@ -16,8 +16,6 @@ from incumbent.system import native
 
 LOOPBACK: Final = "127.0.0.1"
 SWEEP_EVERY_S: Final = 1.0
-DEAD: Final = (errno.ECONNREFUSED, errno.ENOENT)
-"""The errors for a socket whose owner has died or closed it."""
 LABEL_END: Final = "+"
 """The entry LABEL+NAME attaches a label to the socket NAME. A label begins with a letter."""
 
@@ -136,11 +134,11 @@ if sys.platform == "linux":
             self._sender: socket.socket | None = None
 
         def bind(self, suffix: str = "") -> tuple[socket.socket, str]:
-            self._sweep()
             name = f"{os.getpid()}-{secrets.token_hex(8)}{suffix}"
             box = _unix_socket()
             try:
                 box.bind(self._address(name))
+                self._sweep()  # only now: if our addresses didn't work, every socket would seem to be gone
             except OSError:
                 box.close()
                 raise
@@ -150,7 +148,8 @@ if sys.platform == "linux":
             """Remove the entries of dead processes, to which nobody may ever send. Connecting doesn't wake a live one."""
             with _unix_socket() as probe:
                 for name in self.names():
-                    if probe.connect_ex(self._address(name.rpartition(LABEL_END)[2])) in DEAD:
+                    result = probe.connect_ex(self._address(name.rpartition(LABEL_END)[2]))
+                    if result in (errno.ECONNREFUSED, errno.ENOENT):
                         self.remove(name)
 
         def add_label(self, entry: str) -> None:

@@ -8,14 +8,14 @@ import os
 import signal
 import socket
 from collections import Counter
-from contextlib import AsyncExitStack, ExitStack, aclosing
+from contextlib import AsyncExitStack, ExitStack, aclosing, closing
 
 import pytest
 
 from incumbent.engines.api import CellWrite
 from incumbent.engines.local.engine import FEW_WATCHES, LocalEngine
 from incumbent.engines.local.reopening_store import ReopeningStore
-from incumbent.engines.local.wakeups import LABELS_MAX
+from incumbent.engines.local.wakeups import LABELS_MAX, WakeupSender
 from incumbent.system import datagrams
 from tests.engines.local import queues
 from tests.engines.local.process import Process
@@ -229,6 +229,18 @@ async def test_opening_removes_only_the_entries_of_dead_processes(client, direct
             (wake / name).symlink_to("nowhere")
         await (await client()).close()
         assert (len(alive), set(wake.iterdir())) == (2, alive)
+
+
+@pytest.mark.linux
+def test_a_process_whose_addresses_do_not_resolve_removes_nothing(tmp_path, monkeypatch):
+    """As with the /proc of another PID namespace."""
+    with closing(WakeupSender(tmp_path)) as sender, closing(sender.bind()):
+        before = list(tmp_path.iterdir())
+        monkeypatch.setattr(datagrams.UnixDatagrams, "_address", lambda *_: "/proc/self/fd/missing/socket")
+        sender.wake_all(7, ["g"])
+        with pytest.raises(FileNotFoundError):
+            sender.bind()
+        assert list(tmp_path.iterdir()) == before != []
 
 
 @pytest.mark.slow

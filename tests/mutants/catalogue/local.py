@@ -1,4 +1,4 @@
-"""Faults in how the local engine skips waiters."""
+"""Faults in how the local engine skips and wakes waiters."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from tests.mutants.mutant import Mutant, suite
 
 STORE: Final = "engines/local/store.py"
 SKIPPING: Final = "tests/engines/local/test_skipping.py::test_"
+WAKING: Final = "tests/engines/local/test_waking_one.py::test_"
 
 LOCAL: Final[tuple[Mutant, ...]] = (
     Mutant(
@@ -37,5 +38,12 @@ LOCAL: Final[tuple[Mutant, ...]] = (
         "self._change([])",
         "pass",
         (suite(f"{SKIPPING}a_holder_notices_a_restored_copy_that_lacks_its_claim"),),
+    ),
+    Mutant(
+        "a local waiter watches only the process of the first member",
+        STORE,
+        "[_Ahead.of(nearest)] if nearest else []",
+        "[]",
+        (suite(f"{WAKING}a_waiter_notices_at_once_that_all_in_front_have_died[0.0]"),),
     ),
 )

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from incumbent.system import native
-from incumbent.system.datagrams import DEAD, LABEL_END, DatagramDirectory, open_datagrams
+from incumbent.system.datagrams import LABEL_END, DatagramDirectory, open_datagrams
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -35,6 +35,8 @@ LABELS_MAX: Final = 8
 LATER: Final = 0
 """Replaces the revision in the ring for a waiter that has only become second."""
 _QUIET: Final = "-quiet"
+_DEAD = (errno.ECONNREFUSED,)  # the owner of this socket is dead
+_GONE = (errno.ENOENT,)  # its owner closed it after we listed the directory
 _FULL = (errno.EAGAIN, errno.ENOBUFS)  # loses nothing: see above
 
 
@@ -72,9 +74,9 @@ class WakeupSender:
             try:
                 self._directory.send(name, messages[label])
             except OSError as error:
-                if error.errno in DEAD:
+                if error.errno in _DEAD:
                     self._directory.remove(entry)
-                elif error.errno not in _FULL:
+                elif error.errno not in (*_GONE, *_FULL):
                     logger.warning(
                         "cannot notify %s: %s; that process will notice the change a few seconds later",
                         name,
