@@ -225,9 +225,7 @@ class LocalEngine:
                     seen = watch.changed_at
                     watch.woken.clear()
                     yield  # without a look here: the caller reads the group
-                    if isinstance(
-                        after, LocalPlace
-                    ):  # its claim normally ends the watch, so postpone the next look
+                    if isinstance(after, LocalPlace):  # postpone the look: a claim normally ends the watch
                         await self._wait(watch, GroupPeek(0, None, ()), SECOND_S)
 
     async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:

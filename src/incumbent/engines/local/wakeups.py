@@ -1,4 +1,4 @@
-"""Wake-ups between processes: each binds a datagram socket in the directory, and a process that changes a group writes to those concerned.
+"""Wake-ups between processes: each binds a datagram socket in the directory, and a change is sent to those that it concerns.
 
 Each watch labels its process's socket with a *mark*: that of a group, or the *bell* of one waiter, which rings when the member in
 front leaves. A quiet socket only gets what its labels ask for. Earlier releases write to every socket, and theirs are not quiet.
