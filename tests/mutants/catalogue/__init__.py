@@ -38,6 +38,7 @@ from tests.mutants.catalogue.resumes import RESUMES
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.mutants.catalogue.transfers import TRANSFERS
 from tests.mutants.catalogue.verbs import VERBS
+from tests.mutants.catalogue.waiters import WAITERS
 from tests.mutants.catalogue.zab import ZAB
 from tests.mutants.catalogue.zookeeper import ZOOKEEPER
 from tests.mutants.mutant import Mutant
@@ -55,6 +56,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *LEADERS,
     *BLOCKS,
     *RELEASES,
+    *WAITERS,
     *OUTLASTING,
     *DJANGO,
     *PROGRAMS,

@@ -35,10 +35,36 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "who stands behind another is first at once",
         "engines/cluster/members.py",
-        "        if queue[0].create_revision == member.revision\n",
-        "        if len(queue) < 3\n",
-        (suite("tests/engines/cluster/test_conformance_memory.py"),),
+        "    if queue[0].create_revision == member.revision:\n",
+        "    if len(queue) < 3:\n",
+        (
+            suite(
+                "tests/engines/test_waiter_marks.py::test_a_member_that_exists_gets_no_mark_from_a_later_stand[cluster]"
+            ),
+        ),
         promises=("P1",),
+    ),
+    Mutant(
+        "skipping: on the cluster, a member that is first when it joins keeps its mark",
+        "engines/cluster/members.py",
+        "return None if is_marked(member.revision, mark) else _first",
+        "return _first",
+        (
+            suite(
+                "tests/engines/test_waiter_marks.py::test_a_member_whose_predecessor_left_during_its_join_is_not_skipped"
+            ),
+        ),
+    ),
+    Mutant(
+        "skipping: on the cluster, a mark of an earlier member counts",
+        "engines/cluster/members.py",
+        "[_is_there(waiter, revision)]",
+        "[Condition(waiter, Compare.CREATE, Is.GREATER, 0)]",
+        (
+            suite(
+                "tests/engines/test_waiter_marks.py::test_a_mark_that_was_left_behind_applies_to_no_later_member"
+            ),
+        ),
     ),
     Mutant(
         "a join takes the part of a long queue that it read for all of it",
