@@ -12,10 +12,10 @@ import secrets
 import sqlite3
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, Final, NamedTuple, cast
 
 from incumbent.engines.api import (
     Cell,
@@ -31,6 +31,7 @@ from incumbent.engines.api import (
 from incumbent.engines.local.boot import UNKNOWN_BOOT, Boot
 from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.reference import LocalReference
+from incumbent.engines.local.schema import ADDITIONS
 from incumbent.errors import (
     IncarnationChanged,
     InvalidInput,
@@ -62,8 +63,16 @@ class GroupPeek:
     holders: tuple[HolderProcess, ...]  # the processes whose death is to be noticed
 
 
+class LocalPlace(NamedTuple):
+    """The cursor of a waiter: its revision, and that of the member right in front."""
+
+    own: int
+    behind: int
+    is_distant: bool
+
+
 class LocalStore:
-    """One connection. After every commit that changed groups, calls `on_change` with the revision and their names."""
+    """One connection. After every commit that changed groups, calls `on_change` like `WakeupSender.wake_all`."""
 
     def __init__(
         self,
@@ -73,7 +82,7 @@ class LocalStore:
         now_ns: Callable[[], int],
         boot: Boot,
         holder: HolderProcess,
-        on_change: Callable[[int, Collection[str]], None],
+        on_change: Callable[[int, Collection[str], Mapping[int, bool]], None],
     ) -> None:
         self._connection = connection
         self.directory = directory
@@ -82,6 +91,7 @@ class LocalStore:
         self._holder = holder
         self._on_change = on_change
         self._changed = set[str]()  # groups that the open transaction has changed
+        self._rings: dict[int, bool] = {}  # the waiters that it concerns
         self._recent: dict[str, None] = {}  # groups that this connection has changed, oldest first
         self.revision_seen = 0
 
@@ -94,6 +104,8 @@ class LocalStore:
         """
         note, clock = None, split_token(first_revision)[1]
         with self._write() as now_ns:
+            for statement in ADDITIONS:
+                self._connection.execute(statement)
             boot, namespace, revision = self._one("SELECT boot, time_namespace, revision FROM meta")
             first_revision = max(first_revision, make_token(split_token(revision)[0], clock))
             live = self._one("SELECT count(*) FROM session")[0]
@@ -206,7 +218,7 @@ class LocalStore:
 
     # --- members --------------------------------------------------------------------------------------------------
 
-    def join(self, secret: bytes, group: str, value: bytes) -> Member:
+    def join(self, secret: bytes, group: str, value: bytes, *, may_be_skipped: bool = False) -> Member:
         with self._write():
             self._check_session(secret)
             found = self._find(
@@ -215,6 +227,8 @@ class LocalStore:
             if found is not None:
                 return _member(group, found[0])
             revision = self._change([group])
+            if may_be_skipped and self._find("SELECT 1 FROM member WHERE group_name = ? LIMIT 1", group):
+                self._connection.execute("INSERT INTO skippable VALUES (?)", (revision,))
             self._connection.execute(
                 "INSERT INTO member VALUES (?, ?, ?, ?)", (group, revision, secret, value)
             )
@@ -227,20 +241,33 @@ class LocalStore:
                 ahead = self._ahead(member)
                 cursor = self._revision()
                 beside = None if ahead or cell is None else self._cell(member.group, cell)
+                is_marked = not ahead and self._is_skippable(member)
             if split_token(member.revision)[0] < split_token(cursor)[0]:
                 raise IncarnationChanged(f"member {member.id} joined before an engine bump: join again")
+            if is_marked:
+                self._unmark(member)
             if not ahead:
                 return Claimed(member, Token(member.revision), beside)
             # Check the first member, which blocks the lead, and the one right in front, which this member would wait for.
             if not self._mark_dead({ahead[0], ahead[-1]}):
-                behind = _member(member.group, ahead[-1].revision).id
-                return Waiting(behind, cursor, None, is_distant=ahead[0] != ahead[-1])
+                behind, place = _member(member.group, ahead[-1].revision).id, _place(member, ahead)
+                return Waiting(behind, place, None, is_distant=place.is_distant)
 
     def stand(
         self, secret: bytes, group: str, value: bytes, cell: str | None
     ) -> tuple[Member, Claimed | Waiting]:
-        member = self.join(secret, group, value)
+        member = self.join(secret, group, value, may_be_skipped=True)
         return member, self.claim(member, cell)
+
+    def _unmark(self, member: Member) -> None:
+        """Needs no flush if a reboot is noticed, because that ends the member's session."""
+        with self._write(durable=self._boot.id == UNKNOWN_BOOT):
+            self._check_member(member)  # it may have been skipped since it was read
+            self._change([])  # so that `settle` notices a database that has lost this write
+            self._connection.execute("DELETE FROM skippable WHERE revision = ?", (member.revision,))
+
+    def _is_skippable(self, member: Member) -> bool:
+        return self._find("SELECT 1 FROM skippable WHERE revision = ?", member.revision) is not None
 
     def update(self, member: Member, value: bytes) -> None:
         with self._write(durable=False):
@@ -251,36 +278,68 @@ class LocalStore:
                 (value, member.group, member.revision),
             )
 
-    def remove(self, member: Member) -> bool:
+    def remove(self, member: Member, *, only_skippable: bool = False) -> bool:
         with self._write(durable=False):
-            if not self._is_member(member):
+            if not self._is_member(member) or (only_skippable and not self._is_skippable(member)):
                 return False
             self._change([member.group])
-            self._connection.execute(
-                "DELETE FROM member WHERE group_name = ? AND revision = ?", (member.group, member.revision)
-            )
+            self._drop(member.group, member.revision)
             return True
+
+    def _drop(self, group: str, revision: int) -> None:
+        """Delete a member. Ring for it, for the one behind it, and less urgently for one that has become second."""
+        self._connection.execute(
+            "DELETE FROM member WHERE group_name = ? AND revision = ?", (group, revision)
+        )
+        self._rings[revision] = True
+        after = "SELECT revision FROM member WHERE group_name = ? AND revision > ? ORDER BY revision LIMIT 1"
+        if behind := self._find(after, group, revision):
+            self._rings[behind[0]] = True
+            if (second := self._find(f"{after} OFFSET 1", group, 0)) and second[0] > revision:
+                self._rings.setdefault(second[0], False)
 
     def roster(self, group: str) -> Roster:
         self._mark_dead_in_front(group)
         with self._read():
             rows = self._connection.execute(
-                "SELECT revision, value FROM member WHERE group_name = ? ORDER BY revision", (group,)
+                "SELECT revision, value, revision IN skippable FROM member WHERE group_name = ? ORDER BY revision",
+                (group,),
             ).fetchall()
             cursor = self._revision()
-        members = tuple(Entry(_member(group, r).id, r, bytes(value), ours=True) for r, value in rows)
+        members = tuple(
+            Entry(_member(group, r).id, r, bytes(value), ours=True, is_skippable=bool(mark))
+            for r, value, mark in rows
+        )
         return Roster(cursor, members, Token(members[0].order) if members else None)
 
     def peek(self, group: str) -> GroupPeek:
         """For a watch. Also ends the sessions of dead members in front, so that watching is enough to find the next leader."""
         self._mark_dead_in_front(group)
         with self._read():
-            row = self._find("SELECT revision FROM changed WHERE group_name = ?", group)
-            changed_at = self._one("SELECT forgotten FROM meta")[0] if row is None else row[0]
-            (next_end_ns,) = self._one(
-                "SELECT min(ends_ns) FROM session JOIN member USING (secret) WHERE group_name = ?", group
-            )
-            front = self._front(group)
+            return self._peek(group, self._front(group))
+
+    def peek_place(self, group: str, place: LocalPlace) -> GroupPeek:
+        """Like `peek`, but reports no change while the waiter has this place.
+
+        It checks the first member, and the nearest one in front whose death it could prove. So if several die together, the
+        next survivor finds them one by one.
+        """
+        member = _member(group, place.own)
+        while True:
+            with self._read():
+                ahead = self._ahead(member) if self._is_member(member) else []
+                nearest = self._find(_NEAREST, group, place.own, self._holder.namespace)
+                suspects = {*ahead[:1], *([_Ahead.of(nearest)] if nearest else [])}
+                peek = self._peek(group, suspects)
+            if not self._mark_dead(suspects):
+                return replace(peek, changed_at=0) if ahead and _place(member, ahead) == place else peek
+
+    def _peek(self, group: str, front: Collection[_Ahead]) -> GroupPeek:
+        row = self._find("SELECT revision FROM changed WHERE group_name = ?", group)
+        changed_at = self._one("SELECT forgotten FROM meta")[0] if row is None else row[0]
+        (next_end_ns,) = self._one(
+            "SELECT min(ends_ns) FROM session JOIN member USING (secret) WHERE group_name = ?", group
+        )
         return GroupPeek(changed_at, next_end_ns, tuple(one.holder for one in front if not one.dead))
 
     def _check_member(self, member: Member) -> None:
@@ -449,13 +508,14 @@ class LocalStore:
         except BaseException:
             # Roll back everything, also the end of expired sessions: the next transaction repeats that.
             self._changed.clear()
+            self._rings.clear()
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK")
             raise
         self.revision_seen = max(self.revision_seen, revision)
         if self._changed:
-            changed, self._changed = self._changed, set()
-            self._on_change(revision, changed)
+            changed, rings, self._changed, self._rings = self._changed, self._rings, set(), {}
+            self._on_change(revision, changed, rings)
 
     @contextmanager
     def _read(self) -> Iterator[None]:
@@ -486,9 +546,12 @@ class LocalStore:
             return
         groups = set[str]()
         for secret in over:
-            rows = self._connection.execute("SELECT group_name FROM member WHERE secret = ?", secret)
-            groups.update(row[0] for row in rows)
-            self._connection.execute("DELETE FROM member WHERE secret = ?", secret)
+            rows = self._connection.execute(
+                "SELECT group_name, revision FROM member WHERE secret = ?", secret
+            )
+            for group, revision in rows.fetchall():
+                groups.add(group)
+                self._drop(group, revision)
             self._connection.execute("DELETE FROM session WHERE secret = ?", secret)
         self._change(sorted(groups))
 
@@ -554,6 +617,11 @@ class _Ahead:
 _AHEAD: Final = (
     "SELECT revision, secret, dead, pid, start_ticks, pid_namespace FROM member JOIN session USING (secret)"
 )
+_NEAREST: Final = f"{_AHEAD} WHERE group_name = ? AND revision < ? AND pid_namespace = ? AND NOT dead ORDER BY 1 DESC LIMIT 1"
+
+
+def _place(member: Member, ahead: Sequence[_Ahead]) -> LocalPlace:
+    return LocalPlace(member.revision, ahead[-1].revision, is_distant=ahead[0] != ahead[-1])
 
 
 def _member(group: str, revision: int) -> Member:
