@@ -379,6 +379,13 @@ class BringsTheCellOfBefore(StrangerStore):
         return replace(answer, cell=seen)
 
 
+@breaks("check_a_member_is_only_skipped_before_its_claim")
+class SkipsWhoeverHasWaited(StrangerEngine):
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002
+        (first, *_) = (await self.roster(group)).members
+        return first.value == b"b" and await self.remove(group, id, revision)
+
+
 @breaks("check_a_stand_is_join_and_claim")
 class StandsAnew(StrangerStore):
     def stand(self, ref: Ref, name: str, value: bytes, cell: str | None) -> tuple[Member, Claimed | Waiting]:

@@ -15,14 +15,14 @@ WAITERS = (
     mutant(
         "a skip removes a member that has claimed meanwhile",
         "leadership/core/release",
-        "if reason is ReleaseReason.ABSENT",
-        "if False",
+        " and reason is ReleaseReason.ABSENT",
+        " and False",
         f"{ABSENCE}a_skip_that_arrives_after_the_claim_removes_nobody",
     ),
     mutant(
         "a member is taken over while its removal is on the way",
         "leadership/core/member",
-        " and not self._removals",
+        " and not former._removals",
         "",
         f"{ABSENCE}a_member_whose_removal_may_still_arrive_is_not_taken_over",
     ),

@@ -95,23 +95,14 @@ class OwnMember:
         self._lease.joined()
         return self._member
 
-    @property
-    def is_queued(self) -> bool:
-        """False once a removal was sent, because that may still arrive."""
-        has_member = self.joined_as is not None and self._request is not None
-        return has_member and not self._removals and self.keepalive.over is None
-
     def take_over(self, former: OwnMember) -> Member | None:
-        """Instead of joining, take the member of an attempt that has no work left. Returns None if that isn't possible."""
-        if former.keepalive is not self.keepalive or not (
-            former.is_queued and former.workers.close_if_idle()
-        ):
-            return None
-        self._request, former._request = former._request, None
-        self._member = self.joined_as = former._member
-        self._seen_at_join = former._seen_at_join
-        self._lease.joined()
-        return self._member
+        """Instead of joining, take the member of an attempt that has no work left, unless its removal may still arrive."""
+        is_queued = former.joined_as is not None and former._request is not None and not former._removals
+        if is_queued and former.keepalive is self.keepalive and former.workers.close_if_idle():
+            self._request, former._request, self._seen_at_join = former._request, None, former._seen_at_join
+            self._member = self.joined_as = former._member
+            self._lease.joined()
+        return self.joined_as
 
     async def claim(self, *, changed: bool, retries: bool = True) -> Claimed | Waiting:
         """Find out whether this member is first. Raises TokenFell, and MemberGone if an operator has barred it."""

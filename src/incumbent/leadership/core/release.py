@@ -39,13 +39,9 @@ def release(
         invariant(each.has_ended or reason is ReleaseReason.FORCED, "work stops before its release")
     if isinstance(target, Member):
         return engine.leave(target)
-    if not isinstance(target, OtherMember):
-        return engine.end_session(target)
-    return (
-        cast("SkippingEngine", engine).skip(*target)
-        if reason is ReleaseReason.ABSENT
-        else engine.remove(*target)
-    )
+    if isinstance(target, OtherMember) and reason is ReleaseReason.ABSENT:
+        return cast("SkippingEngine", engine).skip(*target)
+    return engine.remove(*target) if isinstance(target, OtherMember) else engine.end_session(target)
 
 
 def release_others(
