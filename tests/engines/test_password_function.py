@@ -46,6 +46,26 @@ async def test_a_failing_function_is_an_outage_once_its_previous_result_is_rejec
     assert caplog.text.count("no token") == 1
 
 
+@pytest.mark.parametrize("fault", [None, "", SystemExit(2), asyncio.CancelledError()], ids=repr)
+async def test_any_later_fault_of_the_function_is_a_failure_like_an_exception(fault, caplog):
+    results = iter(["one", fault, fault, fault])
+
+    def function():
+        if isinstance(result := next(results), BaseException):
+            raise result
+        return result
+
+    account = Account()
+    account.source = PasswordFunction(function)
+    for _ in range(2):
+        await account.source.log_in(account.connect)
+    assert account.tried == ["one", "one"]
+    assert len(caplog.messages) == 1
+    account.password = "two"
+    with pytest.raises(EngineUnavailable, match="password function"):
+        await account.source.log_in(account.connect)
+
+
 async def test_a_call_that_hangs_is_shared_and_later_replaced(monkeypatch):
     released, calls = threading.Event(), []
 

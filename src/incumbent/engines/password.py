@@ -103,7 +103,7 @@ class PasswordFunction(Password):
         return self._call
 
     async def refresh(self, within_s: float = CALL_S_MAX) -> None:
-        """Raises EngineUnavailable if the function fails or is slow, and InvalidInput for a wrong result."""
+        """Raises EngineUnavailable if the function fails or is slow, and InvalidInput for a wrong first result."""
         call, end_s = self.start(), time.monotonic() + within_s
         while not call.done() or call.cancelled():
             if time.monotonic() > end_s:
@@ -125,15 +125,17 @@ class PasswordFunction(Password):
 
     def _run(self) -> None:
         try:
-            result: object = self.function()
-        except Exception as error:
+            result: object = callbacks.call("password", self.function)
+            if not isinstance(result, str) or not result:
+                raise InvalidInput("password", "the function returned no text", "return a non-empty str")
+        except BaseException as error:  # a SystemExit would stop the event loop that renews the leases
+            if isinstance(error, InvalidInput) and not self.text:
+                raise  # later, a permanent error would end terms although the previous password works
             problem = f"the password function raised {type(error).__name__}: {error}"
             if problem != self._last_problem:
                 logger.warning("%s", problem)
             self._last_problem = problem
             raise EngineUnavailable(problem) from error
-        if not isinstance(callbacks.finished("password", result), str) or not result:
-            raise InvalidInput("password", "the function returned no text", "return a non-empty str")
         self.text, self._last_problem = str(result), ""
 
 
