@@ -92,7 +92,9 @@ async def coroutine():
     return "secret"
 
 
-@pytest.mark.parametrize("function", [lambda: None, lambda: "", lambda: b"secret", coroutine])
+@pytest.mark.parametrize(
+    "function", [lambda: None, lambda: "", lambda: b"secret", lambda: "secret\0", coroutine]
+)
 async def test_a_result_that_is_not_text_is_rejected(function):
     with pytest.raises(InvalidInput, match=r"^password: ") as raised:
         async with incumbent.connect("redis://127.0.0.1:1", password=function):

@@ -126,8 +126,9 @@ class PasswordFunction(Password):
     def _run(self) -> None:
         try:
             result: object = callbacks.call("password", self.function)
-            if not isinstance(result, str) or not result:
-                raise InvalidInput("password", "the function returned no text", "return a non-empty str")
+            if not isinstance(result, str) or not result or "\0" in result:  # libpq would drop the host
+                fix = "return a non-empty str without NUL characters"
+                raise InvalidInput("password", "the function returned no text", fix)
         except BaseException as error:  # a SystemExit would stop the event loop that renews the leases
             if isinstance(error, InvalidInput) and not self.text:
                 raise  # later, a permanent error would end terms although the previous password works
