@@ -1,13 +1,17 @@
 """The engine's URL for a Django project on MySQL. `test_django_guide` runs such a project."""
 
+import pickle
 import ssl
 from pathlib import Path
 from types import SimpleNamespace
 
 import pymysql
 import pytest
+from django.db.utils import ConnectionHandler
 from django.test import override_settings
+from django.utils.functional import lazystr
 
+from incumbent import blocking
 from incumbent.contrib import django as adapter
 from incumbent.contrib.django import mysql
 from incumbent.engines.mysql.settings import MysqlSettings
@@ -115,3 +119,13 @@ def test_the_url_has_a_function_for_the_backends_password_of_the_same_account(mo
     assert function() == given["password"]
     given["host"] = "other"
     assert function() == PARAMETERS["password"]
+
+
+@pytest.mark.parametrize(("password", "is_plain"), [("fixed", True), (lazystr("token"), False)])
+def test_the_url_for_a_fixed_password_is_a_plain_string(password, is_plain, monkeypatch):
+    set_up_django()
+    given = {"ENGINE": "django.db.backends.postgresql", "NAME": "app", "USER": "me", "PASSWORD": password}
+    monkeypatch.setattr(adapter, "connections", ConnectionHandler({"default": given}))
+    url = adapter.engine_url()
+    assert (type(url) is str) == is_plain
+    assert (b"django" not in pickle.dumps(blocking.connect(url))) == is_plain

@@ -52,7 +52,7 @@ SET_URL: Final = "set INCUMBENT_URL, in the settings or the environment, to an e
 async def _connect(**arguments: Any) -> AsyncIterator[Any]:
     """Read the settings only now: at import time they may be incomplete, and the test runner changes them later."""
     private = is_under_test() and not getattr(settings, "INCUMBENT_URL", None)
-    url = temporary_url() if private else await in_thread(engine_url)  # the backend may fetch a password
+    url = temporary_url() if private else await in_thread(_engine_url)  # the backend may fetch a password
     async with checked_opener(url, ttl=TTL_S)(lease_ttl=ttl_setting(), **arguments) as connected:
         yield connected
 
@@ -119,6 +119,19 @@ def engine_url(database: str = "default") -> str:
 
     Raises InvalidInput.
     """
+    url = _engine_url(database)
+    # A plain string can be serialized, and a cluster made from it unpickled where Django isn't configured.
+    return str(url) if isinstance(url, UrlText) and _has_fixed_password(_connection(database)) else url
+
+
+def _has_fixed_password(connection: Any) -> bool:
+    is_built_in = all(
+        each.__module__.startswith("django.") for each in (type(connection), connection.get_connection_params)
+    )
+    return bool(is_built_in and type(connection.settings_dict["PASSWORD"]) is str)
+
+
+def _engine_url(database: str = "default") -> str:
     if given := getattr(settings, "INCUMBENT_URL", None):
         _warn_if_selected(database, "setting")
         return str(given)
