@@ -90,6 +90,24 @@ def test_a_scheduled_job_with_a_cluster_as_its_argument_has_the_same_id_in_each_
     assert one == same != other
 
 
+def test_a_stored_job_is_recognized_after_a_deployment_to_another_directory(tmp_path, monkeypatch):
+    from apscheduler.triggers.interval import IntervalTrigger
+
+    from incumbent.contrib.apscheduler.job_ids import DefaultIds, NewJob
+
+    def job(directory, database):
+        monkeypatch.chdir(directory)
+        cluster = blocking.connect(f"postgresql://db/{database}?sslcert=client.pem")
+        return NewJob("jobs:send", IntervalTrigger(hours=1), (cluster,), {})
+
+    stored = {"jobs:send": job(tmp_path.parent, "app")}
+    same, other = (
+        DefaultIds().add(job(tmp_path, name), stored.get, replace=False, once_at=None)
+        for name in ("app", "other")
+    )
+    assert same == "jobs:send" != other
+
+
 DROPS = """
 import gc, os, sys, threading, incumbent
 from incumbent.recipes import Lock

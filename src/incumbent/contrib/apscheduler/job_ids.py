@@ -18,6 +18,7 @@ from apscheduler.util import obj_to_ref
 
 from incumbent.contrib.apscheduler.triggers import describe, is_one_off
 from incumbent.contrib.tick_record import digest
+from incumbent.engines.registry import ResolvedUrl
 from incumbent.errors import InvalidInput
 from incumbent.leadership.blocking.connection import Connections
 from incumbent.text import get_logger
@@ -123,11 +124,11 @@ def has_default_id(job: Any) -> bool:
     return bool(job.id.partition("@")[0] == job.func_ref)
 
 
-def describe_arguments(job: Any) -> str:
+def describe_arguments(job: Any, *, by_url: bool = False) -> str:
     text = repr(arguments := _arguments(job))
     if " at 0x" in text:  # an address differs between processes
         with suppress(Exception):  # jobs in memory need not be picklable
-            _StablePickler(file := BytesIO(), protocol=4).dump(arguments)
+            (_UrlPickler if by_url else _StablePickler)(file := BytesIO(), protocol=4).dump(arguments)
             return file.getvalue().hex()
     return text
 
@@ -138,6 +139,12 @@ class _StablePickler(pickle.Pickler):
         return value.arguments if isinstance(value, Connections) else None
 
 
+class _UrlPickler(_StablePickler):
+    def persistent_id(self, value: object) -> object:
+        """Leave out a URL's settings, which depend on the release and on the working directory."""
+        return value.text.encode() if isinstance(value, ResolvedUrl) else super().persistent_id(value)
+
+
 def _arguments(job: Any) -> object:
     # A job store turns the instance of a bound method into the first argument.
     is_bound = inspect.ismethod(job.func) and not inspect.isclass(job.func.__self__)
@@ -146,7 +153,7 @@ def _arguments(job: Any) -> object:
 
 def _same_arguments(one: Any, other: Any) -> bool:
     # A stored copy of an object without `__eq__` is not equal to the original.
-    return _is_equal(one, other) or describe_arguments(one) == describe_arguments(other)
+    return _is_equal(one, other) or len({describe_arguments(job, by_url=True) for job in (one, other)}) == 1
 
 
 def _is_equal(one: Any, other: Any) -> bool:
