@@ -33,6 +33,7 @@ def test_every_option_that_names_a_file_is_listed():
 @pytest.mark.parametrize("option", sorted(FILE_OPTIONS))
 def test_a_file_is_absolute_in_the_options_and_in_the_guardians_text(option, tmp_path, monkeypatch):
     (directory := tmp_path / "a b&c+\\1").mkdir()
+    (directory / "f").touch()
     monkeypatch.chdir(directory)
     monkeypatch.setenv("HOME", "/home/app")
     for given, expected in (("f", f"{directory}/f"), ("~/f", "/home/app/f"), ("/f", "/f")):
@@ -45,6 +46,13 @@ def test_a_file_is_absolute_in_the_options_and_in_the_guardians_text(option, tmp
 @pytest.mark.parametrize("option", ["sslrootcert=system", "sslkey=pkcs11:key"])
 def test_libpqs_values_that_are_not_files_are_kept(option):
     assert registry.resolve(url := f"postgresql://h/app?{option}").settings.url == url
+
+
+@pytest.mark.parametrize("option", ["sslrootcert", "sslcrl", "sslcrldir"])
+def test_a_missing_file_that_libpq_would_ignore_is_looked_for_again_later(option, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    settings = registry.resolve(f"postgresql://h/app?sslmode=require&{option}=f").settings
+    assert settings.parameters[option] == "f"
 
 
 def test_the_home_of_an_unknown_user_is_reported_as_a_missing_file():

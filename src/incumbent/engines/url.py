@@ -183,6 +183,8 @@ def _with_absolute_file(url: EngineUrl, option: str, file: str) -> EngineUrl:
     path = str(Path(os.path.expanduser(file)).absolute())  # noqa: PTH111  - Path's raises for an unknown user
     if (option, file) == ("sslrootcert", "system") or (option == "sslkey" and ":" in path[2:]):
         return url  # for libpq, these are the system's CAs and a key in an OpenSSL engine
+    if option in ("sslrootcert", "sslcrl", "sslcrldir") and file[0] != "~" and not os.path.exists(path):  # noqa: PTH110
+        return url  # it may be in the program's next directory, and libpq skips the check if it finds no file
     text = re.sub(rf"(?<=[?&]{option}=)[^&]*", quote(os.fsencode(path)), url.text)
     return url if path == file else replace(url, options={**url.options, option: path}, text=text)
 
