@@ -340,7 +340,7 @@ async def test_a_rejected_address_check_warns_once_and_waits_for_another_passwor
 
 
 @pytest.mark.parametrize("limit", ["CONNECTIONS", "QUERIES"])
-async def test_an_account_with_an_hourly_limit_gets_no_address_check(server, caplog, logins, limit):
+async def test_address_checks_use_a_hundredth_of_an_hourly_limit(server, logins, limit):
     server.grant(user := f"hourly_{limit.lower()}", "ALL")
     server.ask(f"ALTER USER {user} WITH MAX_{limit}_PER_HOUR 1000")
     async with opened(server.new_url(user=user)) as engine:
@@ -349,8 +349,11 @@ async def test_an_account_with_an_hourly_limit_gets_no_address_check(server, cap
         logins.clear()
         for _ in range(3):
             await check_address(engine, session)
-    assert logins == []
-    assert caplog.text.count("hourly limit") == 1
+        assert logins == []
+        engine.store.raw.pool._checked_s -= 3600 / 10
+        for _ in range(3):
+            await check_address(engine, session)
+        assert logins == [PASSWORD]
 
 
 async def test_the_guardian_does_not_repeat_a_rejected_login(server, logins):

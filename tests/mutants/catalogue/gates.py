@@ -202,8 +202,8 @@ GATES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the address check uses up an hourly limit",
         "engines/mysql/pool.py",
-        "if self._has_hourly_limit:",
-        "if False:",
+        "3600 / (CHECK_SHARE * current.hourly_limit)",
+        "0",
         (suite("tests/engines/mysql/test_connecting.py"),),
     ),
     Mutant(

@@ -64,7 +64,7 @@ class MysqlConnection:
         self.host, self._is_secure = host, is_secure
         self.server = MysqlServer()
         self.identity, self.address, self.ip = "", b"", ""
-        self.has_hourly_limit = False
+        self.hourly_limit = math.inf  # of the account's logins or queries
         self._socket: socket.socket = native.original("socket", "socket")(family)
         self._socket.setblocking(False)
         self._thread = DaemonExecutor(1, "incumbent-mysql")
@@ -148,7 +148,8 @@ class MysqlConnection:
         if settings.recovers and not settings.follows_promotions:  # only then are there address checks
             with suppress(pymysql.Error):
                 ((account,),) = self._run("SHOW CREATE USER CURRENT_USER()").rows
-                self.has_hourly_limit = bool(re.search(rb"MAX_(CONNECTIONS|QUERIES)_PER_HOUR [1-9]", account))
+                limits = re.findall(rb"MAX_(?:CONNECTIONS|QUERIES)_PER_HOUR ([1-9]\d*)", account)
+                self.hourly_limit = min(map(int, limits), default=math.inf)
         self.server = MysqlServer(variables, cluster, group)
         self.identity = self._run(f"SELECT {self.server.identity_sql}").rows[0][0].decode()
 

@@ -47,6 +47,8 @@ ABANDONED_MAX: Final = 4
 FAILED_ADDRESSES_MAX: Final = 64
 _STATEMENT_ERRORS: Final = CONFLICTS | {1064, 1142, 1146, 1205, 1227, 1305, 1370}
 """These leave the connection usable. The last two report a function that this version doesn't have."""
+CHECK_SHARE: Final = 0.01
+"""The share of an account's hourly limit that the address checks of one process may use."""
 
 
 class MysqlPool:
@@ -71,7 +73,7 @@ class MysqlPool:
         self._renewing: MysqlConnection | None = None
         self._checked_s, self._checks = 0.0, set[asyncio.Task[None]]()
         self._has_warned = False  # of a failed check, since the last one that succeeded
-        self._has_hourly_limit, self._is_ender = False, keeps_connections
+        self._is_ender = keeps_connections
         self._rejected: dict[Host, str] = {}  # passwords, until a login to that host succeeds
         self._owner = OwningProcess()
 
@@ -121,8 +123,6 @@ class MysqlPool:
 
         async def check(current: MysqlConnection) -> None:
             try:
-                if self._has_hourly_limit:
-                    raise NotAllowed("the account has an hourly limit; remove it, or set the option standby")
                 async with ResponseTimeout(self.settings.timeout_s):
                     opening = self.settings.password.log_in(partial(self._open_optional, current.host))
                     with closing(await opening) as fresh:
@@ -137,6 +137,8 @@ class MysqlPool:
                 log("cannot check whether the address has moved to another server: %s", cause)
 
         now_s, current = asyncio.get_running_loop().time(), self._renewing
+        if current:
+            every_s = max(every_s, 3600 / (CHECK_SHARE * current.hourly_limit))
         if current and current.address and not current.server.quorum and now_s >= self._checked_s + every_s:
             self._checked_s = now_s
             self._checks = {each for each in self._checks if not each.done()}
@@ -301,7 +303,6 @@ class MysqlPool:
             connection.abort()
             raise
         self._rejected.pop(host, None)
-        self._has_hourly_limit = connection.has_hourly_limit
         if connection.server.is_read_only:
             connection.close()
             self.read_only_servers[host] = connection.identity
