@@ -2,7 +2,8 @@
 
     python -m tests.engines.records.simulation --seed 0 --seeds 10000
 
-Clients pause and crash. In a quarter of the seeds, a lagging replica replaces the server.
+Clients pause and crash. In a quarter of the seeds, a lagging replica replaces the server. Another client tries to skip
+any member that it has seen. In a fifth of the seeds, the server is restored, and from then on only skips are checked.
 """
 
 import argparse
@@ -40,6 +41,7 @@ RECOVERY_S = 12.0
 PATROL_S = 2.0
 NAMES = ("election", "lock")
 TRANSIENT = (EngineUnavailable, OutcomeUnknown, TimeoutError)
+NEVER_SKIPPED = "a member that has had a successful claim is never skipped"
 
 
 @dataclass
@@ -58,11 +60,13 @@ class Checker:
         self.violations, self.counts = [], Counter()
         self.leases, self.holders, self.claims = {}, {}, defaultdict(list)
         self.ended, self.left = {}, set()
+        self.skip_versions, self.skipped, self.begun = set(), set(), set()
+        self.was_restored = False
         self.landed, self.rejected = defaultdict(set), set()
         world.server.on_change = self.on_change
 
     def expect(self, condition, promise):
-        if not condition:
+        if not condition and (not self.was_restored or promise == NEVER_SKIPPED):
             self.violations.append(f"{self.now_s():.3f} s: {promise}")
 
     def on_change(self, server, key, *records):
@@ -79,9 +83,21 @@ class Checker:
             old, new = ({(server.name, key, p.revision) for p in each.places} for each in (before, after))
             self.expect(not new & self.left, "a member that has left never returns")
             self.left |= old - new
+            if records[1] and records[1].version in self.skip_versions:
+                self._check_skip({(key, p.session, p.revision) for p in {*before.places} - {*after.places}})
             for name, cell in after.cells.items():
                 if cell != before.cells.get(name):
                     self._check_cell(after.name, name, *cell)
+
+    def _check_skip(self, members):
+        self.skipped |= members
+        self.counts["skips"] += len(members)
+        self.expect(not members & self.begun, NEVER_SKIPPED)
+
+    def restored(self):
+        self.was_restored = True
+        self.skipped.clear()  # those members may be back
+        self.counts["restores"] += 1
 
     def _check_cell(self, group, name, value, version):
         self.landed[value].add(version)
@@ -106,6 +122,9 @@ class Checker:
 
     def claimed(self, lease, claimed, sent_s):
         group = claimed.member.group
+        member = model.group_key(group), lease.id, claimed.member.revision
+        self.begun.add(member)
+        self.expect(member not in self.skipped, NEVER_SKIPPED)
         for token, received_s in self.claims[group]:
             self.expect(token != claimed.token, "two terms never have one token")
             self.expect(received_s >= sent_s or token < claimed.token, "tokens rise")
@@ -227,7 +246,28 @@ class Client:
         await self.engine.close()
 
 
-async def story(sim, *, by_address):
+async def skip_members(world, checker):
+    """Ignores `Entry.is_skippable`, which is only a hint."""
+    engine, rng = world.engine(), world.rng
+    write = engine.store.raw.write
+
+    async def noted(server, key, record, *arguments, **options):
+        checker.skip_versions.add(record.version)
+        return await write(server, key, record, *arguments, **options)
+
+    engine.store.raw.write = noted
+    try:
+        while True:
+            with suppress(*TRANSIENT, IncarnationChanged):
+                await asyncio.sleep(rng.uniform(0, 0.2))
+                for entry in (await engine.roster(group := rng.choice(NAMES))).members[: rng.randint(1, 2)]:
+                    await asyncio.sleep(rng.uniform(0, 0.1))
+                    await engine.skip(group, entry.id, entry.order)
+    finally:
+        await engine.close()
+
+
+async def story(sim, *, by_address, restores):
     rng, now_s = sim.rng, sim.loop.time
     world = World(sim, follows_promotions=rng.random() < 0.25)
     world.faults, world.slow_s = rng.choice([0.01, 0.04, 0.1]), rng.choice([0.05, 0.5, 1.5])
@@ -236,6 +276,8 @@ async def story(sim, *, by_address):
     guardian, copies = world.engine(), deque(maxlen=rng.randint(1, 4))
     end_s = now_s() + FAULTY_S
     promote_s = now_s() + rng.uniform(1, FAULTY_S) if world.follows_promotions else None
+    restore_s = now_s() + rng.uniform(1, FAULTY_S) if restores else None
+    skipper = asyncio.create_task(skip_members(world, checker))
     if by_address:
         world.follows_promotions, world.server.address = False, b"primary"
         for engine in (guardian, *(client.engine for client in clients)):
@@ -250,6 +292,9 @@ async def story(sim, *, by_address):
             world.promote(copies[0])
             world.server.on_change, promote_s = check, None
             checker.counts["promotions"] += 1
+        elif restore_s is not None and now_s() > restore_s and copies:
+            world.server.records, world.server.run, restore_s = dict(copies[0]), b"restored", None
+            checker.restored()
         elif chance < 0.15:
             victim.engine.store.raw.paused_until_s = now_s() + rng.uniform(0, 2 * TTL_S)
             checker.counts["pauses"] += 1
@@ -258,15 +303,18 @@ async def story(sim, *, by_address):
             clients[clients.index(victim)] = Client(world, checker, ids)
             checker.counts["crashes"] += 1
             if victim.lease is not None and rng.random() < 0.5:
-                with suppress(*TRANSIENT):
+                with suppress(*TRANSIENT, IncarnationChanged):
                     await guardian.end_session(victim.lease.session.ref)
+    skipper.cancel()
+    with suppress(asyncio.CancelledError):
+        await skipper
     world.faults, calm_s = 0, now_s()
     while any(client.led_s < calm_s for client in clients) and now_s() < calm_s + RECOVERY_S:
         await asyncio.sleep(0.1)
     checker.expect(all(client.led_s >= calm_s for client in clients), "every client leads after the faults")
     for client in clients:
         await client.crash()
-    await check_cleanup(world, checker, guardian)
+    await (guardian.close() if checker.was_restored else check_cleanup(world, checker, guardian))
     return checker
 
 
@@ -289,7 +337,7 @@ def run(seed):
         patch.object(model, "ANCESTORS_MAX", 2 if seed % 3 else 32),
         patch.multiple(polling, PAUSE_S_MIN=0.03, PAUSE_PARTS=4),
     ):
-        return simulate(partial(story, by_address=seed % 4 == 1), seed=seed)
+        return simulate(partial(story, by_address=seed % 4 == 1, restores=seed % 5 == 2), seed=seed)
 
 
 def main():

@@ -102,9 +102,11 @@ class SimStore:
     async def write(self, server, key, record, expected, *, urgent=False):
         def apply(target):
             found = target.records.get(key)
-            if (found and found.version) != expected:
+            if (found and found.version) != expected or record.run not in (None, target.run):
                 return False
-            target.put(key, record if expected else record._replace(version=target.next_version()))
+            target.put(
+                key, VersionedRecord(record.content, record.version if expected else target.next_version())
+            )
             return True
 
         if (instead := self.instead_of_write) is not None:

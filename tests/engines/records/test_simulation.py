@@ -19,7 +19,16 @@ def run_seeds(seeds):
         checker = run(seed)
         assert not checker.violations, f"seed {seed}: {checker.violations[0]}"
         counts += checker.counts
-    assert counts.keys() == {"terms", "writes", "pauses", "crashes", "expiries", "promotions"}
+    assert counts.keys() == {
+        "terms",
+        "writes",
+        "pauses",
+        "crashes",
+        "expiries",
+        "promotions",
+        "restores",
+        "skips",
+    }
 
 
 @pytest.mark.slow

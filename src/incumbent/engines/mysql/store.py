@@ -42,6 +42,8 @@ COLUMNS: Final = (
     ("content", "longblob", ""),
 )
 _WRITABLE: Final = frozenset({b"0", b"OFF"})
+_RUN: Final = "UUID_SHORT() >> 24"
+"""UUID_SHORT is a counter that begins with the server's start time, shifted by 24 bits."""
 
 
 def schema(table: str) -> str:
@@ -162,6 +164,8 @@ class MysqlStore:
             # read_only doesn't stop an administrator. But a replica that replays statements would skip this one.
             if self.pool.server.variables.get("binlog_format") != "STATEMENT":
                 statement += " AND CONCAT(@@global.read_only) IN ('0', 'OFF')"
+                if record.run is not None:
+                    statement += f" AND {_RUN} = {int(record.run)}"
         return (await self.pool.run(statement, writes_on=server, urgent=urgent)).changed == 1
 
     async def delete(self, server: str, versions: Mapping[bytes, bytes], *, urgent: bool = False) -> int:
@@ -269,8 +273,7 @@ class MysqlStore:
 
 
 def _with_server(rest: str, server: MysqlServer) -> str:
-    """UUID_SHORT is a counter that begins with the server's start time, shifted by 24 bits."""
-    state = "@@global.read_only, @@global.innodb_read_only, UUID_SHORT() >> 24"
+    state = f"@@global.read_only, @@global.innodb_read_only, {_RUN}"
     return f"SELECT CONCAT_WS(',', {state}, {server.identity_sql}){rest}"
 
 

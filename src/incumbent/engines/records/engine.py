@@ -130,14 +130,19 @@ class RecordEngine:
     # --- members --------------------------------------------------------------------------------------------------
 
     async def join(self, session: Session, group: str, request_id: str, value: bytes) -> Member:
-        return (await self.stand(session, group, request_id, value))[0]
+        return (await self._stand(session, group, value, None, None))[0]
 
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None
     ) -> tuple[Member, Claimed | Waiting]:
+        return await self._stand(session, group, value, cell, self.store.run)
+
+    async def _stand(
+        self, session: Session, group: str, value: bytes, cell: str | None, run: bytes | None
+    ) -> tuple[Member, Claimed | Waiting]:
         own = self._id(session.ref)
         stored = await self._groups.change(
-            group, lambda before: before.joined(own, value), is_idempotent=True
+            group, lambda before: before.joined(own, value, run), is_idempotent=True
         )
         mine = next(place for place in stored.group.places if place.session == own)
         member = Member(group, mine.id, mine.revision)
@@ -165,6 +170,12 @@ class RecordEngine:
             raise IncarnationChanged("another server has taken over since this member joined")
         self._sessions.claimed(member, seen, is_far_back=mine not in group.places[: FRONT_MAX + 1])
         if mine is group.places[0]:
+            if mine.skippable_in is not None:  # this swap or that of a skip fails
+                step = partial(GroupRecord.claimed, member=member)
+                after = await self._groups.change(member.group, step, is_idempotent=True)
+                if after.group.find(member) is None or after.view.place != stored.view.place:
+                    return await self.claim(member, cell)  # which raises the error that applies
+                group = after.group
             token = make_token(seen.view.meta.incarnation, mine.revision)
             return Claimed(member, token, None if cell is None else group.cell(cell))
         near = group.near(member.revision)
@@ -191,11 +202,24 @@ class RecordEngine:
         await self.leave(member)
         return True
 
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        member, store = Member(group, id, revision), self.store
+        store.check((await self._groups.read(group, to_write=True))[0].view)
+        stored = await self._groups.change(
+            group, lambda found: found.skipped(member, store.run), run=store.run
+        )
+        await self._cleanup.note(stored)
+        return bool(stored.changed)
+
     async def roster(self, group: str) -> Roster:
         stored, live = await self._read(group, EVERY_PLACE)
         places = [place for place in stored.group.places if place.session in live]
+        skippable = partial(stored.group.above(stored.view.meta.floor).is_skippable, run=self.store.run)
+        left_s = {session: self._sessions.expires_in(seen) for session, seen in live.items()}
         entries = tuple(
-            Entry(p.id, p.revision, p.value, ours=True, expires_in=self._sessions.expires_in(live[p.session]))
+            Entry(
+                p.id, p.revision, p.value, ours=True, expires_in=left_s[p.session], is_skippable=skippable(p)
+            )
             for p in places
         )
         token = make_token(live[places[0].session].record.era[0], places[0].revision) if places else None

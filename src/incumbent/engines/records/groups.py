@@ -63,21 +63,29 @@ class RecordGroups:
         self._store.compare(reading, key, max(stored.group.revision, reading.view.meta.floor))
         return stored
 
-    async def change(self, name: str, step: GroupStep, *, is_idempotent: bool = False) -> GroupVersion:
+    async def change(
+        self, name: str, step: GroupStep, *, is_idempotent: bool = False, run: bytes | None = None
+    ) -> GroupVersion:
         """Apply `step` atomically, and return its result. Only an idempotent step may be applied twice, and it can't raise."""
         async with self._locks.setdefault(name, asyncio.Lock()):
             stored = self._usable_cached(name, step) if is_idempotent else None
             stored = stored or (await self.read(name, to_write=True))[0]
             sent: list[GroupVersion] = []
             try:
-                return await self._swap(stored, step, sent, is_idempotent=is_idempotent)
+                return await self._swap(stored, step, sent, run, is_idempotent=is_idempotent)
             except (EngineUnavailable, Overloaded, NotAllowed, IncarnationChanged) as error:
                 if sent:
                     raise OutcomeUnknown(f"a write may have succeeded before this error: {error}") from error
                 raise
 
     async def _swap(
-        self, stored: GroupVersion, step: GroupStep, sent: list[GroupVersion], *, is_idempotent: bool
+        self,
+        stored: GroupVersion,
+        step: GroupStep,
+        sent: list[GroupVersion],
+        run: bytes | None,
+        *,
+        is_idempotent: bool,
     ) -> GroupVersion:
         """Adds to `sent` the writes that reported a conflict. Each may have been repeated, and succeeded the first time."""
         name, backoff = stored.group.name, self._store.backoff()
@@ -94,7 +102,7 @@ class RecordGroups:
             written = GroupVersion(
                 after.replacing(stored.version), self._store.new_version(), stored.view, changed=True
             )
-            if await self._write(written, stored):
+            if await self._write(written, stored, run):
                 return written
             sent.append(written)
             if attempt:
@@ -110,7 +118,7 @@ class RecordGroups:
                 changed = None
         raise contended()
 
-    async def _write(self, written: GroupVersion, before: GroupVersion) -> bool:
+    async def _write(self, written: GroupVersion, before: GroupVersion, run: bytes | None) -> bool:
         name, content = written.group.name, msgpack.encode(written.group)
         if len(content) > (limit := self._store.raw.record_bytes_max):
             raise InvalidInput(
@@ -120,7 +128,7 @@ class RecordGroups:
             )
         key = group_key(name)
         self.cache.pop(name, None)  # so that the call after an error starts with a read
-        if not await self._store.write(written.view, key, content, before.version, written.version):
+        if not await self._store.write(written.view, key, content, before.version, written.version, run=run):
             return False
         self._store.acknowledged(written.view, key, written.group.revision)
         self._keep(written, len(content))

@@ -68,6 +68,7 @@ class QueuePlace(Struct, frozen=True, array_like=True):
     session: bytes
     revision: int
     value: bytes
+    skippable_in: bytes | None = None  # the server's run at the join; a claim or an earlier release drops it
 
     @property
     def id(self) -> str:
@@ -102,6 +103,10 @@ class GroupRecord(Struct, frozen=True):
         """The last places up to this revision. That member watches their sessions, and ends those that expire."""
         return tuple(place for place in self.places if place.revision <= revision)[-WATCHED_MAX - 1 :]
 
+    def is_skippable(self, place: QueuePlace, run: bytes) -> bool:
+        """After a restart or in a later epoch, the server may have lost the member's claim."""
+        return place.skippable_in == run and epoch_of(place.revision) == epoch_of(self.revision)
+
     def cell(self, name: str) -> Cell:
         return Cell(*self.cells.get(name, (None, 0)))
 
@@ -116,11 +121,22 @@ class GroupRecord(Struct, frozen=True):
     def replacing(self, version: bytes) -> GroupRecord:
         return replace(self, ancestors=(version + self.ancestors)[: ANCESTORS_MAX * VERSION_BYTES])
 
-    def joined(self, session: bytes, value: bytes) -> GroupRecord:
+    def joined(self, session: bytes, value: bytes, run: bytes | None = None) -> GroupRecord:
         """A repeated join writes too, because only an acknowledged write shows that the member is durable."""
         if any(place.session == session for place in self.places):
             return self._next()
-        return self._next(places=(*self.places, QueuePlace(session, self.revision + 1, value)))
+        mine = QueuePlace(session, self.revision + 1, value, run if self.places else None)
+        return self._next(places=(*self.places, mine))
+
+    def claimed(self, member: Member) -> GroupRecord:
+        if (mine := self.find(member)) is None or mine.skippable_in is None:
+            return self
+        return self._next(
+            places=tuple(replace(p, skippable_in=None) if p is mine else p for p in self.places)
+        )
+
+    def skipped(self, member: Member, run: bytes) -> GroupRecord:
+        return self.left(member) if (mine := self.find(member)) and self.is_skippable(mine, run) else self
 
     def left(self, member: Member) -> GroupRecord:
         mine = self.find(member)

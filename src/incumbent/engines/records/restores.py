@@ -131,6 +131,7 @@ class VerifiedStore:
         self.sightings = Sightings[
             bytes, tuple[bytes, SessionRecord], object
         ]()  # of sessions and their versions
+        self.run = b""  # of the latest response
         self._runs = Recent[bytes, None](RUNS_MAX)
         self._is_write_open = False  # the latest one has not succeeded
         self._latest_since_ns = 0
@@ -170,6 +171,7 @@ class VerifiedStore:
                 raise
             if not self._is_write_open:  # a server can serve reads while a lock blocks every renewal
                 self.sightings.responded(self.host.clock.now_ns())
+            self.run = response.run
             if response.run not in self._runs:
                 self._runs[response.run] = None
                 self.sightings.restarted(self.host.clock.now_ns())
@@ -191,9 +193,10 @@ class VerifiedStore:
         version: bytes | None = None,
         *,
         urgent: bool = False,
+        run: bytes | None = None,
     ) -> bool:
         content = record if isinstance(record, bytes) else msgpack.encode(record)
-        stored = VersionedRecord(content, version or self.new_version())
+        stored = VersionedRecord(content, version or self.new_version(), run)
         if not await self._timed(self.raw.write(view.server, key, stored, expected, urgent=urgent)):
             return False
         # Not earlier: a server may show a write that a crash then loses, and that is no restore.

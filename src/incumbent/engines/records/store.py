@@ -16,6 +16,7 @@ KnownRecords: TypeAlias = Mapping[bytes, bytes | frozenset[bytes]]
 class VersionedRecord(NamedTuple):
     content: bytes  # empty if the reader already knows it, or has set a lower limit
     version: bytes
+    run: bytes | None = None  # of a write: it fails unless the server is still in this run
 
 
 class StoreResponse(NamedTuple):
