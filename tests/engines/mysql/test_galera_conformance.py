@@ -17,6 +17,7 @@ def nodes():
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
 async def test_clients_of_different_nodes_conform(check, nodes):
-    service = MysqlService(nodes, GALERA_NODES)
+    # A client can't tell whether another node has restarted, so it only skips members that joined on its own.
+    service = MysqlService(nodes, GALERA_NODES[:1] if "skipped" in check.__name__ else GALERA_NODES)
     service.ttl_s *= 2  # each commit reaches three disks
     assert not await run_check(check, service)
