@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
@@ -44,7 +45,7 @@ from incumbent.engines.reference import Reference, session_id
 from incumbent.engines.renewal_lanes import RenewalLanes
 from incumbent.engines.trips import claim_joined
 from incumbent.engines.url import scheme_of
-from incumbent.engines.wakeups import FRONT_MAX
+from incumbent.engines.wakeups import FRONT_MAX, SECOND_S
 from incumbent.errors import (
     IncarnationChanged,
     IncumbentError,
@@ -228,11 +229,17 @@ class RecordEngine:
     async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
         if not isinstance(after, PollCursor) or after.group != group:
             raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
-        cursor = after
+        cursor, due_s = after, None
         while True:
-            before, cursor = cursor, await self._poller.changed(cursor)
-            if cursor.waiter is None or (cursor.members, cursor.place) != (before.members, before.place):
+            before = cursor
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(due_s):
+                    cursor = await self._poller.changed(cursor)
+            if cursor is before or cursor.wakes_after(before):
+                due_s = None
                 yield
+            elif len(cursor.members) == 2 < len(before.members):  # it has become second
+                due_s = asyncio.get_running_loop().time() + SECOND_S
 
     async def _read(
         self, name: str, choose: PlaceChoice, *, to_write: bool = False

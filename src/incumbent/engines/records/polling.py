@@ -1,7 +1,7 @@
 """Serves all watches of an engine with one read per interval.
 
-A member near the front of a queue polls quickly after a change, because the next one often follows soon. One that is far
-back polls rarely, and receives the group's record only when it has advanced.
+A member near the front of a queue polls quickly after a change, because the next one often follows soon. One that is further
+back sleeps until the queue's pace should have halved its distance, and receives the group's record only when it has.
 """
 
 from __future__ import annotations
@@ -11,18 +11,25 @@ from collections.abc import Mapping, Sequence
 from contextvars import Context
 from typing import Final, NamedTuple
 
-from incumbent.engines.records.groups import GroupVersion, RecordGroups
+from incumbent.engines.records.groups import CACHED_MAX, GroupVersion, RecordGroups
 from incumbent.engines.records.model import QueuePlace, group_key, session_key
 from incumbent.engines.records.restores import VerifiedStore
 from incumbent.engines.records.sessions import RecordSessions
 from incumbent.engines.wakeups import poll_interval_s
 from incumbent.errors import WatchLost
+from incumbent.system.recent import Recent
 from incumbent.system.tasks import start_task
 
 PAUSE_S_MIN: Final = 0.001
 PAUSE_PARTS: Final = 32
 """For each member in front, a waiting one pauses for this fraction of the time since the last change, but at least
 PAUSE_S_MIN. The poll interval is the upper limit."""
+PACE_S_MAX: Final = 0.05
+"""The pace is the time in which a waiter advances by one place. A slower queue counts as this, because it may speed up."""
+PACE_RISE_MAX: Final = 1.25
+"""For each measurement. Otherwise one stall would make waiters oversleep, which would cause the next."""
+SLEEP_SHARES: Final = (0.6, 0.2)
+"""Of the expected wait: a distant member's first pause, and the later ones if it hasn't advanced by half."""
 DISTANCE_MAX: Final = 64
 """A waiting member reads its place again when it has advanced by half, or when this many are left in front."""
 
@@ -36,6 +43,12 @@ class PollCursor(NamedTuple):
     waiter: int | None  # the revision of a member that only watches those near it
     marks: frozenset[bytes]  # of the places whose end matters to that member
 
+    def wakes_after(self, before: PollCursor) -> bool:
+        """A waiter claims if it or the one in front is gone, or to remove a member whose session has ended."""
+        if self.waiter is None or self.place != before.place or self.members[-2:] != before.members[-2:]:
+            return True
+        return self.version == before.version
+
 
 class GroupPoller:
     def __init__(
@@ -45,6 +58,7 @@ class GroupPoller:
         self._interval_s = interval_s
         self._watches: dict[asyncio.Future[PollCursor], PollCursor] = {}
         self._quick: dict[asyncio.Future[PollCursor], float] = {}  # since when each has been waiting
+        self._paces = Recent[str, float](CACHED_MAX)
         self._added = asyncio.Event()
         self._due_s = 0.0  # when all watches are polled next
         self._task: asyncio.Task[None] | None = None
@@ -74,11 +88,15 @@ class GroupPoller:
             self._quick[watch] = loop.time()
         due_s = loop.time() + poll_interval_s(self._interval_s, cursor.in_front)
         if cursor.in_front or not self._watches or due_s < self._due_s:
-            self._due_s = min(self._due_s, due_s)
+            self._due_s = due_s if cursor.in_front and not self._watches else min(self._due_s, due_s)
             self._added.set()
         self._watches[watch] = cursor
         try:
-            return await watch
+            after = await watch
+            if watch in self._quick and (steps := cursor.in_front - after.in_front) > 0:
+                pace_s, passed_s = self._pace_s(cursor.group), loop.time() - self._quick[watch]
+                self._paces[cursor.group] = min((pace_s + passed_s) / (1 + steps), pace_s * PACE_RISE_MAX)
+            return after
         finally:
             del self._watches[watch]
             self._quick.pop(watch, None)
@@ -121,12 +139,18 @@ class GroupPoller:
     def _pause_s(self, now_s: float) -> float:
         pause_s = max(PAUSE_S_MIN, self._due_s - now_s)
         for watch, since_s in tuple(self._quick.items()):
-            in_front = self._watches[watch].in_front
-            wanted_s = in_front * max(PAUSE_S_MIN, (now_s - since_s) / PAUSE_PARTS)
+            in_front = (cursor := self._watches[watch]).in_front
+            wanted_s = max(in_front * PAUSE_S_MIN, (now_s - since_s) * min(in_front / PAUSE_PARTS, 1 / 2))
+            if in_front > 1 and cursor.waiter is not None:
+                first_s, later_s = (in_front * self._pace_s(cursor.group) * share for share in SLEEP_SHARES)
+                wanted_s = max(wanted_s, since_s + first_s - now_s, later_s)
             if wanted_s >= poll_interval_s(self._interval_s, in_front):
                 del self._quick[watch]
             pause_s = min(pause_s, wanted_s)
         return pause_s
+
+    def _pace_s(self, group: str) -> float:
+        return min(self._paces.get(group, PACE_S_MAX / 3), PACE_S_MAX)
 
     async def _poll(
         self, watches: Mapping[asyncio.Future[PollCursor], PollCursor], *, is_quick: bool
