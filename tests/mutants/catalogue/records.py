@@ -11,6 +11,7 @@ SIMULATION = (
 )
 RECOVERY = (suite("tests/engines/records/test_recovery.py"),)
 RARE_ORDERS = (suite("tests/engines/records/test_engine.py"),)
+SKIPPING = (suite("tests/engines/records/test_skipping.py"),)
 
 
 def on_mysql(test):
@@ -22,6 +23,41 @@ def of_fence(test):
 
 
 RECORDS = (
+    Mutant(
+        "skipping: a claim leaves the mark in its record",
+        "engines/records/engine.py",
+        "if mine.skippable_in is not None:",
+        "if False:",
+        SIMULATION,
+    ),
+    Mutant(
+        "skipping: a claim of a record succeeds although a skip came first",
+        "engines/records/engine.py",
+        "if after.group.find(member) is None or ",
+        "if ",
+        SKIPPING,
+    ),
+    Mutant(
+        "skipping: a record's mark outlasts its epoch",
+        MODEL,
+        " and epoch_of(place.revision) == epoch_of(self.revision)",
+        "",
+        SIMULATION,
+    ),
+    Mutant(
+        "skipping: a record's mark outlasts a restart",
+        MODEL,
+        "place.skippable_in == run",
+        "place.skippable_in is not None",
+        SIMULATION,
+    ),
+    Mutant(
+        "skipping: MySQL applies a skip that was decided before a restart",
+        "engines/mysql/store.py",
+        "if record.run is not None:",
+        "if False:",
+        on_mysql("skipping.py::test_a_write_for_another_run_changes_nothing"),
+    ),
     Mutant(
         "recovery: a server is followed at any address",
         RESTORES,
