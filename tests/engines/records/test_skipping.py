@@ -127,3 +127,15 @@ async def test_a_skipped_waiter_is_woken_and_leaves_no_record(world):
     await asyncio.wait_for(anext(engine.watch("g", answer.cursor)), 1)
     await skipper.close()
     assert b"g/g" not in world.server.records
+
+
+@simulated
+async def test_the_successor_of_an_ended_session_removes_it_and_the_mark_with_one_write(world):
+    engine, writes = world.engine(), []
+    session, _ = await lead(engine)
+    members = [(await engine.stand(await engine.open_session(60, name), "g", "r", b""))[0] for name in "ab"]
+    await engine.end_session(session.ref)
+    world.server.on_change = lambda _, key, *__: writes.append(key)
+    assert isinstance(await engine.claim(members[0]), Claimed)
+    assert writes == [b"g/g"]
+    assert [each.is_skippable for each in (await engine.roster("g")).members] == [False, True]

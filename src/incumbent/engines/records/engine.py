@@ -160,7 +160,7 @@ class RecordEngine:
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
         """A first member stays first. Its session is read after the group, so it was alive when the member was first."""
-        stored, live = await self._without_ended(member.group, lambda group: group.near(member.revision))
+        stored, live = await self._without_ended(member.group, lambda it: it.near(member.revision), member)
         self.store.check(stored.view)
         group = stored.group
         if (mine := group.find(member)) is None:
@@ -252,7 +252,7 @@ class RecordEngine:
         return stored, await self._sessions.live(sessions, reading, to_write=to_write)
 
     async def _without_ended(
-        self, name: str, choose: PlaceChoice
+        self, name: str, choose: PlaceChoice, claims: Member | None = None
     ) -> tuple[GroupVersion, dict[bytes, SessionSighting]]:
         """Like `_read`, after removing members whose sessions have ended. That swap defeats their writes in flight."""
         for _ in range(ATTEMPTS_MAX):
@@ -262,7 +262,7 @@ class RecordEngine:
             sessions = [place.session for place in stored.group.places]
             if len(sessions) > len(choose(stored.group)):
                 live = await self._sessions.live(sessions, to_write=True)  # many may have ended together
-            step = partial(GroupRecord.without, ended=set(sessions) - live.keys())
+            step = partial(GroupRecord.without, ended=set(sessions) - live.keys(), claims=claims)
             await self._cleanup.note(await self._groups.change(name, step, is_idempotent=True))
         raise contended()
 

@@ -142,8 +142,11 @@ class GroupRecord(Struct, frozen=True):
         mine = self.find(member)
         return self if mine is None else self._next(places=tuple(p for p in self.places if p is not mine))
 
-    def without(self, ended: Collection[bytes]) -> GroupRecord:
+    def without(self, ended: Collection[bytes], claims: Member | None = None) -> GroupRecord:
+        """If the member that `claims` becomes first, this also removes its mark, which saves a write in a failover."""
         places = tuple(place for place in self.places if place.session not in ended)
+        if claims and places and places[0].revision == claims.revision:
+            places = (replace(places[0], skippable_in=None), *places[1:])
         return self if len(places) == len(self.places) else self._next(places=places)
 
     def updated(self, member: Member, value: bytes) -> GroupRecord:
