@@ -3,7 +3,7 @@
     python -m tests.engines.records.simulation --seed 0 --seeds 10000
 
 Clients pause and crash. In a quarter of the seeds, a lagging replica replaces the server. Another client tries to skip
-any member that it has seen. In a fifth of the seeds, the server is restored, and from then on only skips are checked.
+any member that it has seen. In a fifth of the seeds, the server restarts without its latest writes, and from then on only skips are checked.
 """
 
 import argparse
@@ -62,6 +62,7 @@ class Checker:
         self.ended, self.left = {}, set()
         self.skip_versions, self.skipped, self.begun = set(), set(), set()
         self.was_restored = False
+        self.backups = deque(maxlen=3)  # from the latest changes of groups
         self.landed, self.rejected = defaultdict(set), set()
         world.server.on_change = self.on_change
 
@@ -83,6 +84,7 @@ class Checker:
             old, new = ({(server.name, key, p.revision) for p in each.places} for each in (before, after))
             self.expect(not new & self.left, "a member that has left never returns")
             self.left |= old - new
+            self.backups.append(dict(server.records))
             if records[1] and records[1].version in self.skip_versions:
                 self._check_skip({(key, p.session, p.revision) for p in {*before.places} - {*after.places}})
             for name, cell in after.cells.items():
@@ -292,8 +294,12 @@ async def story(sim, *, by_address, restores):
             world.promote(copies[0])
             world.server.on_change, promote_s = check, None
             checker.counts["promotions"] += 1
-        elif restore_s is not None and now_s() > restore_s and copies:
-            world.server.records, world.server.run, restore_s = dict(copies[0]), b"restored", None
+        elif restore_s is not None and now_s() > restore_s and checker.backups:
+            world.server.records, world.server.run, restore_s = (
+                dict(rng.choice(checker.backups)),
+                b"%d" % next(ids),
+                now_s() + 1,
+            )
             checker.restored()
         elif chance < 0.15:
             victim.engine.store.raw.paused_until_s = now_s() + rng.uniform(0, 2 * TTL_S)

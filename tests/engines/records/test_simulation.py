@@ -34,13 +34,13 @@ def run_seeds(seeds):
 @pytest.mark.slow
 def test_a_few_seeds():
     """P10, P30, P33, P80."""
-    run_seeds([*range(20), 5118])  # the last has late copies of a creation and of the next write
+    run_seeds([*range(20), 153, 5118])  # in 153, a guarded write conflicts with a successor's
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
 def test_many_seeds():
-    run_seeds([*range(20, 170), 314, 636, 986])  # in the last three, a holder outlives a promotion
+    run_seeds([*range(20, 170), 314, 636, 986])
 
 
 class SimService:
