@@ -108,3 +108,12 @@ async def test_an_uncontended_cycle_takes_three_requests(world):
         before = engine.store.raw.requests
         await engine.leave((await engine.stand(session, "g", "r", b""))[0])
     assert engine.store.raw.requests - before == 3
+
+
+@simulated
+async def test_32_clients_that_join_together_take_few_attempts(world):
+    engines = [world.engine() for _ in range(32)]
+    sessions = {engine: await engine.open_session(600, str(at)) for at, engine in enumerate(engines)}
+    before = sum(engine.store.raw.requests for engine in engines)
+    await asyncio.gather(*(engine.stand(session, "g", "r", b"") for engine, session in sessions.items()))
+    assert (sum(engine.store.raw.requests for engine in engines) - before) / 32 < 11

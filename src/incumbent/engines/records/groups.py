@@ -24,6 +24,8 @@ from incumbent.system.recent import Recent
 CACHED_MAX: Final = 1024
 CACHED_BYTES_MAX: Final = 16 * 1024
 """Larger records are not cached."""
+JOIN_PAUSE_S_MAX: Final = 0.25
+"""A join that keeps conflicting pauses for about as long as it has tried. A crowd then spreads out, and lets the holder write."""
 GroupStep: TypeAlias = Callable[[GroupRecord], GroupRecord]
 
 
@@ -89,6 +91,7 @@ class RecordGroups:
     ) -> GroupVersion:
         """Adds to `sent` the writes that reported a conflict. Each may have been repeated, and succeeded the first time."""
         name, backoff = stored.group.name, self._store.backoff()
+        began_ns = (now_ns := self._store.host.clock.now_ns)()
         changed: bool | None = False
         for attempt in range(ATTEMPTS_MAX):
             # The floor was read after the record, so it covers every earlier deletion of this group.
@@ -105,7 +108,10 @@ class RecordGroups:
             if await self._write(written, stored, run):
                 return written
             sent.append(written)
-            if attempt:
+            if attempt and len(after.places) > len(before.places):
+                spread_s = min(2 * (now_ns() - began_ns) / 1e9, JOIN_PAUSE_S_MAX)
+                await asyncio.sleep(self._store.host.rng.uniform(0, spread_s))
+            elif attempt:
                 await backoff.pause()
             expected, (stored, _) = stored.version, await self.read(name, to_write=True)
             is_same_place = stored.view.place == written.view.place
