@@ -292,6 +292,20 @@ async def test_a_guarded_write_is_rejected_if_a_promotion_follows_its_claim(worl
         await engine.write_cells("g", WRITE, claimed)
 
 
+@simulated
+async def test_a_guarded_write_is_rejected_if_its_member_is_removed_while_it_is_in_flight(world):
+    engine = world.engine()
+    _, claimed = await lead(engine)
+
+    async def remove_first(write):
+        await world.engine().leave(claimed.member)
+        return write()
+
+    engine.store.raw.instead_of_write = remove_first
+    with pytest.raises(NotFirst):
+        await engine.write_cells("g", WRITE, claimed)
+
+
 # --- repeated writes --------------------------------------------------------------------------------------------------
 
 

@@ -49,7 +49,7 @@ RECORDS = (
         MODEL,
         "place.skippable_in == run",
         "place.skippable_in is not None",
-        SIMULATION,
+        SKIPPING,
     ),
     Mutant(
         "skipping: MySQL applies a skip that was decided before a restart",
@@ -309,7 +309,7 @@ RECORDS = (
         MODEL,
         "if not is_first or epoch_of",
         "if epoch_of",
-        SIMULATION,
+        RARE_ORDERS,
         promises=("P33",),
     ),
     Mutant(
