@@ -183,7 +183,8 @@ class Client:
                         await self.campaign(lease, self.rng.choice(NAMES))
             except* (SessionGone, IncarnationChanged):
                 pass
-            self.lease.is_given_up = True
+            if self.lease is not None:  # or a restore rejected the first session
+                self.lease.is_given_up = True
 
     async def open(self, request):
         sent_s = self.now_s()
