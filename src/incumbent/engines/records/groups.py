@@ -25,7 +25,8 @@ CACHED_MAX: Final = 1024
 CACHED_BYTES_MAX: Final = 16 * 1024
 """Larger records are not cached."""
 JOIN_PAUSE_S_MAX: Final = 0.25
-"""A join that keeps conflicting pauses for about as long as it has tried. A crowd then spreads out, and lets the holder write."""
+"""A join that conflicts while the queue grows quickly pauses for about as long as it has tried, so that a crowd spreads out.
+In a queue of steady length, that would let others overtake it."""
 GroupStep: TypeAlias = Callable[[GroupRecord], GroupRecord]
 
 
@@ -93,6 +94,7 @@ class RecordGroups:
         name, backoff = stored.group.name, self._store.backoff()
         began_ns = (now_ns := self._store.host.clock.now_ns)()
         changed: bool | None = False
+        length = 0
         for attempt in range(ATTEMPTS_MAX):
             # The floor was read after the record, so it covers every earlier deletion of this group.
             before = stored.group.above(stored.view.meta.floor)
@@ -108,7 +110,8 @@ class RecordGroups:
             if await self._write(written, stored, run):
                 return written
             sent.append(written)
-            if attempt and len(after.places) > len(before.places):
+            earlier, length = length, len(before.places)
+            if attempt and earlier + 1 < length < len(after.places):
                 spread_s = min(2 * (now_ns() - began_ns) / 1e9, JOIN_PAUSE_S_MAX)
                 await asyncio.sleep(self._store.host.rng.uniform(0, spread_s))
             elif attempt:
