@@ -19,19 +19,28 @@ def run_seeds(seeds):
         checker = run(seed)
         assert not checker.violations, f"seed {seed}: {checker.violations[0]}"
         counts += checker.counts
-    assert counts.keys() == {"terms", "writes", "pauses", "crashes", "expiries", "promotions"}
+    assert counts.keys() == {
+        "terms",
+        "writes",
+        "pauses",
+        "crashes",
+        "expiries",
+        "promotions",
+        "restores",
+        "skips",
+    }
 
 
 @pytest.mark.slow
 def test_a_few_seeds():
     """P10, P30, P33, P80."""
-    run_seeds([*range(20), 5118])  # the last has late copies of a creation and of the next write
+    run_seeds([*range(20), 5118])
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
 def test_many_seeds():
-    run_seeds([*range(20, 170), 314, 636, 986])  # in the last three, a holder outlives a promotion
+    run_seeds([*range(20, 170), 314, 636, 986])
 
 
 class SimService:

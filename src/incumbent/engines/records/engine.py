@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
@@ -44,7 +45,7 @@ from incumbent.engines.reference import Reference, session_id
 from incumbent.engines.renewal_lanes import RenewalLanes
 from incumbent.engines.trips import claim_joined
 from incumbent.engines.url import scheme_of
-from incumbent.engines.wakeups import FRONT_MAX
+from incumbent.engines.wakeups import FRONT_MAX, SECOND_S
 from incumbent.errors import (
     IncarnationChanged,
     IncumbentError,
@@ -130,14 +131,19 @@ class RecordEngine:
     # --- members --------------------------------------------------------------------------------------------------
 
     async def join(self, session: Session, group: str, request_id: str, value: bytes) -> Member:
-        return (await self.stand(session, group, request_id, value))[0]
+        return (await self._stand(session, group, value, None, None))[0]
 
     async def stand(
         self, session: Session, group: str, request_id: str, value: bytes, cell: str | None = None
     ) -> tuple[Member, Claimed | Waiting]:
+        return await self._stand(session, group, value, cell, self.store.run)
+
+    async def _stand(
+        self, session: Session, group: str, value: bytes, cell: str | None, run: bytes | None
+    ) -> tuple[Member, Claimed | Waiting]:
         own = self._id(session.ref)
         stored = await self._groups.change(
-            group, lambda before: before.joined(own, value), is_idempotent=True
+            group, lambda before: before.joined(own, value, run), is_idempotent=True
         )
         mine = next(place for place in stored.group.places if place.session == own)
         member = Member(group, mine.id, mine.revision)
@@ -154,7 +160,7 @@ class RecordEngine:
 
     async def claim(self, member: Member, cell: str | None = None) -> Claimed | Waiting:
         """A first member stays first. Its session is read after the group, so it was alive when the member was first."""
-        stored, live = await self._without_ended(member.group, lambda group: group.near(member.revision))
+        stored, live = await self._without_ended(member.group, lambda it: it.near(member.revision), member)
         self.store.check(stored.view)
         group = stored.group
         if (mine := group.find(member)) is None:
@@ -165,6 +171,12 @@ class RecordEngine:
             raise IncarnationChanged("another server has taken over since this member joined")
         self._sessions.claimed(member, seen, is_far_back=mine not in group.places[: FRONT_MAX + 1])
         if mine is group.places[0]:
+            if mine.skippable_in is not None:  # this swap or that of a skip fails
+                step = partial(GroupRecord.claimed, member=member)
+                after = await self._groups.change(member.group, step, is_idempotent=True)
+                if after.group.find(member) is None or after.view.place != stored.view.place:
+                    return await self.claim(member, cell)  # which raises the error that applies
+                group = after.group
             token = make_token(seen.view.meta.incarnation, mine.revision)
             return Claimed(member, token, None if cell is None else group.cell(cell))
         near = group.near(member.revision)
@@ -191,11 +203,24 @@ class RecordEngine:
         await self.leave(member)
         return True
 
+    async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
+        member, store = Member(group, id, revision), self.store
+        store.check((await self._groups.read(group, to_write=True))[0].view)
+        stored = await self._groups.change(
+            group, lambda found: found.skipped(member, store.run), run=store.run
+        )
+        await self._cleanup.note(stored)
+        return bool(stored.changed)
+
     async def roster(self, group: str) -> Roster:
         stored, live = await self._read(group, EVERY_PLACE)
         places = [place for place in stored.group.places if place.session in live]
+        skippable = partial(stored.group.above(stored.view.meta.floor).is_skippable, run=self.store.run)
+        left_s = {session: self._sessions.expires_in(seen) for session, seen in live.items()}
         entries = tuple(
-            Entry(p.id, p.revision, p.value, ours=True, expires_in=self._sessions.expires_in(live[p.session]))
+            Entry(
+                p.id, p.revision, p.value, ours=True, expires_in=left_s[p.session], is_skippable=skippable(p)
+            )
             for p in places
         )
         token = make_token(live[places[0].session].record.era[0], places[0].revision) if places else None
@@ -204,11 +229,17 @@ class RecordEngine:
     async def watch(self, group: str, after: object) -> AsyncGenerator[None, None]:
         if not isinstance(after, PollCursor) or after.group != group:
             raise InvalidInput("after", "is not a valid cursor", "pass the cursor of a Waiting or a Roster")
-        cursor = after
+        cursor, due_s = after, None
         while True:
-            before, cursor = cursor, await self._poller.changed(cursor)
-            if cursor.waiter is None or (cursor.members, cursor.place) != (before.members, before.place):
+            before = cursor
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(due_s):
+                    cursor = await self._poller.changed(cursor)
+            if cursor is before or cursor.wakes_after(before):
+                due_s = None
                 yield
+            elif len(cursor.members) == 2 < len(before.members):  # it has become second
+                due_s = asyncio.get_running_loop().time() + SECOND_S
 
     async def _read(
         self, name: str, choose: PlaceChoice, *, to_write: bool = False
@@ -221,7 +252,7 @@ class RecordEngine:
         return stored, await self._sessions.live(sessions, reading, to_write=to_write)
 
     async def _without_ended(
-        self, name: str, choose: PlaceChoice
+        self, name: str, choose: PlaceChoice, claims: Member | None = None
     ) -> tuple[GroupVersion, dict[bytes, SessionSighting]]:
         """Like `_read`, after removing members whose sessions have ended. That swap defeats their writes in flight."""
         for _ in range(ATTEMPTS_MAX):
@@ -231,7 +262,7 @@ class RecordEngine:
             sessions = [place.session for place in stored.group.places]
             if len(sessions) > len(choose(stored.group)):
                 live = await self._sessions.live(sessions, to_write=True)  # many may have ended together
-            step = partial(GroupRecord.without, ended=set(sessions) - live.keys())
+            step = partial(GroupRecord.without, ended=set(sessions) - live.keys(), claims=claims)
             await self._cleanup.note(await self._groups.change(name, step, is_idempotent=True))
         raise contended()
 
