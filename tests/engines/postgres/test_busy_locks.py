@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager
 
+import psycopg
 import pytest
 
 from incumbent.engines import registry, wakeups
@@ -205,6 +206,20 @@ async def test_slow_commits_wait_side_by_side_and_notify_afterwards(server, url)
             server.ask("SET lock_timeout = '20s'; SET synchronous_commit = local; NOTIFY application")
             assert not any(each.is_set() for each in news)
         await asyncio.wait_for(asyncio.gather(*tasks, *(each.wait() for each in news)), WAIT_S)
+
+
+async def test_a_notification_does_not_wait_for_the_applications_commit_beyond_the_timeout(server, url):
+    """Each backend that did would outlast its client, until the server had no connections left."""
+    async with opened(url) as engine:
+        _, member, _ = await stand(engine)
+        with psycopg.connect(server.url(), autocommit=True) as application, missing_standby(server):
+            application.pgconn.send_query(b"CREATE TABLE stuck (); NOTIFY application")
+            await asyncio.to_thread(
+                server.until, "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+            )
+            engine._calls._prologue = engine._calls._prologue.replace(b"commit = on", b"commit = local")
+            assert await engine.leave(member)
+            assert not server.ask("SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'")
 
 
 async def test_a_write_succeeds_although_its_notification_fails(server, engine, schema):

@@ -2,13 +2,15 @@
 
 import asyncio
 from contextlib import AsyncExitStack, suppress
+from dataclasses import replace
 
 import pytest
 
+from incumbent.engines.api import Waiting
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, OutcomeUnknown
 from incumbent.recipes import Lock, Semaphore
 from incumbent.sim.loop import simulate
-from tests.engines.stranger import StrangerEngine
+from tests.engines.stranger import SkippingStranger, StrangerEngine
 from tests.leadership.lab import Lab, until
 
 TTL_S = 30.0
@@ -17,6 +19,30 @@ KINDS = {
     "lock": (lambda cluster, name: Lock(cluster, "x", holder=name), "lock/x"),
     "semaphore": (lambda cluster, name: Semaphore(cluster, "x", 1, holder=name), "semaphore/x/queue"),
 }
+
+
+class DistantEngine(SkippingStranger):
+    """Like a real engine, it wakes a waiter only when the member in front is gone."""
+
+    async def claim(self, member, cell=None):
+        return self._placed(member, await super().claim(member, cell))
+
+    async def stand(self, *arguments):
+        member, answer = await super().stand(*arguments)
+        return member, self._placed(member, answer)
+
+    def _placed(self, member, answer):
+        if isinstance(answer, Waiting) and self.store.roster(member.group).members[0].id != answer.behind:
+            return replace(answer, cursor=answer.behind, is_distant=True)
+        return answer
+
+    async def watch(self, group, after):
+        if isinstance(after, str):
+            while after in [each.id for each in self.store.roster(group).members[1:]]:
+                await self.store.wait_for_change()
+            after = 0
+        async for _ in super().watch(group, after):
+            yield
 
 
 class Process:
@@ -179,6 +205,35 @@ def test_after_an_outage_a_waiter_has_time_to_reconnect():
         assert "skip" not in early.engine.calls
 
     play(story, "election")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_third_waiter_gets_past_two_frozen_ones_although_nothing_wakes_it(kind):
+    async def story(crowd):
+        holder, *frozen = await crowd.add("holder", "one", "two")
+        third = await crowd.connect("third", DistantEngine(crowd.lab.store))
+        crowd.start(third.work())
+        await asyncio.sleep(20)
+        for waiter in frozen:
+            waiter.stall_s = TTL_S
+        await holder.cluster.engine.end_session(next(iter(crowd.lab.store.sessions)))
+        await until(lambda: "third" in crowd.turns, within_s=TTL_S / 2)
+
+    play(story, kind)
+
+
+def test_a_try_does_not_wait_for_a_waiter_that_may_be_reconnecting():
+    async def story(crowd):
+        holder, frozen = await crowd.add("holder", "frozen")
+        frozen.freeze()
+        holder.release.set()
+        caller = await crowd.connect("caller")
+        caller.engine.fail_next("stand", EngineUnavailable("restarting"))
+        with pytest.raises(LockTaken):
+            async with asyncio.timeout(1), caller.hold(0):
+                pass
+
+    play(story)
 
 
 def test_the_first_of_a_full_semaphore_keeps_its_place():

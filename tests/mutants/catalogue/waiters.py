@@ -55,6 +55,13 @@ WAITERS = (
         f"{ABSENCE}the_holder_skips_the_next_waiters_if_nobody_else_is_woken",
     ),
     mutant(
+        "only the next two waiters look at the queue",
+        "leadership/campaign/election_wait",
+        "LOOK_S_EACH: Final = 2.5",
+        "LOOK_S_EACH: Final = 250.0",
+        f"{ABSENCE}the_third_waiter_gets_past_two_frozen_ones_although_nothing_wakes_it",
+    ),
+    mutant(
         "a timeout gives up the place of the whole process",
         "leadership/campaign/campaign",
         "queue_lock.users > 1",

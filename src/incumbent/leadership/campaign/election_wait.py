@@ -14,7 +14,7 @@ from typing import Final
 
 from incumbent.engines.api import Claimed, Entry, Member, Waiting
 from incumbent.errors import InvalidInput
-from incumbent.leadership.campaign.candidate_policy import CandidatePolicy, Yielded
+from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX, CandidatePolicy, Yielded
 from incumbent.leadership.campaign.giving_up import is_taken
 from incumbent.leadership.campaign.preference import Lead, Yield
 from incumbent.leadership.campaign.queue_wait import GROUP, QueueWait
@@ -28,6 +28,8 @@ from incumbent.leadership.state.election_state import ElectionState
 
 GIVING_UP_PARTS: Final = 3
 """A candidate that does not want to wait allows TTL/3 for those in front to give up. Their processes may be paused."""
+LOOK_S_EACH: Final = 2.5
+"""A release wakes only two waiters, which may have died together. So the next few read the queue at this interval for each member in front."""
 
 
 class BehindAnother(Exception):
@@ -54,6 +56,7 @@ class ElectionWait:
         self._gives_up_ns = math.inf  # when it stops waiting for others that give up
         self._expires_in: float | None = None  # set while every member in front may be dead
         self._follows = ""  # the member in front, if the last read showed that the others don't matter
+        self._looks_s = math.inf  # when it reads again even so
 
     async def step(self, answer: Claimed | Waiting, on_waiting: Callable[[], None]) -> Claimed | None:
         """Return the claim to lead on, or None once it is time to claim again. Raises Yielded and BehindAnother."""
@@ -66,7 +69,10 @@ class ElectionWait:
         elif decision is None or not await self._watch_for(answer, decision):
             return None
         on_waiting()
-        limits = [self.policy.look_again_s]
+        limits = [
+            self.policy.look_again_s,
+            self._looks_s - self._context.loop.time() if self._follows else None,
+        ]
         if self.policy.gives_up:
             limits.append(poll_interval(self._context.ttl / GIVING_UP_PARTS))
         if isinstance(answer, Waiting) and self._expires_in is not None:
@@ -79,7 +85,7 @@ class ElectionWait:
     def _is_still_far_back(self, answer: Waiting) -> bool:
         """Whether the last decision holds, so that the queue need not be read."""
         is_routine = not self._queue.changed or (answer.is_distant and self._expires_in is None)
-        return is_routine and answer.behind == self._follows
+        return is_routine and answer.behind == self._follows and self._context.loop.time() < self._looks_s
 
     async def _decide(self, answer: Claimed | Waiting) -> Claimed | ElectionState | None:
         """Return the claim to lead on, the state of the election to wait in, or None to claim again immediately."""
@@ -96,6 +102,8 @@ class ElectionWait:
         self._queue.queue_length, self.predecessors = len(state.queue), self.predecessors or Predecessors()
         self.predecessors.saw(state.roster.token, context.environment.clock.now_ns())
         ahead = list(takewhile(lambda entry: entry.id != member.id, state.roster.members))
+        is_near = len(ahead) <= ATTENTIVE_MAX and context.absent_waiters.can_skip
+        self._looks_s = context.loop.time() + LOOK_S_EACH * max(1, len(ahead)) if is_near else math.inf
         if ahead:
             queue_lock.is_next = len(ahead) == 1
             context.absent_waiters.saw(member.group, state.roster, queue_lock.has_free_slot)
@@ -138,7 +146,8 @@ class ElectionWait:
     def _allow_for_expiry(self, ahead: list[Entry]) -> None:
         """Outlast the caller's timeout only while every member in front may be dead."""
         before, self._expires_in = self._expires_in, all_expire_in(ahead)
-        if len(ahead) == 1 and self._context.absent_waiters.may_be_absent(ahead[0]) and is_taken(ahead):
+        absent = self._context.absent_waiters
+        if len(ahead) == 1 and absent.may_be_absent(ahead[0]) and is_taken(ahead) and not absent.grace_s:
             self._expires_in = ABSENT_S
         extend_waits(self._expires_in)
         if self._expires_in is not None and before is None:

@@ -57,6 +57,12 @@ class AbsentWaiters:
         _, info, _ = read_member(first)
         return info is None or not info.was_skipped
 
+    @property
+    def grace_s(self) -> float:
+        """How much longer waiters may take to return from an outage."""
+        status = self._context.engine_status
+        return max(0.0, status.disturbed_s + RETURN_S_MAX - status.now_s())
+
     def released(self, election: str) -> None:
         """A release only wakes the next two waiters, and they may have died together."""
         if self.can_skip and election not in self._timers:
@@ -96,9 +102,8 @@ class AbsentWaiters:
         return await self._remove(target, first, ReleaseReason.GUARDS_NOTHING)
 
     async def _remove(self, target: OtherMember, first: Entry, reason: ReleaseReason) -> bool:
-        status = self._context.engine_status
         await asyncio.sleep(ABSENT_S)
-        await asyncio.sleep(max(0.0, status.disturbed_s + RETURN_S_MAX - status.now_s()))
+        await asyncio.sleep(self.grace_s)
         if removed := await self._context.ask(lambda: release(self._context.engine, target, reason)):
             log.warning("%s: skipped %s, which did not take its turn", target.group, candidate_of(first))
         return bool(removed)
