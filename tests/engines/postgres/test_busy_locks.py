@@ -1,7 +1,7 @@
 """Busy locks on PostgreSQL: whom a release wakes, what a turn costs, and when a waiter can be skipped."""
 
 import asyncio
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, closing, contextmanager
 
 import psycopg
 import pytest
@@ -210,9 +210,9 @@ async def test_slow_commits_wait_side_by_side_and_notify_afterwards(server, url)
 
 async def test_a_notification_does_not_wait_for_the_applications_commit_beyond_the_timeout(server, url):
     """Each backend that did would outlast its client, until the server had no connections left."""
-    async with opened(url) as engine:
+    async with opened(url.replace("timeout=30", "timeout=8")) as engine:
         _, member, _ = await stand(engine)
-        with psycopg.connect(server.url(), autocommit=True) as application, missing_standby(server):
+        with closing(psycopg.connect(server.url())) as application, missing_standby(server):
             application.pgconn.send_query(b"CREATE TABLE stuck (); NOTIFY application")
             await asyncio.to_thread(
                 server.until, "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
