@@ -18,12 +18,21 @@ TTL_S = 600
 """No session expires during a test."""
 LONG = ("cluster", "etcd", "zookeeper")
 WAITER = f"""
-import sys, incumbent.blocking
+import asyncio, sys, incumbent
 from incumbent.recipes import Lock
 
-with incumbent.blocking.connect(sys.argv[1], ttl={TTL_S}, guardian=False) as cluster:
-    with Lock(cluster, sys.argv[2], holder="waiter") as term:
-        print(term.token)
+async def main():
+    async def stand(*arguments):
+        result = await original(*arguments)
+        print("joined", flush=True)
+        return result
+
+    async with incumbent.connect(sys.argv[1], ttl={TTL_S}, guardian=False) as cluster:
+        original, cluster.engine.stand = cluster.engine.stand, stand
+        async with Lock(cluster, sys.argv[2]) as term:
+            print(term.token)
+
+asyncio.run(main())
 """
 
 
@@ -46,10 +55,7 @@ async def freeze_waiter(url):
             processes.append(
                 await asyncio.create_subprocess_exec(*command, env=env, stdout=asyncio.subprocess.PIPE)
             )
-            members = ()
-            while len(members) < 2 or not (env or members[1].is_skippable):
-                await asyncio.sleep(0.05)
-                members = (await cluster.engine.roster(f"lock/{name}")).members
+            assert await processes[-1].stdout.readline() == b"joined\n"
             processes[-1].send_signal(signal.SIGSTOP)
         return processes[-1]
 
@@ -65,8 +71,8 @@ async def test_a_frozen_waiter_is_skipped_and_gets_the_lock_afterwards(url, free
         waiter = await freeze_waiter(cluster, "frozen")
         async with Lock(cluster, "frozen").hold(60) as term:
             waiter.send_signal(signal.SIGCONT)
-        output, _ = await waiter.communicate()
-        assert int(output) > term.token
+        again, token = (await waiter.communicate())[0].split()
+        assert (again, int(token) > term.token) == (b"joined", True)
         assert (await cluster.engine.roster("lock/frozen")).members == ()
 
 
