@@ -83,6 +83,7 @@ async def test_a_lost_answer_is_unknown_and_asking_again_settles_it(
     stood, answer = await twice(lambda: engine.stand(session, "h", "r", b"one", "c"))
     assert isinstance(answer, Claimed)
     assert [entry.id for entry in (await engine.roster("h")).members] == [stood.id]
+    assert (await engine.stand(session, "h", "r", b"one", "c"))[0] == stood
     (entry,) = (await engine.roster("g")).members
     assert (entry.id, entry.value) == (member.id, b"one")
     await twice(lambda: engine.renew(session))

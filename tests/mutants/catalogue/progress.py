@@ -104,7 +104,11 @@ PROGRESS = (
         "leadership/campaign/giving_up.py",
         " and not _gives_up(member, control)",
         "",
-        (suite(f"{OF_FREE_LOCK}::test_none_means_that_another_caller_got_it[few-lock]"),),
+        (
+            suite(
+                f"{OF_FREE_LOCK}::test_a_member_that_never_finishes_giving_up_delays_a_try_for_a_third_of_the_ttl"
+            ),
+        ),
     ),
     Mutant(
         "free lock: a try gives up behind a drained candidate",
