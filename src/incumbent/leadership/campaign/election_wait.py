@@ -17,7 +17,7 @@ from incumbent.errors import InvalidInput
 from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX, CandidatePolicy, Yielded
 from incumbent.leadership.campaign.giving_up import is_taken
 from incumbent.leadership.campaign.preference import Lead, Yield
-from incumbent.leadership.campaign.queue_wait import GROUP, QueueWait
+from incumbent.leadership.campaign.queue_wait import EARLY_S, GROUP, QueueWait
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.absence import ABSENT_S
@@ -71,7 +71,7 @@ class ElectionWait:
         on_waiting()
         limits = [
             self.policy.look_again_s,
-            self._looks_s - self._context.loop.time() if self._follows else None,
+            self._looks_in_s if self._follows else None,
         ]
         if self.policy.gives_up:
             limits.append(poll_interval(self._context.ttl / GIVING_UP_PARTS))
@@ -82,10 +82,14 @@ class ElectionWait:
             self.predecessors.woken(self._context.environment.clock.now_ns())
         return None
 
+    @property
+    def _looks_in_s(self) -> float:
+        return self._looks_s - self._context.engine_status.now_s()
+
     def _is_still_far_back(self, answer: Waiting) -> bool:
         """Whether the last decision holds, so that the queue need not be read."""
         is_routine = not self._queue.changed or (answer.is_distant and self._expires_in is None)
-        return is_routine and answer.behind == self._follows and self._context.loop.time() < self._looks_s
+        return is_routine and answer.behind == self._follows and self._looks_in_s > EARLY_S
 
     async def _decide(self, answer: Claimed | Waiting) -> Claimed | ElectionState | None:
         """Return the claim to lead on, the state of the election to wait in, or None to claim again immediately."""
@@ -103,7 +107,9 @@ class ElectionWait:
         self.predecessors.saw(state.roster.token, context.environment.clock.now_ns())
         ahead = list(takewhile(lambda entry: entry.id != member.id, state.roster.members))
         is_near = len(ahead) <= ATTENTIVE_MAX and context.absent_waiters.can_skip
-        self._looks_s = context.loop.time() + LOOK_S_EACH * max(1, len(ahead)) if is_near else math.inf
+        self._looks_s = (
+            context.engine_status.now_s() + LOOK_S_EACH * max(1, len(ahead)) if is_near else math.inf
+        )
         if ahead:
             queue_lock.is_next = len(ahead) == 1
             context.absent_waiters.saw(member.group, state.roster, queue_lock.has_free_slot)

@@ -31,6 +31,8 @@ POLLED_PATIENCE: Final = 20
 """A candidate whose engine polls for changes waits this many times as long."""
 STALL_S: Final = 0.5
 """A queue has stalled once a member has been second for this long, or further back for twice as long."""
+EARLY_S: Final = 0.03
+"""A deadline this close counts as reached, because the event loop's timers use another clock."""
 RETURN_S_EACH: Final = 0.04
 """After an outage, distant candidates spread their return over this time for each member of the queue, up to RETURN_S_MAX."""
 GROUP: Final = "\0"
@@ -69,7 +71,7 @@ class QueueWait:
         self, answer: Claimed | Waiting, on_waiting: Callable[[], None]
     ) -> Claimed | Waiting:
         """Wait until this member is first, the queue has stalled, or the caller's timeout is near."""
-        now_s = self._context.loop.time
+        now_s = self._context.engine_status.now_s
         while isinstance(answer, Waiting):
             if (place := "" if answer.is_distant else answer.behind) != self._stall[0]:
                 # Only a read shows whether those in front may be dead, which extends the timeout.
@@ -78,7 +80,7 @@ class QueueWait:
                     place,
                     now_s() + min(STALL_S * (1 + answer.is_distant), left_s / 2, left_s - STALL_S),
                 )
-            if (wait_s := self._stall[1] - now_s()) <= 0:
+            if (wait_s := self._stall[1] - now_s()) <= EARLY_S:
                 break
             await self.watch_predecessor(answer)
             on_waiting()
