@@ -166,6 +166,8 @@ def refuse_foreign_database(path: Path) -> None:
         if not stat.S_ISREG(path.lstat().st_mode):
             raise InvalidInput("url", f"{path} is not a regular file", "use a dedicated directory")
         with closing(sqlite3.connect(f"file:{quote(str(path))}?mode=ro&immutable=1", uri=True)) as connection:
+            # During another process's checkpoint, the header can count more pages than the file has. This tolerates that.
+            connection.execute("PRAGMA writable_schema = ON")
             (application,) = connection.execute("PRAGMA application_id").fetchone()
             (version,) = connection.execute("PRAGMA user_version").fetchone()
     except FileNotFoundError:
