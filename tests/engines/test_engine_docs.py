@@ -26,7 +26,7 @@ MEANINGS = {
     "fenced": "tokens only rise, over crashes, restarts and failover of the server",
     "survives_partition": "at most one side of a partition elects",
     "survives_pause": "late writes of a paused leader carry a lower token",
-    "survives_clock_step": "no decision depends on wall clocks",
+    "survives_clock_step": "a step of a wall clock doesn't end a live lease",
     "survives_failover": "the server's own failover loses nothing that was acknowledged",
     "fifo": "candidates lead in the order in which they joined",
     "fifo_with_foreign": "the same among candidates of other libraries",

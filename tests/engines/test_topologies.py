@@ -13,6 +13,7 @@ FAULTS_OF_0_5_0 = {
     "switchover": SECOND_HOLDER,
     "link-failure": rf"(?s){SECOND_HOLDER}.*replication has stopped",
     "slow-responses": "backup: old lost the lock",
+    "time-limit": "no caller with a time limit got the lock",
     "standby-stopped": "`run` did no work: .*synchronous_standby_names",
     "postgresql-crash-recovery-restart": "the waiter entered while the block was running",
     "postgresql-plain-restart": "the stop that old began at .* did not finish",

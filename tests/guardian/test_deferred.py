@@ -43,7 +43,7 @@ def helpers(monkeypatch):
     monkeypatch.setattr(helper, "spawn_module", spawn_and_record)
     monkeypatch.setattr(helper.siblings, "surroundings", bytes)  # so that no other test's helper is shared
     monkeypatch.setattr(death_watches, "GUARDIAN_DELAY_S", 3600)
-    monkeypatch.setattr("incumbent.leadership.campaign.candidate.LONG_TTL_S", LONG_TTL_S)
+    monkeypatch.setattr("incumbent.leadership.campaign.campaign.LONG_TTL_S", LONG_TTL_S)
     return started
 
 
@@ -76,9 +76,9 @@ async def test_a_lasting_role_starts_one_at_once_and_closing_ends_it(url, helper
 def test_a_crash_is_reported(url, hold, work):
     program = f"""
 import os, time, incumbent
-from incumbent.leadership.campaign import candidate
+from incumbent.leadership.campaign import campaign
 from incumbent.recipes.blocking import Lock
-candidate.LONG_TTL_S = {LONG_TTL_S}
+campaign.LONG_TTL_S = {LONG_TTL_S}
 cluster = incumbent.blocking.connect({url!r}, ttl={TTL_S})
 with {hold}:
     {work}
@@ -107,7 +107,7 @@ def test_a_forked_child_that_runs_the_inherited_loop_starts_no_guardian(url):
     """It would watch the child, and end the parent's session when the child exits."""
     program = f"""
 import asyncio, os, sys, incumbent
-from incumbent.leadership.campaign import candidate
+from incumbent.leadership.campaign import campaign
 from incumbent.leadership.hosts import death_watches
 from incumbent.recipes import Lock
 async def hold():
@@ -118,7 +118,7 @@ async def is_free():
     async with incumbent.connect({url!r}, guardian=False) as cluster:
         async with Lock(cluster, "l").try_hold(1.5) as term:
             return term is not None
-death_watches.GUARDIAN_DELAY_S, candidate.LONG_TTL_S = 0.5, {LONG_TTL_S}
+death_watches.GUARDIAN_DELAY_S, campaign.LONG_TTL_S = 0.5, {LONG_TTL_S}
 loop = asyncio.new_event_loop()
 held, task = loop.create_future(), loop.create_task(hold())
 loop.run_until_complete(held)

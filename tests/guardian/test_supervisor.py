@@ -17,7 +17,7 @@ from incumbent.guardian import helper as helper_module
 from incumbent.guardian import supervisor
 from incumbent.guardian.supervisor import Guardian
 from tests.closing import CloseLater
-from tests.guardian.harness import Order, install_recorder, is_guardian
+from tests.guardian.harness import Order, install_recorder, is_guardian, wait_until
 from tests.system.test_syscalls import remove_pidfd
 
 pytestmark = pytest.mark.slow
@@ -149,7 +149,7 @@ async def test_helpers_that_die_young_are_given_up(
     guardian = close_later(await Guardian.start())
     seen = set[int]()
     async with asyncio.timeout(20):
-        while not guardian._given_up:
+        while guardian._given_up_s is None:
             pid = guardian.helper_pid
             if pid is not None and pid not in seen:
                 seen.add(pid)
@@ -163,6 +163,45 @@ async def test_helpers_that_die_young_are_given_up(
     with pytest.raises(Unsupported, match="TTL"):
         await guardian.watch("recorder", Order(tmp_path / "late").ref, 0.0)
     await guardian.close()
+
+
+@pytest.mark.parametrize("failures", [1, supervisor.RESTARTS_MAX + 1])
+async def test_a_guardian_that_failed_to_start_is_tried_again(
+    site, tmp_path, monkeypatch, close_later, caplog, failures
+):
+    """After too many failures, only a later session causes another attempt."""
+    spawn, attempts = helper_module.spawn_module, []
+
+    def fail_at_first(*arguments, **options):
+        attempts.append(arguments)
+        if len(attempts) <= failures:
+            raise OSError("no memory")
+        return spawn(*arguments, **options)
+
+    monkeypatch.setattr(helper_module, "spawn_module", fail_at_first)
+    monkeypatch.setattr(helper_module.siblings, "surroundings", bytes)
+    monkeypatch.setattr(supervisor, "RESTART_PAUSE_MIN_S", 0.001)
+    guardian = close_later(Guardian())
+    guardian.tell("recorder", Order(tmp_path / "first").ref, 0.0)
+    if failures > 1:
+        await asyncio.wait([guardian._keeper])
+        assert len(attempts) == failures
+        monkeypatch.setattr(supervisor, "LIVED_S", 0)
+    await guardian.watch("recorder", Order(tmp_path / "second").ref, 0.0)
+    assert is_guardian(guardian.helper_pid)
+    assert len(guardian._watches) == 2
+    assert caplog.text.count("no memory") == 1
+
+
+async def test_a_guardian_with_sessions_left_stays_for_a_limited_time(site, tmp_path, monkeypatch):
+    monkeypatch.setattr(helper_module.siblings, "surroundings", bytes)
+    guardian = await Guardian.start()
+    await guardian.watch("recorder", Order(tmp_path / "left").ref, 0.0)
+    pid = guardian.helper_pid
+    await guardian.close(linger_s=2)
+    await asyncio.sleep(0.2)
+    assert is_guardian(pid)
+    wait_until(lambda: not is_guardian(pid), "the guardian's exit")
 
 
 async def test_a_helper_that_lived_long_starts_the_count_anew(

@@ -94,7 +94,7 @@ class Watcher:
     async def forget(self, ref: bytes) -> None:
         self.told.append(("forget", None))
 
-    async def close(self) -> None:
+    async def close(self, linger_s: float) -> None:
         self.told.append(("close", None))
 
 

@@ -49,7 +49,7 @@ class Guarantees:
     survives_pause: bool
     """A paused holder's late writes carry a lower token."""
     survives_clock_step: bool
-    """No decision depends on the wall clock."""
+    """A step of a wall clock doesn't end a live lease. Requiring this turns off every use of wall clocks for expiry."""
     survives_failover: bool
     """A failover of the engine's own servers loses nothing that was acknowledged."""
     fifo: bool

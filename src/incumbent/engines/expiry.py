@@ -10,12 +10,17 @@ from when the response arrived, however old the session is (P17). For example, w
 The engine must end exactly the state that was seen, so that a renewal in the meantime wins.
 
 Nobody can renew while the server is down, so the count starts again after an outage.
+
+A client may be killed before its count ends. So when a session is overdue by the server's wall clock, the client stores
+a mark with the state and the time at which its count began. A later client continues from there, by whichever has
+advanced less: the server's clock or the clients'. One step of a clock can make a live session look overdue, or a mark
+look old, but not both. A mark is void once the state has changed or the server has restarted.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from incumbent.system.recent import Recent
 
@@ -28,6 +33,45 @@ OUTAGE_PARTS: Final = 3
 """A holder survives an outage that is shorter than a third of its session, so that one is ignored."""
 OUTAGES_MAX: Final = 3
 """How often outages restart the count of an unchanged session. A client can't tell them from its own bad connection."""
+QUIET_SHARE: Final = 0.4
+"""Of its length. A session that is silent for this long has missed a renewal, and the count for its mark begins."""
+OLDER_MS_MIN: Final = 1500
+"""A mark replaces a valid one only if it is this much older. Kubernetes reports whole seconds."""
+STORE_PARTS: Final = 4
+"""A client tries to mark a session again after a quarter of its length."""
+
+
+class WallTimes(NamedTuple):
+    server_ms: int
+    client_ms: int
+
+
+class Silence(NamedTuple):
+    """What a response shows of a session whose holder allows marks. The first three fields are those of `see`."""
+
+    state: object
+    place: object
+    lasts_ns: int
+    silent_ms: int  # since the last renewal, by the server's wall clock; negative after a step back
+    mark: WallTimes | None  # the stored one, unless it is void
+
+    @property
+    def is_quiet(self) -> bool:
+        return abs(self.silent_ms) * 1e6 >= QUIET_SHARE * self.lasts_ns
+
+    @property
+    def is_overdue(self) -> bool:
+        return abs(self.silent_ms) * 1e6 > self.lasts_ns
+
+
+@dataclass(slots=True)
+class QuietCount:
+    """The count for a mark. It never ends a session, and any outage discards it."""
+
+    silence: Silence
+    since_ns: int
+    mark: WallTimes | None = None  # the latest that was to be stored
+    again_ns: int = 0
 
 
 @dataclass(slots=True)
@@ -50,6 +94,8 @@ class Sightings(Generic[K, S, P]):
         self._shortest_ns: int | None = None
         self._responded_ns: int | None = None
         self._silent_since_ns: int | None = None
+        self._quiet = Recent[K, QuietCount](limit)
+        self._shortest_quiet_ns = 0
 
     def __len__(self) -> int:
         return len(self._seen)
@@ -70,9 +116,11 @@ class Sightings(Generic[K, S, P]):
 
     def forget(self, key: K) -> None:
         self._seen.pop(key, None)
+        self._quiet.pop(key, None)
 
     def clear(self) -> None:
         self._seen.clear()
+        self._quiet.clear()
 
     def due(self, now_ns: int) -> dict[K, Sighting[S, P]]:
         """The sessions whose time is up. End one only right after a response, which may have revealed an outage."""
@@ -88,6 +136,37 @@ class Sightings(Generic[K, S, P]):
         """When the next session is due, or None if none is observed."""
         return min((seen.ends_ns for seen in self._seen.values() if not seen.is_abandoned), default=None)
 
+    # --- marks ----------------------------------------------------------------------------------------------------
+
+    def mark(self, key: K, silence: Silence, now: WallTimes, asked_ns: int, now_ns: int) -> WallTimes | None:
+        """Count a quiet session's time, and return the mark that it needs. Before storing it, probe and call `may_store`."""
+        count, seen = self._quiet.get(key), self._seen.get(key)
+        if count is None or count.silence[:2] != silence[:2]:
+            count = self._quiet[key] = QuietCount(silence, now_ns)
+            self._shortest_quiet_ns = min(self._shortest_quiet_ns or silence.lasts_ns, silence.lasts_ns)
+        is_alive = seen is not None and seen.was_renewed and now_ns < seen.ends_ns  # so a clock is wrong
+        if not silence.is_overdue or is_alive or now_ns < count.again_ns:
+            return None
+        counted_ms = min(max(0, asked_ns - count.since_ns), silence.lasts_ns) // 1_000_000
+        mark = WallTimes(now.server_ms - counted_ms, now.client_ms - counted_ms)
+        if silence.mark is not None and silence.mark.server_ms < mark.server_ms + OLDER_MS_MIN:
+            return None
+        count.mark, count.again_ns = mark, now_ns + silence.lasts_ns // STORE_PARTS
+        return mark
+
+    def may_store(self, key: K, mark: WallTimes) -> bool:
+        """False if an outage has been noticed since `mark` returned it."""
+        return (count := self._quiet.get(key)) is not None and count.mark is mark
+
+    def continue_from_mark(self, key: K, silence: Silence, now: WallTimes, now_ns: int) -> None:
+        """Call this after `see`. A client that has noticed an outage keeps its own count."""
+        seen, mark = self._seen.get(key), silence.mark
+        if seen is None or mark is None or seen.outages or (seen.state, seen.place) != silence[:2]:
+            return
+        age_ms = min(now.server_ms - mark.server_ms, now.client_ms - mark.client_ms)
+        seen.ends_ns = min(seen.ends_ns, now_ns + seen.lasts_ns - age_ms * 1_000_000)
+        self._earliest_ns = min(self._earliest_ns, seen.ends_ns)
+
     # --- outages --------------------------------------------------------------------------------------------------
 
     def asking(self, now_ns: int) -> None:
@@ -96,11 +175,17 @@ class Sightings(Generic[K, S, P]):
 
     def failed(self) -> None:
         """A request or a connection has failed, so the server may have been down ever since its last response."""
+        self._quiet.clear()
         if self._responded_ns is not None:
             self._silent_since_ns = self._responded_ns
 
     def responded(self, now_ns: int) -> None:
         """Call this before `see`, for a response that shows that a holder could renew."""
+        last_ns = self._responded_ns or 0
+        if self._quiet and (now_ns - last_ns) * OUTAGE_PARTS >= self._shortest_quiet_ns:
+            for key, count in tuple(self._quiet.items()):  # an outage may hide in a time without requests
+                if (now_ns - max(last_ns, count.since_ns)) * OUTAGE_PARTS >= count.silence.lasts_ns:
+                    del self._quiet[key]
         since_ns, self._silent_since_ns, self._responded_ns = self._silent_since_ns, None, now_ns
         limit_ns = 0 if since_ns is None else (now_ns - since_ns) * OUTAGE_PARTS
         if self._shortest_ns is None or limit_ns < self._shortest_ns:
@@ -118,5 +203,6 @@ class Sightings(Generic[K, S, P]):
     def restarted(self, now_ns: int) -> None:
         """The server reports that it has restarted. That is certain, so it has no limit."""
         self._silent_since_ns, self._responded_ns = None, now_ns
+        self._quiet.clear()
         for seen in self._seen.values():
             seen.ends_ns, seen.was_renewed = now_ns + seen.lasts_ns, False

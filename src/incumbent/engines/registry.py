@@ -151,6 +151,8 @@ async def connect(url: str | ResolvedUrl, *, require: Iterable[str] = (), **opti
     settings = settings.requiring(required) if hasattr(settings, "requiring") else settings
     opening = getattr(package, function)(url.text) if settings is None else package.open_engine(settings)
     engine = cast(Engine, await opening)
+    if "survives_clock_step" in required and (marks := getattr(engine, "overdue_marks", None)) is not None:
+        marks.is_enabled = False
     missing = [name for name in required if not getattr(engine.guarantees, name)]
     if missing:
         await engine.close()

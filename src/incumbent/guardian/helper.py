@@ -33,13 +33,13 @@ from incumbent.system.fork import delaying_forks
 from incumbent.system.helper_call import call_of
 from incumbent.system.helper_link import DETACHED, linking
 from incumbent.system.linux import is_linux
+from incumbent.system.response_timeout import ResponseTimeout
 from incumbent.system.syscalls import pidfd_open
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
 START_TIMEOUT_S: Final = 10.0
-LAST_WAIT_S: Final = 0.1
 QUIT_TIMEOUT_S: Final = 2.0
 READ_BYTES: Final = 65536
 UNREAD_BYTES_MAX: Final = 1 << 20
@@ -113,12 +113,10 @@ class HelperProcess:
                     self._writer, _ = await loop.create_connection(lambda: protocol, sock=link)
                 self.send(self._hello)
                 on_linked(self)
-                # Twice, because the first wait also times out if the program blocks the event loop.
-                for timeout_s in (START_TIMEOUT_S, LAST_WAIT_S):
-                    with suppress(TimeoutError):
-                        async with asyncio.timeout(timeout_s):
-                            await self._until_ready()
-                            return self
+                with suppress(TimeoutError):
+                    async with ResponseTimeout(START_TIMEOUT_S):
+                        await self._until_ready()
+                        return self
             raise Unsupported(
                 f"the guardian process did not answer within {START_TIMEOUT_S} s; failover after a crash waits for the TTL"
             )
@@ -161,6 +159,13 @@ class HelperProcess:
             logger.warning("guardian process %d did not exit (%s), so it was killed", self.pid, error)
         finally:
             self.kill()  # killing it does not end sessions either
+
+    def let_go(self, after_s: float) -> None:
+        """Disconnect. The helper guards this process for that much longer."""
+        self.send(Quit(after_s))
+        if self._process is not None:
+            self._leave_running(self._process)
+        self.kill()
 
     def kill(self) -> None:
         """Kill the helper, or as a guest only disconnect. The helper is a child of this process that was not waited for, so no other process can have its pid."""

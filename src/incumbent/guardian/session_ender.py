@@ -8,7 +8,7 @@ Example: a leader with a TTL of 30 s is killed. The pidfd becomes readable, the 
 the pipe, and ends the session. A successor leads within milliseconds. If the leader is only stopped (SIGSTOP), the pidfd says
 nothing, and the successor waits for the TTL.
 
-After the command "quit" no session is ended, however the process dies.
+Once the command "quit" has taken effect, no session is ended, however the process dies.
 """
 
 from __future__ import annotations
@@ -116,6 +116,7 @@ class SessionEnder:
         self._dropping: set[asyncio.Task[None]] = set()
         self._is_rejected = False  # then no login is tried in advance, because those can lock an account
         self.quit = False
+        self.quit_after_s = 0.0
 
     def handle(self, commands: Sequence[Command]) -> None:
         """Carry out commands. Raises ProtocolViolation on one that may not come here."""
@@ -126,8 +127,8 @@ class SessionEnder:
                     self._watch(command)
                 case ForgetSession(ref):
                     self._forget(ref)
-                case Quit():
-                    self.quit = True
+                case Quit(after_s):
+                    self.quit, self.quit_after_s = not after_s, after_s
                 case GuardianHello():
                     raise ProtocolViolation("a second hello")
 
@@ -345,6 +346,8 @@ async def _until_quit_or_death(
             loop.remove_reader(reader.fd)  # this does not mean that the process is dead; the kernel will tell
         if sessions.quit and not over.done():
             over.set_result(True)
+        if sessions.quit_after_s:
+            loop.call_later(sessions.quit_after_s, lambda: None if over.done() else over.set_result(True))
 
     def on_death() -> None:
         # first the commands that it sent before its death: one may say that a session must not be ended

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+import time
 from contextvars import Context
 from typing import Final
 
@@ -49,7 +50,7 @@ END_TIMEOUT_S: Final = 60.0
 """How long the helper tries to end the sessions of a dead process. After their TTLs they have ended anyway."""
 ANSWER_TIMEOUT_S: Final = 5.0
 RESTARTS_MAX: Final = 5
-"""After this many short-lived helpers in a row, no more are started."""
+"""After this many short-lived helpers in a row, no more are started until a session is opened `LIVED_S` later."""
 LIVED_S: Final = 60.0
 """A helper that lived this long was not short-lived."""
 RESTART_PAUSE_MIN_S: Final = 0.1
@@ -87,12 +88,11 @@ class Guardian:
         self._watches: dict[bytes, WatchSession] = {}
         self._answers: dict[int, asyncio.Future[None]] = {}
         self._last_id = 0
-        self._given_up = False
+        self._given_up_s: float | None = None
         self._closing = False
         self.launched = asyncio.Event()
         """Set once commands reach a helper even if this process dies, or once no helper can be started."""
-        self._keeper = start_task(self._keep(), name="incumbent keeps its guardian", context=Context())
-        self._keeper.add_done_callback(self._on_keeper_done)
+        self._keeper = self._start_keeper()
 
     @classmethod
     async def start(cls, *, end_timeout: float = END_TIMEOUT_S, trees: TreeProofs | None = None) -> Guardian:
@@ -119,6 +119,9 @@ class Guardian:
         """
         check_ref(ref)
         check_release_delay(release_delay)
+        is_due = self._given_up_s is not None and time.monotonic() >= self._given_up_s + LIVED_S
+        if is_due and not (self._closing or self._is_forked()):
+            self._keeper, self._given_up_s = self._start_keeper(), None
         self._check_usable()
         if len(self._watches) >= SESSIONS_MAX and ref not in self._watches:
             raise Overloaded(
@@ -153,12 +156,17 @@ class Guardian:
         if self._watches.pop(ref, None) is not None and not self._is_forked():
             self._send(ForgetSession(ref))
 
-    async def close(self) -> None:
-        """End the helper without ending any session. A process that closes normally ends its own. In a forked child this does
-        nothing, because the helper belongs to the parent."""
+    async def close(self, linger_s: float = 0.0) -> None:
+        """End the helper without ending any session. If some are left, it guards them for another `linger_s`.
+
+        In a forked child this does nothing, because the helper belongs to the parent.
+        """
         if self._closing or self._is_forked():
             return
         self._closing = True
+        if linger_s and self._watches and self._linked is not None and self._trees is None:
+            self._linked.let_go(linger_s)
+            self._helper = self._linked = None
         if self._helper is None:
             self._send(Quit())  # a sibling's helper would otherwise keep a place for this process
         self._keeper.cancel()
@@ -186,41 +194,42 @@ class Guardian:
         self._helper = await HelperProcess.start(_with_trees(self._hello, self._trees), self._on_linked)
         return self._helper
 
+    def _start_keeper(self) -> asyncio.Task[None]:
+        keeper = start_task(self._keep(), name="incumbent keeps its guardian", context=Context())
+        keeper.add_done_callback(self._on_keeper_done)
+        return keeper
+
     async def _keep(self) -> None:
         """Start a helper, read its replies, and replace it when it dies. Returns when it cannot be replaced."""
-        try:
-            helper = await self._start_helper()
-        except IncumbentError as error:
-            self._answer(STARTED, error)
-            return
-        self._answer(STARTED, None)
-        loop = asyncio.get_running_loop()
+        now_s = asyncio.get_running_loop().time
         restarts, backoff = 0, Backoff(min_s=RESTART_PAUSE_MIN_S, max_s=RESTART_PAUSE_MAX_S)
+        pid = 0  # of the latest helper that has started
         while True:
-            started_s = loop.time()
-            why = await self._listen(helper)
-            self._helper = None
-            helper.kill()
-            if loop.time() - started_s >= LIVED_S:
-                restarts = 0
-                backoff.reset()
-            restarts += 1
-            while restarts <= RESTARTS_MAX:
-                logger.warning("guardian process %d %s; starting a new one", helper.pid, why)
-                await backoff.pause()
-                try:
-                    helper = await self._start_helper()
-                    break
-                except IncumbentError as error:
-                    why = f"was not replaced: {error}"
-                    restarts += 1
+            try:
+                helper = await self._start_helper()
+            except IncumbentError as error:
+                why = f"was not replaced: {error}"
+                if not (pid or restarts):
+                    self._answer(STARTED, error)
+                self.launched.set()
             else:
-                logger.error(
-                    "guardian process %d %s; from now on, failover after a crash waits for the TTL",
-                    helper.pid,
-                    why,
-                )
-                return
+                self._answer(STARTED, None)
+                pid, started_s = helper.pid, now_s()
+                why = await self._listen(helper)
+                self._helper = None
+                helper.kill()
+                if now_s() - started_s >= LIVED_S:
+                    restarts = 0
+                    backoff.reset()
+            if (restarts := restarts + 1) > RESTARTS_MAX:
+                break
+            if pid:
+                logger.warning("guardian process %d %s; starting a new one", pid, why)
+            await backoff.pause()
+        if pid:
+            logger.error(
+                "guardian process %d %s; from now on, failover after a crash waits for the TTL", pid, why
+            )
 
     def _on_keeper_done(self, keeper: asyncio.Task[None]) -> None:
         """The task that replaces helpers has ended, so the guardian does not work any more."""
@@ -229,7 +238,7 @@ class Guardian:
                 "the guardian could not be replaced; from now on, failover after a crash waits for the TTL",
                 exc_info=error,
             )
-        self._given_up = True
+        self._given_up_s = time.monotonic()
         self.launched.set()
         self._fail_answers("the guardian has stopped")
 
@@ -271,7 +280,7 @@ class Guardian:
     def _check_usable(self) -> None:
         if self._is_forked():
             raise Unsupported(f"this guardian belongs to process {self._pid}; start a new one after a fork")
-        if self._closing or self._given_up:
+        if self._closing or self._given_up_s is not None:
             raise Unsupported("the guardian is closed; failover after a crash waits for the TTL")
 
     def _is_forked(self) -> bool:

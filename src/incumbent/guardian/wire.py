@@ -56,6 +56,8 @@ class ForgetSession(msgspec.Struct, frozen=True, array_like=True, tag="forget"):
 class Quit(msgspec.Struct, frozen=True, array_like=True, tag="quit"):
     """Exit without ending a session. A process that closes normally ends its own."""
 
+    after_s: float = 0.0  # until then, a death still ends the sessions
+
 
 Command = GuardianHello | WatchSession | ForgetSession | Quit
 

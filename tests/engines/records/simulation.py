@@ -4,11 +4,13 @@
 
 Clients pause and crash. In a quarter of the seeds, a lagging replica replaces the server. Another client tries to skip
 any member that it has seen. In a fifth of the seeds, the server restarts without its latest writes, and from then on only skips are checked.
+In the others, wall clocks step and the server restarts, while clients that live only briefly mark sessions and end them.
 """
 
 import argparse
 import asyncio
 import logging
+import math
 import sys
 from collections import Counter, defaultdict, deque
 from contextlib import aclosing, suppress
@@ -17,6 +19,7 @@ from functools import partial
 from itertools import count
 from unittest.mock import patch
 
+from incumbent.engines import overdue
 from incumbent.engines.api import CellWrite, Claimed
 from incumbent.engines.records import cleanup, model, polling
 from incumbent.engines.records.model import GROUPS, META, SESSIONS, GroupRecord, SessionRecord, decoded
@@ -74,6 +77,8 @@ class Checker:
         if key.startswith(SESSIONS):
             before, after = (decoded(each.content, SessionRecord).id if each else b"" for each in records)
             self.expect((server.name, after) not in self.ended, "an ended session never returns")
+            if after and decoded(records[1].content, SessionRecord).mark:
+                self.counts["marks"] += 1
             if before and before != after:
                 self.ended[server.name, before] = self.now_s()
                 self._check_lease(server.name, before)
@@ -270,6 +275,39 @@ async def skip_members(world, checker):
         await engine.close()
 
 
+async def visit(world):
+    """Each client is gone long before it could have watched a session for a TTL."""
+    while True:
+        await asyncio.sleep(world.rng.uniform(0, 0.1))
+        engine = world.engine()
+        try:
+            with suppress(*TRANSIENT, IncarnationChanged):
+                async with asyncio.timeout(TTL_S / 4):
+                    for group in 2 * [world.rng.choice(NAMES)]:
+                        await engine.roster(group)
+        finally:
+            await engine.close()
+
+
+async def step_clocks(world, checker):
+    """Either the server's clock steps once and the clients' at will, or the clients' clocks are right."""
+    rng = world.rng
+    clocks = rng.choice(["shared", "server", "clients"])
+    first_s = checker.now_s() + rng.uniform(0, FAULTY_S / 2)
+    while True:
+        await asyncio.sleep(rng.expovariate(6))
+        step_ms, is_first = rng.choice([-1, 1, 1]) * rng.choice([700, 1100, 5000]), checker.now_s() > first_s
+        if is_first or clocks == "server":
+            world.server_offset_ms += step_ms
+            first_s = math.inf
+            checker.counts["clock steps"] += 1
+        if clocks == "clients" or (clocks == "shared" and is_first):
+            world.wall_offset_ms += step_ms
+        if rng.random() < 0.02:
+            world.server.run += b"+"
+            checker.counts["restarts"] += 1
+
+
 async def story(sim, *, by_address, restores):
     rng, now_s = sim.rng, sim.loop.time
     world = World(sim, follows_promotions=rng.random() < 0.25)
@@ -280,7 +318,10 @@ async def story(sim, *, by_address, restores):
     end_s = now_s() + FAULTY_S
     promote_s = now_s() + rng.uniform(1, FAULTY_S) if world.follows_promotions else None
     restore_s = now_s() + rng.uniform(1, FAULTY_S) if restores else None
-    skipper = asyncio.create_task(skip_members(world, checker))
+    others = [skip_members(world, checker)]
+    if not (restores or world.follows_promotions):
+        others += [visit(world), step_clocks(world, checker)]
+    others = [*map(asyncio.create_task, others)]
     if by_address:
         world.follows_promotions, world.server.address = False, b"primary"
         for engine in (guardian, *(client.engine for client in clients)):
@@ -312,9 +353,10 @@ async def story(sim, *, by_address, restores):
             if victim.lease is not None and rng.random() < 0.5:
                 with suppress(*TRANSIENT, IncarnationChanged):
                     await guardian.end_session(victim.lease.session.ref)
-    skipper.cancel()
-    with suppress(asyncio.CancelledError):
-        await skipper
+    for task in others:
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
     world.faults, calm_s = 0, now_s()
     while any(client.led_s < calm_s for client in clients) and now_s() < calm_s + RECOVERY_S:
         await asyncio.sleep(0.1)
@@ -342,6 +384,7 @@ def run(seed):
     with (
         patch.multiple(cleanup, BATCH=1 + seed % 2 * 15, PATROL_EVERY_S=PATROL_S, PAGES_PER_PATROL_MAX=8),
         patch.object(model, "ANCESTORS_MAX", 2 if seed % 3 else 32),
+        patch.object(overdue, "LOOK_EVERY_S", TTL_S / 4),
         patch.multiple(polling, PAUSE_S_MIN=0.03, PAUSE_PARTS=4),
     ):
         return simulate(partial(story, by_address=seed % 4 == 1, restores=seed % 5 == 2), seed=seed)

@@ -39,7 +39,8 @@ class World:
         self.server = Server()
         self.follows_promotions = follows_promotions
         self.has_peers, self.retired = False, set()
-        self.wall_offset_ms = 0
+        self.wall_offset_ms = 0  # of the clients
+        self.server_offset_ms = 0
         self.faults = 0.0  # the share of requests that meet one
         self.slow_s = 1.0  # the longest delay
 
@@ -49,6 +50,9 @@ class World:
             clock, Random(self.rng.random()), lambda: self.sim.clock.now_ns() // 10**6 + self.wall_offset_ms
         )
         return RecordEngine(SimStore(self), "sim://", POLL_S, host)
+
+    def server_ms(self):
+        return self.sim.clock.now_ns() // 10**6 + 10**9 + self.server_offset_ms
 
     def promote(self, records):
         self.server, old = Server(chr(ord(self.server.name) + 1), records), self.server
@@ -72,7 +76,7 @@ class SimStore:
 
     async def read(self, keys, known, *, urgent=False):
         server, records = await self._arrive(), {}
-        is_torn = self._chance()
+        is_torn, server_ms = self._chance(), self.world.server_ms()
         for key in keys:
             if (found := server.records.get(key)) is not None:
                 wanted = known.get(key, b"")
@@ -83,7 +87,7 @@ class SimStore:
             if is_torn:
                 await self._delay()
         return await self._respond(
-            StoreResponse(records, server.name, server.run, server.address), EngineUnavailable
+            StoreResponse(records, server.name, server.run, server.address, server_ms), EngineUnavailable
         )
 
     async def scan(self, prefix, after, limit, bytes_max=None, *, containing=b""):
@@ -96,7 +100,7 @@ class SimStore:
             for key, each in records.items()
             if len(each.content) > (bytes_max or 1e9)
         }
-        response = StoreResponse(records | large, server.name)
+        response = StoreResponse(records | large, server.name, server_ms=self.world.server_ms())
         return await self._respond(response, EngineUnavailable)
 
     async def write(self, server, key, record, expected, *, urgent=False):

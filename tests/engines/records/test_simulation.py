@@ -28,6 +28,9 @@ def run_seeds(seeds):
         "promotions",
         "restores",
         "skips",
+        "marks",
+        "clock steps",
+        "restarts",
     }
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -61,6 +62,44 @@ async def test_the_wait_outlasts_the_longest_lease_of_any_process(
     set_time(engine, 359)
     _, after = await lead(engine)
     assert after.token > before.token
+
+
+def backdate_creation(server: Redis, seconds: int) -> None:
+    server.ask("HINCRBY", "{incumbent}meta", "created", str(-seconds * 10**6))
+
+
+@pytest.mark.parametrize(("age_s", "wait_s"), [(100, 0), (40, 20), (2000, 60)])
+async def test_an_idle_client_counts_the_wait_from_the_creation_of_the_new_data(
+    server: Redis, engine: RedisEngine, url: str, age_s: int, wait_s: int
+) -> None:
+    """Data that is older than the client's last response says nothing about the time of the loss."""
+    set_time(engine, 5000)
+    _, before = await lead(engine)
+    server.ask("FLUSHALL")
+    async with opened(url) as other:
+        await lead(other, "other")
+    backdate_creation(server, age_s)
+    set_time(engine, 6000)
+    await engine.roster("g")
+    if wait_s:
+        set_time(engine, 6000 + wait_s - 5)
+        await expect_waiting(engine)
+    set_time(engine, 6000 + wait_s)
+    assert (await lead(engine))[1].token > before.token
+
+
+async def test_an_idle_client_counts_from_a_failover_that_followed_the_creation(
+    server: Redis, engine: RedisEngine, url: str
+) -> None:
+    set_time(engine, 5000)
+    await lead(engine)
+    server.ask("FLUSHALL")
+    async with opened(url) as other:
+        await lead(other, "other")
+    backdate_creation(server, 100)
+    server.ask("HSET", "{incumbent}meta", "noticed", str(round(time.time() * 1000)))
+    set_time(engine, 6000)
+    await expect_waiting(engine)
 
 
 @pytest.mark.parametrize("ahead", ["clock", "incarnation"])

@@ -3,7 +3,7 @@
 from contextlib import contextmanager, suppress
 from functools import partial
 
-from tests.engines.topologies.topology import RESTART, Servers, Topology
+from tests.engines.topologies.topology import RESTART, TIME_LIMIT, Servers, Topology
 from tests.servers.apiservers import ADMIN, LEASES, api_servers
 from tests.servers.etcd import etcd
 from tests.servers.mysql import mysql
@@ -88,7 +88,13 @@ def recovering(_):
 
 def restarting(name, start, declares, fails_on_0_4_0=(), **expected):
     return Topology(
-        name, start, RESTART, declares, fails_on_0_4_0=fails_on_0_4_0, ttl_s=DEFAULT_TTL_S, **expected
+        name,
+        start,
+        RESTART + TIME_LIMIT,
+        declares,
+        fails_on_0_4_0=fails_on_0_4_0,
+        ttl_s=DEFAULT_TTL_S,
+        **expected,
     )
 
 
@@ -96,7 +102,7 @@ SINGLE = frozenset({"fenced", "survives_partition"})
 ALL = SINGLE | {"survives_failover"}
 TOPOLOGIES = (
     restarting("redis-plain", lambda directory: single(redis(directory)), frozenset(), RESTART),
-    restarting("mysql-plain", lambda _: single(mysql()), SINGLE, RESTART),
+    restarting("mysql-plain", lambda _: single(mysql()), SINGLE, RESTART, fails_on_0_5_0=TIME_LIMIT),
     restarting("postgresql-plain", lambda _: single(postgres()), SINGLE, fails_on_0_5_0=RESTART),
     restarting("postgresql-crash-recovery", recovering, SINGLE, fails_on_0_5_0=RESTART),
     restarting("etcd-plain", partial(one_member, "etcd"), ALL),

@@ -42,6 +42,7 @@ LONG_TTL_S = 12.0
 DELAY_S, LONG_TTL_WITH_DELAY_S = 0.4 * SHORT_TTL_S, 30.0
 """Slow responses are too late for the application's short lease, and early for its long one."""
 PROBLEMS_MAX = 5
+TIME_LIMIT_S = 3.0
 
 
 class ScenarioFailed(AssertionError):
@@ -306,6 +307,36 @@ def restart(run):
     run.expect_work(OLD)
 
 
+def time_limit(run):
+    """Every caller is killed with its guardian after 3 s. They get a dead holder's lock, and not a live holder's."""
+    with closing(Programs((BLOCKS, run.servers.new_url), run.standing.log, run.environment)) as blocks:
+
+        def enters(name, lock):
+            blocks.start(name, "hold", lock)
+            blocks.proceed(name)
+            run.standing.until(lambda: blocks.state(name), f"{name} didn't connect")
+            end_s = time.monotonic() + TIME_LIMIT_S
+            while blocks.state(name) != "inside" and time.monotonic() < end_s:
+                time.sleep(0.05)
+            return blocks.state(name) == "inside"
+
+        run.expect(enters("dead", "abandoned") and enters("alive", "held"), "a free lock was not acquired")
+        blocks.crash("dead")
+        expiry_s = run.ttl_s + 1
+        for _ in range(math.ceil(2 * expiry_s / TIME_LIMIT_S) + 2):
+            has_entered = enters("caller", "abandoned")
+            blocks.crash("caller")
+            if has_entered:
+                break
+        run.expect(has_entered, "no caller with a time limit got the lock")
+        for _ in range(math.ceil(expiry_s / TIME_LIMIT_S) + 1):
+            run.expect(not enters("caller", "held"), "a caller entered while the block was running")
+            blocks.crash("caller")
+    run.connect(OLD)
+    run.campaign(OLD)
+    run.expect_work(OLD)
+
+
 def slow_responses(run):
     """Responses to OLD are late for two of the long TTLs. It may lose its short leases, but not the long one."""
     run.lead_and_follow()
@@ -403,6 +434,7 @@ SCENARIOS = {
         for name in names
     },
     "restart": (restart, None),
+    "time-limit": (time_limit, None),
     "slow-responses": (slow_responses, None),
     "link-failure": (link_failure, None),
     "standby-stopped": (standby_stopped, None),

@@ -8,6 +8,7 @@ import pytest
 
 from incumbent.engines.api import Waiting
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, OutcomeUnknown
+from incumbent.leadership.core.absence import LOOK_S
 from incumbent.recipes import Lock, Semaphore
 from incumbent.sim.loop import simulate
 from tests.engines.stranger import SkippingStranger, StrangerEngine
@@ -137,6 +138,34 @@ def test_callers_with_short_timeouts_get_past_two_frozen_waiters(kind, timeout):
                     async with caller.hold(timeout):
                         crowd.turns.append("caller")
                 await asyncio.sleep(0.2)
+
+    play(story, kind)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_new_process_gets_past_30_frozen_waiters_and_a_healthy_one_keeps_its_place(kind):
+    """As after callers that were each killed while they waited."""
+
+    async def story(crowd):
+        (holder,) = await crowd.add("holder")
+        waiters = [
+            await crowd.connect(f"waiter {number}", DistantEngine(crowd.lab.store)) for number in range(30)
+        ]
+        for waiter in waiters:
+            crowd.start(waiter.work())
+            await asyncio.sleep(0.1)
+            waiter.stall_s = 1000
+        await holder.cluster.engine.end_session(next(iter(crowd.lab.store.sessions)))
+        await asyncio.sleep(5)
+        for name in ("healthy", "next"):
+            crowd.start((await crowd.connect(name, DistantEngine(crowd.lab.store))).work())
+            await asyncio.sleep(0.01)
+        await until(
+            lambda: crowd.turns == ["holder", "healthy"],
+            within_s=FREE_WITHIN_S + LOOK_S * (kind == "semaphore"),
+        )
+        for waiter in waiters:
+            waiter.stall_s = 0
 
     play(story, kind)
 

@@ -22,6 +22,7 @@ from tests.mutants.catalogue.local import LOCAL
 from tests.mutants.catalogue.logs import LOGS
 from tests.mutants.catalogue.memberships import MEMBERSHIPS
 from tests.mutants.catalogue.outlasting import OUTLASTING
+from tests.mutants.catalogue.overdue import OVERDUE
 from tests.mutants.catalogue.paxos import PAXOS
 from tests.mutants.catalogue.postgres import POSTGRES
 from tests.mutants.catalogue.programs import PROGRAMS
@@ -58,6 +59,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *RELEASES,
     *WAITERS,
     *OUTLASTING,
+    *OVERDUE,
     *DJANGO,
     *PROGRAMS,
     *PROGRESS,

@@ -70,6 +70,7 @@ class ApiServer:
         self.done: set[str] = set()
         """Verbs that were allowed before, in a namespace that existed."""
         self.observed = Observed(BoottimeClock())  # learns of outages. An engine sets its own
+        self.date = ("", 0)  # the latest response's header, and when that arrived
         self._runner = None if access.plugin is None else PluginRunner(access.plugin)
         self._credential: PluginCredential | None = None  # the runner's, which `_http` is set up for
         self._unreadable = ""  # why the changed files could not be read, as it was last logged
@@ -124,6 +125,7 @@ class ApiServer:
             sightings.failed()
         elif reply.status not in (403, 429):  # an API server also sends these while it starts
             sightings.responded(now_ns())
+            self.date = (reply.headers.get("date", ""), now_ns())
         return reply
 
     def _rejected(self, credential: PluginCredential | None) -> None:

@@ -7,7 +7,9 @@ import asyncio
 import math
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextvars import Context
 from functools import partial
+from random import Random
 from typing import Final
 
 from incumbent.engines.api import (
@@ -69,6 +71,7 @@ from incumbent.engines.kubernetes.leases import (
     version_of,
 )
 from incumbent.engines.kubernetes.observed import Observed
+from incumbent.engines.kubernetes.overdue import OverdueLeases
 from incumbent.engines.kubernetes.reference import KubernetesReference
 from incumbent.engines.kubernetes.refusals import VERBS
 from incumbent.engines.kubernetes.rights import READ_VERBS, check_rights
@@ -86,6 +89,7 @@ from incumbent.errors import (
 from incumbent.ports import Clock
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.recent import Recent
+from incumbent.system.tasks import start_task
 
 CONNECT_TIMEOUT_S: Final = 5.0
 CALL_TIMEOUT_S: Final = 5.0
@@ -121,7 +125,12 @@ class KubernetesEngine:
         self._history = KubernetesHistory(settings.url(server.access.namespace))
         self._informer = Informer(server, self._observed, self._history)
         self._cells = CellStore()
-        groups = GroupReader(self._observed, self._informer, self._history)
+        self._overdue = OverdueLeases(server, self._calls)
+        self.overdue_marks = self._overdue.marks
+        self._overdue_task: asyncio.Task[None] | None = (
+            None  # from the first session until the engine is idle
+        )
+        groups = GroupReader(self._observed, self._informer, self._history, self._overdue)
         self._claims = Claims(groups, self._cells, self._observed)
         self._sessions: dict[str, Lease] = {}  # sessions' Leases as this engine wrote them last
         self._written_in: dict[
@@ -162,7 +171,9 @@ class KubernetesEngine:
 
         async def act(leases: Leases) -> Lease:
             try:
-                return await leases.create(new_session(name, duration))
+                return await leases.create(
+                    new_session(name, duration, allows_marks=self.overdue_marks.is_enabled)
+                )
             except Exists:
                 found = await self._live_session(leases, name, None)
             if duration_ns(found) != duration:
@@ -178,6 +189,11 @@ class KubernetesEngine:
         except SessionGone:  # the session of an earlier attempt has ended; open a new one
             lease = await self._calls.finish(act, urgent=True)
         self._remember(lease)
+        if self._overdue_task is None:
+            looking = self.overdue_marks.look_forever(
+                lambda: self._overdue.review(self._informer.sessions(), is_wanted=False), Random()
+            )
+            self._overdue_task = start_task(looking, name="incumbent-overdue", context=Context())
         return Session(KubernetesReference(self._settings, name, uid_of(lease)).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
@@ -559,13 +575,20 @@ class KubernetesEngine:
         except SessionGone:
             raise NotFirst("the member's session has ended") from None
 
+    def _stop_looking(self) -> None:
+        task, self._overdue_task = self._overdue_task, None
+        if task is not None:
+            task.cancel()
+
     def _disconnect(self) -> None:
+        self._stop_looking()
         self._informer.pause()
         self._server.close_idle()
 
     async def close(self) -> None:
         self.idle.close()
         if await self._calls.close():
+            self._stop_looking()
             await self._informer.close()
             await self._server.close()
 

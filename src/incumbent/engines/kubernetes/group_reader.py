@@ -15,6 +15,7 @@ from incumbent.engines.kubernetes.history import KubernetesHistory
 from incumbent.engines.kubernetes.informer import Informer
 from incumbent.engines.kubernetes.leases import Lease, duration_ns, group_selector, name_of, uid_of
 from incumbent.engines.kubernetes.observed import Observed
+from incumbent.engines.kubernetes.overdue import OverdueLeases
 from incumbent.engines.kubernetes.snapshot import GroupSnapshot
 from incumbent.errors import EngineUnavailable
 
@@ -28,8 +29,10 @@ LEAVING_EVENTS_MAX: Final = 4
 class GroupReader:
     """Belongs to one engine."""
 
-    def __init__(self, observed: Observed, informer: Informer, history: KubernetesHistory) -> None:
-        self._observed = observed
+    def __init__(
+        self, observed: Observed, informer: Informer, history: KubernetesHistory, overdue: OverdueLeases
+    ) -> None:
+        self._observed, self._overdue = observed, overdue
         self._informer = informer
         self._history = history
         self._ending = asyncio.Lock()  # each of a dead session's waiters would release all of its locks
@@ -52,6 +55,8 @@ class GroupReader:
             for lease in listed.leases:
                 self._observed.saw(lease)
             sessions = {uid_of(member.session) for member in snapshot.members}
+            if not self._over(snapshot):
+                await self._overdue.review((member.session for member in snapshot.members), is_wanted=True)
             over = self._over(snapshot)
             over += [s for s in snapshot.sessions if uid_of(s) not in sessions and self._is_long_over(s)]
             members = [member for member in snapshot.ending_members() if member.session not in over]

@@ -235,6 +235,9 @@ class Informer:
                 return True
         return False
 
+    def sessions(self) -> list[Lease]:
+        return [known.lease for name, known in self._known.items() if name.startswith(SESSION)]
+
     def lease(self, name: str) -> Lease | None:
         known = self._known.get(name)
         return None if known is None else known.lease

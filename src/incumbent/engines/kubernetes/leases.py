@@ -39,6 +39,7 @@ SKIPPABLE: Final = "incumbent/skippable"  # unlike an annotation, it wakes no wa
 COMMON: Final = "common"
 
 DURATION: Final = "incumbent/duration-ns"  # annotations: of a session, ttl + release_delay
+OVERDUE: Final = "incumbent/overdue"  # a mark of `engines.expiry`; absent if the holder allows none
 ENDING: Final = "incumbent/ending"
 SESSION_UID: Final = "incumbent/session-uid"
 JOINED: Final = "incumbent/joined"
@@ -239,12 +240,12 @@ def changed(
     return {**lease, "metadata": metadata, "spec": {**(lease.get("spec") or {}), **(spec or {})}}
 
 
-def new_session(name: str, duration_ns: int) -> Lease:
+def new_session(name: str, duration_ns: int, *, allows_marks: bool = False) -> Lease:
     now = micro_time()
     return new_lease(
         name,
         {IN: COMMON, KIND: "session"},
-        {DURATION: str(duration_ns)},
+        {DURATION: str(duration_ns), **({OVERDUE: ""} if allows_marks else {})},
         {
             "holderIdentity": name,
             "leaseDurationSeconds": whole_seconds(duration_ns),
@@ -348,7 +349,7 @@ def foreign_wait_s(duration_ns: int) -> int:
 
 
 def micro_time(*, microseconds_later: int = 0) -> str:
-    """The wall clock's time, for people and for `recently_renewed`. No Lease expires by it."""
+    """The wall clock's time, for people and as a hint that a Lease may have expired."""
     now = datetime.now(UTC)
     later = now.replace(microsecond=(now.microsecond + microseconds_later) % 1_000_000)
     return later.strftime("%Y-%m-%dT%H:%M:%S.%fZ")

@@ -51,10 +51,10 @@ class Observed:
         return is_ending(session) or self.left_ns(session) <= 0
 
     def _see(self, lease: Lease) -> Sighting[_Record, None]:
-        return self.sightings.see(name_of(lease), _record(lease), None, duration_ns(lease), self.now_ns())
+        return self.sightings.see(name_of(lease), state_of(lease), None, duration_ns(lease), self.now_ns())
 
 
-def _record(lease: Lease) -> _Record:
+def state_of(lease: Lease) -> _Record:
     spec = lease.get("spec") or {}
     fields = ("holderIdentity", "leaseDurationSeconds", "acquireTime", "renewTime", "leaseTransitions")
     return (uid_of(lease), *(spec.get(field) for field in fields))

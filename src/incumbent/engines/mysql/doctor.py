@@ -39,7 +39,7 @@ async def examine(url: str) -> Examination:
         try:
             with suppress(NeverUsed):
                 await store.prepare(may_create=False)
-                records, identity, _, address = await store.read([META], {})
+                records, identity, _, address, _ = await store.read([META], {})
                 meta = decoded(records[META].content, MetaRecord) if records else meta
         except InvalidInput as error:
             findings.append(Finding(Severity.FAULT, "mysql-name-clash", f"{error.problem}; {error.fix}"))

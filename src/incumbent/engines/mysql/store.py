@@ -44,6 +44,7 @@ COLUMNS: Final = (
 _WRITABLE: Final = frozenset({b"0", b"OFF"})
 _RUN: Final = "UUID_SHORT() >> 24"
 """UUID_SHORT is a counter that begins with the server's start time, shifted by 24 bits."""
+_NOW_MS: Final = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000"
 
 
 def schema(table: str) -> str:
@@ -248,11 +249,11 @@ class MysqlStore:
         records = {row[1]: VersionedRecord(row[3], row[2]) for row in result.rows}
         if not records:
             result = await self.pool.run(partial(_with_server, ""), urgent=urgent)
-        *flags, run, server = result.rows[0][0].split(b",", 3)
+        *flags, run, server_ms, server = result.rows[0][0].split(b",", 4)
         if not _WRITABLE.issuperset(flags):
             self.reconnect()
             raise read_only(self._settings)
-        return StoreResponse(records, server.decode(), run, result.address)
+        return StoreResponse(records, server.decode(), run, result.address, int(server_ms))
 
     async def _check_privileges(self) -> None:
         """Before the first write. Otherwise a client could create records that it can't change or delete."""
@@ -273,7 +274,7 @@ class MysqlStore:
 
 
 def _with_server(rest: str, server: MysqlServer) -> str:
-    state = f"@@global.read_only, @@global.innodb_read_only, {_RUN}"
+    state = f"@@global.read_only, @@global.innodb_read_only, {_RUN}, {_NOW_MS}"
     return f"SELECT CONCAT_WS(',', {state}, {server.identity_sql}){rest}"
 
 

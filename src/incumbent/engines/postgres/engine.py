@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from contextvars import Context
 from dataclasses import replace
 from functools import lru_cache, partial
@@ -29,9 +29,10 @@ from incumbent.engines.api import (
 from incumbent.engines.checked import checked
 from incumbent.engines.expiry import Sighting, Sightings
 from incumbent.engines.idle import IdleTimer, timing_idleness
-from incumbent.engines.postgres import queries
+from incumbent.engines.overdue import OverdueMarks
+from incumbent.engines.postgres import overdue, queries
 from incumbent.engines.postgres.batches import BatchingPool
-from incumbent.engines.postgres.functions import WITH_WRITE_CHECK
+from incumbent.engines.postgres.functions import WITH_TIMESTAMP, WITH_WRITE_CHECK, WITHOUT_MARKS
 from incumbent.engines.postgres.guarantees import without_timeline
 from incumbent.engines.postgres.history import PostgresHistory
 from incumbent.engines.postgres.hosts import PostgresHosts, short_connection
@@ -57,7 +58,7 @@ from incumbent.errors import (
 )
 from incumbent.ports import Clock
 from incumbent.system.backoff import Backoff
-from incumbent.system.clock import BoottimeClock
+from incumbent.system.clock import BoottimeClock, wall_ms
 from incumbent.system.recent import Recent
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
@@ -107,6 +108,9 @@ class PostgresEngine:
         self._standbys = Standbys(self._settings, clock)
         self._observed = Sightings[bytes, int, queries.ServerRun]()  # of renewal counters
         hosts.on_lost = self._observed.failed
+        self.overdue_marks = OverdueMarks(
+            self._observed, clock.now_ns, wall_ms, lambda: self._ask(queries.probe(), self._calls)
+        )
         self._lanes = RenewalLanes()
         self._own = Recent[Member, bytes](OWN_MAX)  # the sessions of this client's members
         self._next_expiry_ns: int | None = (
@@ -114,6 +118,9 @@ class PostgresEngine:
         )
         self._due_earlier = asyncio.Event()  # a session is due before that
         self._expiry_task: asyncio.Task[None] | None = None
+        self._overdue_task: asyncio.Task[None] | None = (
+            None  # from the first session until the engine is idle
+        )
         self.idle = IdleTimer(self._disconnect, self._start_expiry)
 
     @classmethod
@@ -147,12 +154,16 @@ class PostgresEngine:
         declared = self._standbys.guarantees
         return without_timeline(declared) if self._hosts.hides_wal else declared
 
+    @property
+    def _stamp(self) -> str:
+        return WITH_TIMESTAMP if self.overdue_marks.is_enabled else WITHOUT_MARKS
+
     # --- sessions -------------------------------------------------------------------------------------------------
 
     async def open_session(self, ttl: float, request_id: str, *, release_delay: float = 0.0) -> Session:
         session = session_id(request_id)
         ttl_ns, delay_ns = math.ceil(ttl * NS), math.ceil(release_delay * NS)
-        query = queries.open_session(session, ttl_ns, delay_ns)
+        query = queries.open_session(session, ttl_ns, delay_ns, self._stamp)
         self._standbys.saw_session(ttl_ns + delay_ns)
         self._lanes.saw(ttl)
         try:
@@ -160,6 +171,9 @@ class PostgresEngine:
         except NotAllowed:
             # The server rejects the timestamp before the function can list all missing permissions.
             await self._call(replace(query, operation="open_session"))
+        if self._overdue_task is None:
+            looking = self.overdue_marks.look_forever(self._review_quiet, Random())
+            self._overdue_task = start_task(looking, name="incumbent-overdue", context=Context())
         return Session(Reference(SCHEME, session, self._settings.url).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
@@ -168,7 +182,7 @@ class PostgresEngine:
     async def _renew(self, own: bytes) -> None:
         await self._end_silent_sessions(own)  # it may have expired, although no other client has ended it yet
         await self._call_to_lead(
-            queries.renew(own, self._observed.get(own), self._history.need), self._renewals
+            queries.renew(own, self._observed.get(own), self._history.need, self._stamp), self._renewals
         )
 
     async def retain(self, session: Session) -> None:
@@ -276,6 +290,9 @@ class PostgresEngine:
     async def roster(self, group: str) -> Roster:
         asked_ns = self._clock.now_ns()
         roster, sessions = await self._call(queries.roster(group))
+        if self.overdue_marks.is_enabled and (silent := [s.id for s in sessions if not s.recently_renewed]):
+            with suppress(IncumbentError):  # marks only save time, and the background look reports the error
+                await self._review_quiet(silent)
         now_ns, members, token = self._clock.now_ns(), list[Entry](), roster.token
         for entry, session in zip(roster.members, sessions, strict=True):
             seen = self._observed.get(session.id)
@@ -372,9 +389,13 @@ class PostgresEngine:
                     yield
                     await self._wakeups.wait(news, losses)
 
+    def _stop_tasks(self) -> None:
+        for task in filter(None, (self._expiry_task, self._overdue_task)):
+            task.cancel()
+        self._overdue_task = None
+
     def _disconnect(self) -> None:
-        if self._expiry_task is not None:
-            self._expiry_task.cancel()
+        self._stop_tasks()
         self._observed.failed()  # without a connection, an outage would go unnoticed
         self._wakeups.disconnect()
         self._calls.forget()
@@ -383,8 +404,7 @@ class PostgresEngine:
     async def close(self) -> None:
         self.idle.close()
         self._lanes.close()
-        if self._expiry_task is not None:
-            self._expiry_task.cancel()
+        self._stop_tasks()
         try:
             await self._wakeups.close()
             await self._sweeper.close()
@@ -518,6 +538,20 @@ class PostgresEngine:
             return
         for session in due:  # ended, or renewed: then its counter is observed from the next look on
             self._observed.forget(session)
+
+    async def _review_quiet(self, wanted: Sequence[bytes] | None = None) -> tuple[int, bool]:
+        """See `OverdueMarks`."""
+        asked_ns = self._clock.now_ns()
+        quiet = await self._ask(overdue.read_quiet(wanted), self._calls)
+        is_watching = await self.overdue_marks.review(
+            quiet.silences,
+            quiet.server_ms,
+            asked_ns,
+            lambda marks: self._ask(quiet.store(marks), self._calls),
+            is_wanted=wanted is not None,
+        )
+        self._due_earlier.set()
+        return quiet.sessions, is_watching
 
     def _due(self, own: bytes | None) -> dict[bytes, Sighting[int, queries.ServerRun]]:
         due = self._observed.due(self._clock.now_ns())

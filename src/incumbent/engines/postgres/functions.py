@@ -365,18 +365,20 @@ FUNCTIONS: Final = {
 }
 WITH_TIMESTAMP: Final = "+timestamp"
 """A suffix for operations whose first value is a session."""
+WITHOUT_MARKS: Final = "+strict"
+"""The same for a session that must not be marked as overdue."""
 _STAMPED: Final = b"""
     WITH done AS (%(call)s), stamp AS (
         INSERT INTO member
         SELECT '', ('x' || left(encode(id, 'hex'), 16))::bit(64)::bigint, id,
-               convert_to('%(sign)s' || extract(epoch FROM clock_timestamp())::text, 'UTF8')
+               convert_to('%(sign)s' || extract(epoch FROM clock_timestamp())::text || '%(ending)s', 'UTF8')
         FROM done, CAST(%(session)s AS bytea) AS id WHERE r_said IS NULL
         ON CONFLICT (team, revision) DO UPDATE SET value = excluded.value
     ) SELECT * FROM done"""
 """Records when a session was opened or renewed, as a hint for `Entry.expires_in`. A `member` row needs no
 migration or new grants, and every release deletes it with its session. It is written outside the functions
 so that their digest stays the same, and roles that do not own the schema can upgrade first. A plus sign tells
-waiters that the session's client rings bells."""
+waiters that the session's client rings bells, and a space at the end that it allows the marks of `overdue`."""
 WITH_GROUP_LOCK: Final = "+lock"
 """A suffix for operations whose first value is a group."""
 _LOCK_GROUP: Final = (
@@ -499,9 +501,14 @@ def statement(operation: str, values: Sequence[bytes], variants: Mapping[str, st
     if operation.endswith(IF_OWN):
         team, revision, *others, session = values
         return statement(inner, [team, _OWN_REVISION % (team, revision, session), *others], variants)
-    if operation.endswith(WITH_TIMESTAMP):
-        call = statement(inner, values, variants)
-        return _STAMPED % {b"call": call, b"session": values[0], b"sign": b"+" if variants else b""}
+    if operation.endswith((WITH_TIMESTAMP, WITHOUT_MARKS)):
+        call, ending = statement(inner, values, variants), b" " * operation.endswith(WITH_TIMESTAMP)
+        return _STAMPED % {
+            b"call": call,
+            b"session": values[0],
+            b"sign": b"+" * bool(variants),
+            b"ending": ending,
+        }
     if operation.endswith(WITH_GROUP_LOCK):
         return _LOCK_GROUP % values[0] + statement(inner, values, variants)
     if operation.endswith(IF_UNCHANGED):

@@ -6,7 +6,7 @@ Why the engine is built as it is:
   order.
 - Functions, not one statement with CTEs: that has one snapshot, so a candidate that waited for the lock would not see the one that
   joined before it.
-- No wall clock: another client ends a session after its counter stood still for TTL plus release delay.
+- No expiry by one look at the server's clock: that would undo the grace after a restart. See `engines.expiry`.
 - A warning that the wait for the standby was cancelled is an unknown outcome, not a success.
 """
 

@@ -110,7 +110,9 @@ def server_of(head: PostgresHeader) -> ServerRun:
 # --- sessions ---------------------------------------------------------------------------------------------------------
 
 
-def open_session(session: bytes, ttl_ns: int, delay_ns: int) -> PostgresQuery[None]:
+def open_session(
+    session: bytes, ttl_ns: int, delay_ns: int, stamp: str = WITH_TIMESTAMP
+) -> PostgresQuery[None]:
     def read(reply: PostgresReply) -> None:
         if reply.said == "rights":
             lacks = (reply.found[4] or b"").decode()
@@ -125,10 +127,12 @@ def open_session(session: bytes, ttl_ns: int, delay_ns: int) -> PostgresQuery[No
         _check_incarnation(reply, incarnation)
         reply.seen.append(RenewalCount(session, beats, ttl_ns + found_delay_ns))
 
-    return PostgresQuery("open_session" + WITH_TIMESTAMP, (session, ttl_ns, delay_ns), read)
+    return PostgresQuery("open_session" + stamp, (session, ttl_ns, delay_ns), read)
 
 
-def renew(session: bytes, before: Sighting[int, ServerRun] | None, need: HistoryNeed) -> PostgresQuery[None]:
+def renew(
+    session: bytes, before: Sighting[int, ServerRun] | None, need: HistoryNeed, stamp: str = WITH_TIMESTAMP
+) -> PostgresQuery[None]:
     """`before`: what this process last saw of the session."""
     beats_before, server_before = (0, None) if before is None else (before.state, before.place)
 
@@ -143,7 +147,7 @@ def renew(session: bytes, before: Sighting[int, ServerRun] | None, need: History
             raise IncarnationChanged("the server lost acknowledged renewals")
         reply.seen.append(RenewalCount(session, beats, lasts_ns))
 
-    return PostgresQuery("renew" + WITH_TIMESTAMP, (session, *need.values), read)
+    return PostgresQuery("renew" + stamp, (session, *need.values), read)
 
 
 def retain(session: bytes) -> PostgresQuery[None]:

@@ -8,7 +8,7 @@ To avoid deadlocks, locks are taken in this order: sessions by id, groups by nam
     member    the lowest revision leads. A member that left keeps a row until it is swept (`sweeper`), under a name that no real group can
               have. The row's revision is the number of changes at that time; a join that was sent before it is void.
               A session's row without a group holds the server's time of its last renewal: see `functions`.
-              A skippable member has a second row, its mark: see `ringing`
+              A skippable member has a second row, its mark: see `ringing`. So has an overdue session: see `overdue`
     cell      a deleted cell keeps its row and its version. The cell without a group records the server run on which the tables were
               last used: see `functions`. It is not a column, because adding a column would wait for every reader, even a dump
 """

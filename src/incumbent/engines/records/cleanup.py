@@ -10,6 +10,7 @@ import logging
 from collections.abc import Mapping
 from contextlib import suppress
 from contextvars import Context
+from functools import partial
 from typing import Final
 
 from incumbent.engines.records.groups import GroupVersion
@@ -55,9 +56,13 @@ class RecordCleanup:
     def session_opened(self) -> None:
         """Only clients with a session clean up in the background."""
         self._opened.set()
+        look = partial(
+            self._sessions.marks.look_forever, self._sessions.look_for_overdue, self._store.host.rng
+        )
         self._tasks = self._tasks or [
             start_task(self._patrol_forever(), name="incumbent-patrol", context=Context()),
             start_task(self._expire_forever(), name="incumbent-expiry", context=Context()),
+            start_task(look(), name="incumbent-overdue", context=Context()),
         ]
 
     def stop(self) -> None:

@@ -76,6 +76,7 @@ class RecordEngine:
         self._sessions, self._groups = RecordSessions(self.store), RecordGroups(self.store)
         self._poller = GroupPoller(self.store, self._sessions, self._groups, poll_s)
         self._cleanup = RecordCleanup(self.store, self._sessions)
+        self.overdue_marks = self._sessions.marks
         self._lanes = RenewalLanes()
         self._owner = OwningProcess()
         self.idle = IdleTimer(self._disconnect)
@@ -249,7 +250,7 @@ class RecordEngine:
         expected = [place.session for place in choose(cached.group)] if cached else []
         stored, reading = await self._groups.read(name, expected, to_write=to_write)
         sessions = [place.session for place in choose(stored.group)]
-        return stored, await self._sessions.live(sessions, reading, to_write=to_write)
+        return stored, await self._sessions.live(sessions, reading, to_write=to_write, is_wanted=True)
 
     async def _without_ended(
         self, name: str, choose: PlaceChoice, claims: Member | None = None

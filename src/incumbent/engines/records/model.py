@@ -62,6 +62,8 @@ class SessionRecord(Struct, frozen=True):
     era: Era = (0, 0)
     renewals: int = 0
     renewed_ms: int = 0  # only a hint, for `Entry.expires_in`
+    server_ms: int = 0  # the server's time at the last renewal; 0 if the holder allows no marks
+    mark: tuple[str, int, int] | None = None  # where and when it was found overdue: see `expiry`
 
 
 class QueuePlace(Struct, frozen=True, array_like=True):

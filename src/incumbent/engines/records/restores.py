@@ -108,6 +108,8 @@ class StoreReading(NamedTuple):
     view: StoreView
     asked_ns: int
     acknowledgements: int  # how many counters had been acknowledged by then
+    run: bytes = b""
+    server_ms: int = 0
 
 
 class QuietWatch(NamedTuple):
@@ -180,7 +182,8 @@ class VerifiedStore:
             view = self._verify(_view(response), latest, floor)
             # The call that reveals a loss reports it, and the next one recovers.
             if not to_write or (view.is_owner and not (was_lost and self._can_recover(view))):
-                return StoreReading(keys, response.records, view, asked_ns, acknowledgements)
+                run, server_ms = response.run, response.server_ms
+                return StoreReading(keys, response.records, view, asked_ns, acknowledgements, run, server_ms)
             await self._take_over(view)
         raise contended()
 

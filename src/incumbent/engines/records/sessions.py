@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from incumbent.engines.api import Member
-from incumbent.engines.records.model import REQUEST_BYTES, SessionRecord, decoded, session_key
+from incumbent.engines.expiry import Silence, WallTimes
+from incumbent.engines.overdue import OverdueMarks
+from incumbent.engines.records.model import META, REQUEST_BYTES, SESSIONS, SessionRecord, decoded, session_key
 from incumbent.engines.records.restores import ATTEMPTS_MAX, StoreReading, StoreView, VerifiedStore, contended
 from incumbent.errors import IncarnationChanged, InvalidInput, NotAllowed, SessionGone
 from incumbent.system.recent import Recent
@@ -18,6 +20,7 @@ ADDRESS_CHECK_SHARE: Final = 2 / 3
 """Of a session's length. With the time to the next renewal, a holder leaves a replaced server within one length."""
 FAR_BACK_PATIENCE: Final = 15
 """A session whose members are all far back checks this many times less often. Each check is a login."""
+SESSIONS_PER_LOOK: Final = 256
 
 
 class SessionSighting(NamedTuple):
@@ -26,6 +29,7 @@ class SessionSighting(NamedTuple):
     view: StoreView
     ends_ns: int  # if the version stays
     was_renewed: bool  # this client has seen the version change
+    server_ms: int  # of this response
 
 
 class RecordSessions:
@@ -36,6 +40,13 @@ class RecordSessions:
         self._store = store
         self._now_ns = store.host.clock.now_ns
         self._seen = store.sightings
+        self.marks = OverdueMarks(
+            self._seen,
+            self._now_ns,
+            store.host.wall_ms,
+            lambda: store.probe(store.latest, META, urgent=False),
+        )
+        self._after = b""  # where the next look for overdue sessions begins
 
     async def open(self, request: bytes, lasts_ns: int) -> bytes:
         """Return the session's ID. The record is created empty, so that a late copy of that write revives nothing."""
@@ -109,6 +120,7 @@ class RecordSessions:
         *,
         to_write: bool = False,
         urgent: bool = False,
+        is_wanted: bool = False,
     ) -> dict[bytes, SessionSighting]:
         """End those sessions that have expired, and return the live ones. `reading` is used if it covers them all."""
         keys = {session: session_key(session) for session in sessions}
@@ -116,6 +128,14 @@ class RecordSessions:
             if reading is None or not {*keys.values()}.issubset(reading.keys):
                 reading = await self._store.read([*keys.values()], to_write=to_write, urgent=urgent)
             found = {session: self._see(reading, key) for session, key in keys.items()}
+            quiet = [
+                keys[each]
+                for each, seen in found.items()
+                if seen and _is_quiet(seen.record, reading.server_ms)
+            ]
+            if is_wanted and quiet:
+                await self._review(reading, quiet, is_wanted=True)
+                found |= {each: self._with_mark(keys[each], seen) for each, seen in found.items() if seen}
             live = {session: seen for session, seen in found.items() if seen and seen.record.id == session}
             expired = {
                 keys[session]: seen.version
@@ -143,6 +163,49 @@ class RecordSessions:
             for session in {*due} - (await self.live(due)).keys():
                 self.own.pop(session, None)
         return min(map(self._own_left_s, self.own), default=None)
+
+    async def look_for_overdue(self) -> tuple[int, bool]:
+        """See `OverdueMarks.look_forever`."""
+        page = await self._store.raw.scan(SESSIONS, self._after, SESSIONS_PER_LOOK)
+        records = {key: decoded(found.content, SessionRecord) for key, found in page.records.items()}
+        quiet = [key for key, record in records.items() if _is_quiet(record, page.server_ms)]
+        is_watching = bool(quiet) and await self._review(
+            await self._store.read(quiet), quiet, is_wanted=False
+        )
+        if not is_watching:
+            self._after = max(records) if len(records) == SESSIONS_PER_LOOK else b""
+        return len(records) - len(quiet), is_watching
+
+    async def _review(self, reading: StoreReading, keys: Collection[bytes], *, is_wanted: bool) -> bool:
+        """A mark keeps the record's version. So it neither defeats a renewal nor restarts the counts of other clients."""
+        view, where, silences = reading.view, f"{reading.view.place} {reading.run!r}", dict[bytes, Silence]()
+        records = {
+            key: decoded(reading.records[key].content, SessionRecord)
+            for key in keys
+            if key in reading.records
+        }
+        for key, record in records.items():
+            mark = WallTimes(*record.mark[1:]) if record.mark and record.mark[0] == where else None
+            state = (reading.records[key].version, replace(record, mark=None))
+            if record.server_ms and view.is_owner:
+                silences[key] = Silence(
+                    state, view.place, record.lasts_ns, reading.server_ms - record.server_ms, mark
+                )
+
+        async def store(marks: Mapping[bytes, WallTimes]) -> None:
+            for key, mark in marks.items():
+                version = reading.records[key].version
+                await self._store.write(
+                    view, key, replace(records[key], mark=(where, *mark)), version, version
+                )
+
+        return await self.marks.review(
+            silences, reading.server_ms, reading.asked_ns, store, is_wanted=is_wanted
+        )
+
+    def _with_mark(self, key: bytes, seen: SessionSighting) -> SessionSighting:
+        now = self._seen.get(key)
+        return seen._replace(ends_ns=now.ends_ns) if now and now.state[0] == seen.version else seen
 
     def check(self, seen: SessionSighting) -> None:
         """Raise IncarnationChanged unless this session may lead."""
@@ -178,6 +241,7 @@ class RecordSessions:
     async def _extend(self, seen: SessionSighting) -> bool:
         store, key, version = self._store, session_key(seen.record.id), self._store.new_version()
         record = replace(seen.record, renewals=seen.record.renewals + 1, renewed_ms=store.host.wall_ms())
+        record = replace(record, server_ms=seen.server_ms if self.marks.is_enabled else 0)
         if await store.write(seen.view, key, record, seen.version, version, urgent=True):
             store.acknowledged(seen.view, record.id, record.renewals)
         else:  # the request may have been repeated
@@ -196,8 +260,19 @@ class RecordSessions:
             self._seen.forget(key)
             return None
         is_known = before is not None and before.state[0] == found.version
-        record = before.state[1] if before and is_known else decoded(found.content, SessionRecord)
+        record = (
+            before.state[1]
+            if before and is_known
+            else replace(decoded(found.content, SessionRecord), mark=None)
+        )
         seen = self._seen.see(key, (found.version, record), view.place, record.lasts_ns, self._now_ns())
         self._store.longest_ns = max(self._store.longest_ns, record.lasts_ns)
         self._store.compare(reading, record.id, record.renewals)
-        return SessionSighting(record, found.version, view, seen.ends_ns, seen.was_renewed)
+        return SessionSighting(record, found.version, view, seen.ends_ns, seen.was_renewed, reading.server_ms)
+
+
+def _is_quiet(record: SessionRecord, server_ms: int) -> bool:
+    return (
+        bool(record.server_ms)
+        and Silence(None, None, record.lasts_ns, server_ms - record.server_ms, None).is_quiet
+    )

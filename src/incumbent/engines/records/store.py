@@ -27,6 +27,8 @@ class StoreResponse(NamedTuple):
     """Changes when the server restarts, and rarely otherwise."""
     address: bytes = b""
     """Equal for a server and its replacement. Empty if only an operator may resolve a replacement or a loss of data."""
+    server_ms: int = 0
+    """The server's wall clock. With 0, sessions allow no marks."""
 
 
 class RecordStore(Protocol):

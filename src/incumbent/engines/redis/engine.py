@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Any, Final, NoReturn
 
@@ -405,11 +406,19 @@ class RedisEngine:
             recovery.check()  # older data may still have the member, and would accept the write
         history, floor = recovery.history, recovery.history.position
         head, answer = await pool.run(script, *arguments, reads=reads)
-        primary = recovery.primary
+        primary, former_loss = recovery.primary, recovery.loss
         recovery.see(history, floor, head)
         if primary not in ("", recovery.primary):  # some connections may still lead to the old primary
             self._calls.disconnect()
             self._renewals.disconnect()
+        if (
+            (loss := recovery.loss) is not None
+            and loss is not former_loss
+            and script is not scripts.SINCE_EVENT
+        ):
+            with suppress(IncumbentError):  # the wait then counts from now
+                _, (age_ms,) = await self._run(scripts.SINCE_EVENT, reads=True, pool=pool)
+                recovery.count_from_event(loss, age_ms)
         if guarded_write and answer[0] == b"ok" and recovery.loss is not None:
             raise OutcomeUnknown(f"the cells were written, but may be lost: {recovery.loss.reason}")
         if to_lead:

@@ -1,14 +1,14 @@
 """Decides when a client may lead again after Redis lost data: by a restart, a failover, a flush or a restore.
 
 The server has forgotten sessions whose holders may still be leading. So the client waits for the longest lease that it
-knew of, and then makes the server continue above the highest token that it has seen. Raising the incarnation ends the wait.
+knew of, counted from the loss, and then makes the server continue above the highest token that it has seen. Raising the incarnation ends the wait.
 
 This needs a client that saw the lost data. For all others, the scripts notice a failover and start no term for a while.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from incumbent.engines.history import History, Position
@@ -29,6 +29,8 @@ class DataLoss:
     incarnation: int  # the highest one before the loss
     wait_s: float
     until_ns: int
+    after_ns: int  # when the last response from before the loss arrived
+    earlier_until_ns: int  # of an earlier loss, or 0
 
 
 class Recovery:
@@ -39,7 +41,7 @@ class Recovery:
         self.loss: DataLoss | None = None  # set until this client may lead again
         self.highest_token = 0
         self.primary = ""  # as of the last answer
-        self._restarted_us = 0
+        self._restarted_us = self._seen_ns = 0
         self._shown_url = shown_url
         self._lost_token = 0  # the highest token before the last loss
         self._own_ms = 0  # the longest session that this client has opened
@@ -76,9 +78,16 @@ class Recovery:
             self._begin_wait(history, "Redis restarted without its last writes")
         self.primary, self._restarted_us = head.primary, max(self._restarted_us, head.restarted_us)
         self.history.learn(head.uuid, here, used=head.revision > 0)
-        self._others_ms = head.longest_ms
+        self._others_ms, self._seen_ns = head.longest_ms, self._now_ns()
         if self.loss is not None and head.incarnation > self.loss.incarnation:
             self.resumed(self.loss)
+
+    def count_from_event(self, loss: DataLoss, age_ms: int) -> None:
+        """Shorten the wait if the server has recorded an event since this client last saw the data intact."""
+        event_ns = self._now_ns() - age_ms * 1_000_000
+        if self.loss is loss and event_ns > loss.after_ns:
+            until_ns = max(loss.earlier_until_ns, event_ns + round(loss.wait_s * 1e9))
+            self.loss = replace(loss, until_ns=min(until_ns, loss.until_ns))
 
     def resumed(self, loss: DataLoss) -> None:
         if self.loss is loss:
@@ -93,7 +102,7 @@ class Recovery:
         if self.loss is not None:
             raise known_wait(
                 IncarnationChanged(
-                    f"{self.loss.reason}. This process waits {self.loss.wait_s:g} s for earlier leases to expire. "
+                    f"{self.loss.reason}. This process waits {self.loss.wait_s:g} s from then for earlier leases to expire. "
                     f"If no earlier holder is still working, incumbent engine bump '{self._shown_url}' ends the wait"
                 )
             )
@@ -108,8 +117,11 @@ class Recovery:
     def _begin_wait(self, lost: History, reason: str) -> None:
         wait_ms = max(self._own_ms, self._others_ms)
         incarnation, until_ns = lost.position.incarnation, self._now_ns() + wait_ms * 1_000_000
+        earlier_ns = 0
         if self.loss is not None:
-            incarnation, until_ns = max(incarnation, self.loss.incarnation), max(until_ns, self.loss.until_ns)
-        self.loss = DataLoss(reason, incarnation, wait_ms / 1000, until_ns)
+            incarnation, earlier_ns = max(incarnation, self.loss.incarnation), self.loss.until_ns
+        self.loss = DataLoss(
+            reason, incarnation, wait_ms / 1000, max(until_ns, earlier_ns), self._seen_ns, earlier_ns
+        )
         self.history, self._lost_token = History(), self.highest_token
-        logger.warning("%s: %s; not leading for %g s", self._shown_url, reason, self.loss.wait_s)
+        logger.warning("%s: %s; not leading for %g s from then", self._shown_url, reason, self.loss.wait_s)

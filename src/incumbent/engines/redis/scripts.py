@@ -1,7 +1,7 @@
 """The operations as Lua scripts on keys of one slot. The server runs each script atomically.
 
-    {ns}meta        hash: uuid, format, incarnation, revision (of all changes). For deleted groups: floor (their highest join
-                    revision) and forgotten (the revision of the last deletion). For the wait after a loss of data: longest (the
+    {ns}meta        hash: uuid, format, incarnation, created (in µs), revision (of all changes). For deleted groups: floor (their
+                    highest join revision) and forgotten (the revision of the last deletion). For the wait after a loss: longest (the
                     highest `lasts` of the live sessions) and longest_until (when that session expires, in ms). For the last failover:
                     replid and epoch (the signs that revealed it), inherited (the revision that the new primary began with), noticed
                     (when it was recorded) and wait_until (no term starts before this time, in ms). For restarts: run (the
@@ -152,7 +152,7 @@ end
 local function moved()
     notice()
     -- The first change creates the data, so that a script that only reads writes nothing
-    if fresh then call('HSET', KEYS[1], 'uuid', meta[1], 'format', meta[2], 'incarnation', meta[3]) end
+    if fresh then call('HSET', KEYS[1], 'uuid', meta[1], 'format', meta[2], 'incarnation', meta[3], 'created', now()) end
     fresh = false
     meta[4] = count(KEYS[1], 'revision')
 end
@@ -390,6 +390,15 @@ TRIAL_OF_INFO: Final = Script(
     "return {'- 1 0 0 0 0 0 0', type(redis.pcall('INFO', 'replication')) == 'string'}", (), alone=True
 )
 HELLO: Final = _script("return answer('ok')", alone=True)
+# The ms since the data was created, or a restart or failover was last recorded. Very large if none is known
+SINCE_EVENT: Final = _script(
+    """
+local times = call('HMGET', KEYS[1], 'created', 'noticed')
+local latest = math.max((times[1] or 0) / 1000, string.match(meta[12], '%d+') / 1000, (times[2] or 0) + FAILOVER_MARGIN_MS)
+return answer(math.floor(now() / 1000 - latest))
+""",
+    alone=True,
+)
 
 # session, ttl, lasts, and the commands that a session needs. The first PEXPIRE finds no key: it fails if the user lacks that right,
 # before there is a session that never expires

@@ -112,7 +112,7 @@ class ElectionWait:
         )
         if ahead:
             queue_lock.is_next = len(ahead) == 1
-            context.absent_waiters.saw(member.group, state.roster, queue_lock.has_free_slot)
+            context.absent_waiters.saw(member.group, state.roster, queue_lock.has_free_slot, member.id)
         # If those in front left between the claim and the read, the next claim decides.
         if not isinstance(step, Lead) and (ahead or isinstance(answer, Claimed)):
             self._allow_for_expiry(ahead)

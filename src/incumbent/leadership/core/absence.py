@@ -20,6 +20,8 @@ from incumbent.leadership.support.environment import log
 
 ABSENT_S: Final = 1.5
 """How long after it was seen as the first a member is skipped."""
+FOLLOWING_S: Final = (0.4, 0.1, 0.02)
+"""The same after one, two and more skips in a row. Callers that are killed while they wait leave many, and the next has little time."""
 RETURN_S_MAX: Final = 12.0
 """After an outage, healthy waiters have this long to reconnect before they are skipped."""
 LOOK_S: Final = 0.5
@@ -36,15 +38,23 @@ class AbsentWaiters:
         self.can_skip = isinstance(context.engine, SkippingEngine)
         self._context = context
         self._timers: dict[str, tuple[OtherMember | None, asyncio.Task[None]]] = {}
+        self._skips: dict[str, int] = {}  # in a row; only while there is a timer
 
-    def saw(self, election: str, roster: Roster, has_free_slot: HasFreeSlot | None = None) -> None:
-        """Start the timer for the first member, unless it is already running."""
-        if not roster.members:
+    def saw(
+        self, election: str, roster: Roster, has_free_slot: HasFreeSlot | None = None, own: str = ""
+    ) -> None:
+        """Start the timer for the first member, unless it is already running. `own` is the ID of the caller's member."""
+        if not roster.members or roster.members[0].id == own:
+            self.forget(election)
             return
         first = roster.members[0]
         target = OtherMember(election, first.id, first.order)
         if self.may_be_absent(first):
-            self._start(election, target, partial(self._remove, target, first, ReleaseReason.ABSENT))
+            skips = self._skips.get(election, 0) if first.expires_in is None else len(FOLLOWING_S)
+            wait_s = (ABSENT_S, *FOLLOWING_S)[min(skips, len(FOLLOWING_S))]
+            self._start(
+                election, target, partial(self._remove, target, first, ReleaseReason.ABSENT, wait_s), own
+            )
         elif has_free_slot is not None and self.can_skip and read_member(first)[2] == GUARDS_NOTHING:
             self._start(election, target, partial(self._end_turn, target, first, has_free_slot))
         else:
@@ -69,18 +79,24 @@ class AbsentWaiters:
             self._start(election, None, lambda: asyncio.sleep(LOOK_S, result=True))
 
     def forget(self, election: str) -> None:
+        self._skips.pop(election, None)
+        self._cancel(election)
+
+    def _cancel(self, election: str) -> None:
         if (timer := self._timers.pop(election, None)) is not None:
             timer[1].cancel()
 
-    def _start(self, election: str, target: OtherMember | None, step: Callable[[], Awaitable[bool]]) -> None:
+    def _start(
+        self, election: str, target: OtherMember | None, step: Callable[[], Awaitable[bool]], own: str = ""
+    ) -> None:
         if election not in self._timers or self._timers[election][0] != target:
-            self.forget(election)
+            self._cancel(election)
             self._timers[election] = (
                 target,
-                self._context.tasks.spawn(self._run(election, step), "incumbent-skip"),
+                self._context.tasks.spawn(self._run(election, step, own), "incumbent-skip"),
             )
 
-    async def _run(self, election: str, step: Callable[[], Awaitable[bool]]) -> None:
+    async def _run(self, election: str, step: Callable[[], Awaitable[bool]], own: str) -> None:
         """If `step` returns True, continue with the member that is first then."""
         roster = None
         try:
@@ -88,8 +104,10 @@ class AbsentWaiters:
         except IncumbentError as error:
             log.warning("%s: cannot check for an absent waiter: %s", election, error)
         del self._timers[election]
-        if roster is not None:
-            self.saw(election, roster)
+        if roster is None:
+            self.forget(election)
+        else:
+            self.saw(election, roster, own=own)
 
     async def _read(self, election: str) -> Roster:
         return await self._context.ask(lambda: self._context.engine.roster(election))
@@ -99,11 +117,12 @@ class AbsentWaiters:
         roster = await self._read(target.group)
         if [each.order for each in roster.members[:1]] != [first.order] or not await has_free_slot():
             return False
-        return await self._remove(target, first, ReleaseReason.GUARDS_NOTHING)
+        return await self._remove(target, first, ReleaseReason.GUARDS_NOTHING, ABSENT_S)
 
-    async def _remove(self, target: OtherMember, first: Entry, reason: ReleaseReason) -> bool:
-        await asyncio.sleep(ABSENT_S)
+    async def _remove(self, target: OtherMember, first: Entry, reason: ReleaseReason, wait_s: float) -> bool:
+        await asyncio.sleep(wait_s)
         await asyncio.sleep(self.grace_s)
         if removed := await self._context.ask(lambda: release(self._context.engine, target, reason)):
+            self._skips[target.group] = self._skips.get(target.group, 0) + 1
             log.warning("%s: skipped %s, which did not take its turn", target.group, candidate_of(first))
         return bool(removed)

@@ -98,8 +98,9 @@ class DeathWatches:
                 raise
             log.warning("no guardian: %s", error)
             return
-        self._stack.push_async_callback(guardian.close)
-        self.all.append(_Guarded(guardian, self._scheme))
+        guarded = _Guarded(guardian, self._scheme)
+        self._stack.push_async_callback(lambda: guardian.close(guarded.longest_s))
+        self.all.append(guarded)
 
     async def start_guardian(self) -> None:
         """Launch a guardian that was deferred, without waiting until it is ready."""
@@ -122,8 +123,10 @@ class _Guarded:
     def __init__(self, guardian: Guardian, scheme: str) -> None:
         self._guardian = guardian
         self._scheme = scheme
+        self.longest_s = 0.0  # a session that closing could not end is guarded until it has expired
 
-    async def watch(self, ref: Ref, release_delay: float, _ttl: float) -> None:
+    async def watch(self, ref: Ref, release_delay: float, ttl: float) -> None:
+        self.longest_s = max(self.longest_s, ttl + release_delay)
         try:
             await self._guardian.watch(self._scheme, ref, release_delay)
         except IncumbentError as error:
@@ -148,13 +151,15 @@ class _DeferredGuardian:
         self._shared_portal = Portal.current()  # a blocking cluster already has one
         self._portal: Portal | None = None  # set by the launch
         self._guardian: Guardian | None = None
+        self._longest_s = 0.0  # as in `_Guarded`
 
     async def start(self) -> None:
         self._launch()
         if self._guardian is None or not self._guardian.launched.is_set():
             await self._call(lambda guardian: guardian.launched.wait())
 
-    async def watch(self, ref: Ref, release_delay: float, _ttl: float) -> None:
+    async def watch(self, ref: Ref, release_delay: float, ttl: float) -> None:
+        self._longest_s = max(self._longest_s, ttl + release_delay)
         if self._may_launch and not self._untold:
             due_ns = self._world.clock.now_ns() + round(GUARDIAN_DELAY_S * NS_PER_S)
             self._world.deadlines.set(self, due_ns, self._launch)
@@ -170,7 +175,7 @@ class _DeferredGuardian:
         with self._lock:
             self._may_launch = False
         try:
-            await self._call(lambda guardian: guardian.close())
+            await self._call(lambda guardian: guardian.close(self._longest_s))
         finally:
             if self._portal is not None and self._portal is not self._shared_portal:
                 self._portal.close()

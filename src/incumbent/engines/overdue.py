@@ -1,0 +1,89 @@
+"""Stores the marks of `expiry`, and looks in the background for sessions that need one."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from random import Random
+from typing import Any, Final, Generic, TypeVar
+
+from incumbent.engines.expiry import Sightings, Silence, WallTimes
+from incumbent.errors import IncumbentError, NotAllowed
+from incumbent.text import get_logger
+
+logger = get_logger(__name__)
+
+K = TypeVar("K")
+LOOK_EVERY_S: Final = 8.0
+"""At most. It is below a third of the recommended TTL, so that no outage fits between two looks."""
+LOOKERS_MAX: Final = 8
+"""With more live sessions than this, their clients look less often, so that together they send no more requests."""
+DENIED_SLOWDOWN: Final = 100.0
+"""Rejected logins can lock an account."""
+
+
+class OverdueMarks(Generic[K]):
+    """Belongs to one engine. `probe` sends a request that fails or stalls while renewals do."""
+
+    def __init__(
+        self,
+        sightings: Sightings[K, Any, Any],
+        now_ns: Callable[[], int],
+        wall_ms: Callable[[], int],
+        probe: Callable[[], Awaitable[object]],
+    ) -> None:
+        self.is_enabled = True
+        """False if the application requires `survives_clock_step`. Its sessions then allow no marks, and it uses none."""
+        self.now_ns, self.wall_ms = now_ns, wall_ms
+        self._sightings, self._probe = sightings, probe
+        self._due_s: float | None = None  # of the next look; an idle period doesn't postpone it
+
+    async def review(
+        self,
+        silences: Mapping[K, Silence],
+        server_ms: int,
+        asked_ns: int,
+        store: Callable[[Mapping[K, WallTimes]], Awaitable[object]],
+        *,
+        is_wanted: bool,
+    ) -> bool:
+        """Mark the overdue sessions of one response. Returns whether any other is about to become overdue.
+
+        Only a caller that wants their places continues from their marks, so a holder can return until then. A mark only
+        saves time, so a failure to store it is logged.
+        """
+        sightings, now, now_ns = self._sightings, WallTimes(server_ms, self.wall_ms()), self.now_ns()
+        quiet = {key: each for key, each in silences.items() if each.is_quiet and self.is_enabled}
+        for key, silence in quiet.items() if is_wanted else ():
+            sightings.continue_from_mark(key, silence, now, now_ns)
+        marks = {
+            key: new
+            for key, each in quiet.items()
+            if (new := sightings.mark(key, each, now, asked_ns, now_ns))
+        }
+        is_watching = not all(each.is_overdue for each in quiet.values())
+        try:
+            if marks or (is_watching and not is_wanted):
+                await self._probe()
+            if marks := {key: new for key, new in marks.items() if sightings.may_store(key, new)}:
+                await store(marks)
+        except IncumbentError as error:
+            logger.info("could not mark overdue sessions: %s", error)
+        return is_watching
+
+    async def look_forever(self, look: Callable[[], Awaitable[tuple[int, bool]]], rng: Random) -> None:
+        """`look` reviews all sessions, or a page of them. It returns how many are alive, and the result of `review`."""
+        now_s, slowdown = asyncio.get_running_loop().time, 1.0
+        while self.is_enabled:
+            if self._due_s is None:
+                self._due_s = now_s() + rng.uniform(LOOK_EVERY_S / 2, LOOK_EVERY_S) * slowdown
+            await asyncio.sleep(self._due_s - now_s())
+            self._due_s = None
+            try:
+                sessions, is_watching = await look()
+                slowdown = 1.0 if is_watching else max(1.0, sessions / LOOKERS_MAX)
+            except IncumbentError as error:
+                level = logging.WARNING if isinstance(error, NotAllowed) else logging.INFO
+                logger.log(level, "could not look for overdue sessions: %s", error)
+                slowdown = DENIED_SLOWDOWN if isinstance(error, NotAllowed) else slowdown

@@ -1,0 +1,92 @@
+"""However a process ends, its session is ended as quickly as after SIGKILL."""
+
+import subprocess
+import sys
+
+import pytest
+
+import incumbent
+from incumbent.recipes import Lock
+from tests.guardian.harness import PATIENCE_S, wait_until
+from tests.servers.redis import redis
+
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
+
+HEAD = """
+import asyncio, sys, threading, time, incumbent
+from incumbent.recipes import Lock
+URL, TTL_S = sys.argv[1], 600
+def inside():
+    print(flush=True)
+    time.sleep(TTL_S)
+"""
+IN_A_DAEMON_THREAD = """
+cluster = incumbent.blocking.connect(URL, ttl=TTL_S)
+def work():
+    with Lock(cluster, "x"):
+        inside()
+threading.Thread(target=work, daemon=True).start()
+input()
+"""
+AFTER_THE_EVENT_LOOP = """
+async def main():
+    async with incumbent.connect(URL, ttl=TTL_S) as cluster, Lock(cluster, "x").hold() as term:
+        def work():
+            with term.in_this_thread():
+                inside()
+        threading.Thread(target=work, daemon=True).start()
+        await asyncio.to_thread(input)
+        raise SystemExit
+import incumbent.leadership.connect
+incumbent.leadership.connect.DRAIN_S_MAX = 0.1
+asyncio.run(main())
+"""
+WITHOUT_RELEASING = """
+cluster = incumbent.blocking.connect(URL, ttl=TTL_S)
+Lock(cluster, "x").acquire()
+print(flush=True)
+input()
+"""
+
+
+@pytest.fixture
+def server(tmp_path):
+    with redis(tmp_path) as server:
+        yield server
+
+
+def start(server, program):
+    command = [sys.executable, "-c", HEAD + program, server.url()]
+    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+
+
+@pytest.mark.parametrize(
+    ("program", "in_an_outage"),
+    [(IN_A_DAEMON_THREAD, False), (AFTER_THE_EVENT_LOOP, False), (WITHOUT_RELEASING, True)],
+    ids=["daemon thread", "after the event loop", "outage"],
+)
+def test_a_session_that_is_left_at_exit_is_ended(server, program, in_an_outage):
+    with start(server, program) as process:
+        try:
+            process.stdout.readline()
+            if in_an_outage:
+                server.kill()
+            process.communicate(b"\n", timeout=PATIENCE_S)
+        finally:
+            process.kill()
+    if in_an_outage:
+        server.start()
+    with incumbent.blocking.connect(server.url(), guardian=False) as cluster:
+        wait_until(lambda: not Lock(cluster, "x").locked(), "the end of the session")
+
+
+def test_a_waiter_with_a_long_ttl_is_guarded_before_it_joins(server):
+    with incumbent.blocking.connect(server.url(), guardian=False) as cluster, Lock(cluster, "x"):
+        candidates = cluster.election("lock/x").candidates
+        delay = "from incumbent.leadership.hosts import death_watches; death_watches.GUARDIAN_DELAY_S = TTL_S"
+        with start(server, delay + IN_A_DAEMON_THREAD) as process:
+            try:
+                wait_until(lambda: len(candidates()) == 2, "the join")
+            finally:
+                process.kill()
+        wait_until(lambda: len(candidates()) == 1, "the end of the session")
