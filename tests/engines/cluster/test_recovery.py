@@ -200,6 +200,19 @@ async def test_a_damaged_record_of_restores_causes_a_warning(tmp_path, caplog):
     assert "tokens may fall" in caplog.text
 
 
+@pytest.mark.parametrize("variable", ["INCUMBENT_TLS_CA", "INCUMBENT_SECRET_FILE"])
+async def test_commands_that_contact_no_node_ignore_the_connection_settings(tmp_path, monkeypatch, variable):
+    monkeypatch.setenv(variable, str(tmp_path / "missing"))
+    state = Machine().snapshot()
+    taken = {"index": 1, "term": 1, "bytes": len(state), "crc": zlib.crc32(state)}
+    write_backup(tmp_path / "backup", CLUSTER, taken, state)
+    assert "voter: a." in await command("cluster", "restore", tmp_path / "backup", *into(tmp_path))
+    (tmp_path / "node.toml").write_text("")
+    assert "every client: jobs" in await command(
+        "cluster", "rules", tmp_path / "node.toml", "--election", "jobs"
+    )
+
+
 async def rejoin(stack, voters, node, caplog):
     async with asyncio.TaskGroup() as tasks:
         opening = tasks.create_task(stack.enter_async_context(opened(embedded(voters, node))))

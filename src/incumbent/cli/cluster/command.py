@@ -44,6 +44,8 @@ def cluster(arguments: argparse.Namespace) -> int:
 
 async def _run(arguments: argparse.Namespace) -> Output:
     deadline = asyncio.get_running_loop().time() + arguments.timeout
+    if arguments.verb == "restore" or getattr(arguments, "election", None):  # these contact no node
+        return await VERBS[arguments.verb](Operator(arguments.cluster, (), deadline), arguments)
     endpoints = _endpoints(arguments)
     files = TlsFiles.of(*(getattr(arguments, option.key) for option in TLS_OPTIONS))
     tls = None if files is None else Tls(files)
@@ -56,7 +58,7 @@ async def _run(arguments: argparse.Namespace) -> Output:
 
 
 def _endpoints(arguments: argparse.Namespace) -> Sequence[tuple[str, int]]:
-    if not hasattr(arguments, "endpoints") or getattr(arguments, "election", None):
+    if not hasattr(arguments, "endpoints"):
         return ()
     if not arguments.endpoints:
         return _apply_url(arguments)
