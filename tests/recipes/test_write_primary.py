@@ -55,15 +55,18 @@ def test_the_client_follows_failovers_and_a_stale_write_is_rejected(tmp_path):
         assert sorted(database.execute("select * from notes")) == [("a",), ("b",), ("c",)]
 
 
-async def test_a_node_receives_the_configuration(tmp_path):
+@pytest.mark.parametrize(
+    ("section", "text"), [("Publish configuration", "copies"), ("With a `CacheRing`", "max_items")]
+)
+async def test_a_node_receives_the_configuration(tmp_path, section, text):
     def configure(value):
         raise Enough(value)
 
-    (block,) = sections(PAGE)["Publish configuration"]
+    (block,) = sections(PAGE)[section]
     async with incumbent.connect(f"local://{tmp_path}/e") as cluster:
         with pytest.raises(ExceptionGroup) as ended:
             await run(block, cluster=cluster, asyncio=asyncio, configure=configure)
-    assert ended.group_contains(Enough, match="copies")
+    assert ended.group_contains(Enough, match=text)
 
 
 def test_a_blocking_coordinator_publishes_and_its_error_propagates(tmp_path):

@@ -12,9 +12,11 @@ from incumbent.engines.inputs import check_name, check_value
 from incumbent.errors import IncarnationChanged, InvalidInput, MemberGone, NotFirst, VersionConflict
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.context import ClientContext
+from incumbent.leadership.reports.listing import stored_groups
 from incumbent.leadership.term import Term
 from incumbent.recipes.planned_cell import PlannedCell
 
+VALUE_CELLS: Final = "incumbent-value/"
 LOSS_CHECKS_PER_TTL: Final = 50
 LOSS_TTLS_MAX: Final = 2
 
@@ -31,7 +33,7 @@ class LeaderValue:
     def __init__(self, cluster: Cluster, election: str, name: str) -> None:
         self._context = context_of(cluster)
         self._election = check_name("election", election)
-        self._cell = check_name("name", "incumbent-value/" + check_name("name", name))
+        self._cell = check_name("name", VALUE_CELLS + check_name("name", name))
 
     async def set(self, term: Term, value: bytes | str) -> None:
         """Store `value`, retrying for as long as `term` lasts. A string is encoded as UTF-8.
@@ -51,6 +53,17 @@ class LeaderValue:
     def watch(self) -> AsyncGenerator[bytes, None]:
         """Yield the value, if there is one, and then each newer one. Rapid changes are merged."""
         return PlannedCell(self._context, self._election, self._election, self._cell, bytes).values()
+
+
+async def read_values(context: ClientContext, election: str) -> dict[str, bytes]:
+    """All values of an election. Only a listing has their names, and some engines scan all their data for it."""
+    async with stored_groups(context.engine, election) as pages:
+        cells = [cell async for page in pages for one in page if one.name == election for cell in one.cells]
+    return {
+        cell.removeprefix(VALUE_CELLS): value
+        for cell in sorted(cell for cell in cells if cell.startswith(VALUE_CELLS))
+        if (value := (await context.engine.read_cell(election, cell)).value) is not None
+    }
 
 
 async def change_as_leader(

@@ -69,6 +69,10 @@ def _with_successor(parser: argparse.ArgumentParser) -> None:
     )
 
 
+def _with_values(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--values", action="store_true", help="also show each LeaderValue of the election")
+
+
 def _with_nothing(_: argparse.ArgumentParser) -> None: ...
 
 
@@ -94,7 +98,7 @@ def _verb(
 
 
 LOOK: Final = (
-    _verb("status", "show the leader, the candidates and the operator settings"),
+    _verb("status", "show the leader, the candidates and the operator settings", _with_values),
     _verb("leader", "show the leader"),
     _verb("candidates", "list the candidates in queue order"),
     _verb("history", "list recent leaders, and why each stopped leading"),

@@ -42,6 +42,7 @@ from incumbent.leadership.state.names import is_called
 from incumbent.leadership.state.queue import possible_holder
 from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.support.environment import TRANSIENT
+from incumbent.recipes.leader_value import read_values
 from incumbent.system import linux
 from incumbent.text import join_lines, one_line
 
@@ -84,7 +85,7 @@ class CommandOutput(NamedTuple):
 # --- looking ----------------------------------------------------------------------------------------------------------
 
 
-async def _status(election: Election, _: argparse.Namespace) -> CommandOutput:
+async def _status(election: Election, said: argparse.Namespace) -> CommandOutput:
     sighting = await _sighting(election)
     if sighting is UNKNOWN:
         return _leader(sighting)
@@ -99,6 +100,10 @@ async def _status(election: Election, _: argparse.Namespace) -> CommandOutput:
     data["problems"] = [one._asdict() for one in problems]
     recipe = await recipe_status(election)
     lines = [*leader.lines, *(one.text for one in problems), *_said(present.control), *who, *recipe.lines]
+    if said.values:
+        values = await read_values(election._context, election.name)  # noqa: SLF001
+        data["values"] = {name: value.decode(errors="replace") for name, value in values.items()}
+        lines += [f"value {name}: {value}" for name, value in data["values"].items()]
     return CommandOutput(data | recipe.data, lines, EXIT_NOT_SO if recipe.blocked else 0)
 
 
