@@ -40,18 +40,19 @@ def test_each_recipe_has_an_example() -> None:
     assert list(SECTIONS) == [
         "Semaphore",
         "Sequence",
+        "Numbers",
         "Membership",
         "Ring",
         "Cache",
         "Partitions",
         "Standby",
     ]
-    assert [len(found) for found in SECTIONS.values()] == [1, 1, 1, 1, 1, 1, 2]
+    assert [len(found) for found in SECTIONS.values()] == [1, 1, 1, 1, 1, 1, 1, 2]
 
 
 async def test_a_sequence(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     await run_on_a_directory("Sequence", tmp_path)
-    assert int(capsys.readouterr().out) > 5000
+    assert int(capsys.readouterr().out) > 10**15
 
 
 async def test_a_semaphore(tmp_path: Path) -> None:

@@ -104,7 +104,13 @@ def test_numbers_that_could_be_repeated_later_are_not_issued(declared, last, mes
 
 def test_invalid_arguments_are_rejected_by_name():
     async def work(cluster, term, _):
-        for field, value in (("above", -1), ("above", 2**63), ("above", None), ("block", 0)):
+        for field, value in (
+            ("above", -1),
+            ("above", 2**63),
+            ("above", None),
+            ("block", 0),
+            ("use_clock", "no"),
+        ):
             with pytest.raises(InvalidInput, match=f"^{field}:"):
                 Sequence(cluster, "e", "ids", **{field: value})
         with pytest.raises(InvalidInput, match="^term:"):

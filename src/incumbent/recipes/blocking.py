@@ -186,10 +186,14 @@ class Sequence(BlockingRecipe[sequence.Sequence]):
     """Rising numbers that are never repeated. Takes the arguments of `incumbent.recipes.Sequence`."""
 
     def __init__(
-        self, cluster: Cluster, election: str, name: str, *, above: int = 0, block: int = 10_000
-    ) -> None:
+        self, cluster: Cluster, election: str, name: str, *, above: int = 0, block: int = 10_000,
+        use_clock: bool = False,
+    ) -> None:  # fmt: skip
         super().__init__(
-            cluster, lambda inner: sequence.Sequence(inner, election, name, above=above, block=block)
+            cluster,
+            lambda inner: sequence.Sequence(
+                inner, election, name, above=above, block=block, use_clock=use_clock
+            ),
         )
         self._issuer = self.inner  # looking it up would take longer than issuing a number
 
