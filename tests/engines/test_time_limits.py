@@ -113,14 +113,16 @@ def function(environment, ttl):
             if not select.select([process.stdout], [], [], limit_s)[0]:
                 process.kill()
                 return "killed"
+            result = process.stdout.readline().decode().strip()
             process.send_signal(signal.SIGSTOP)
-            return process.stdout.readline().decode().strip()
+            return result
 
         yield invoke
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("environment", ["postgresql", "mysql", "redis"], indirect=True)
+@pytest.mark.timeout(120)
 def test_a_function_gets_its_lock_after_a_freeze_and_after_a_time_limit(environment):
     ttl, worked = 8, "reported on it"
     with function(environment, ttl) as invoke:

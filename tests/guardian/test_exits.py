@@ -28,17 +28,17 @@ def work():
 threading.Thread(target=work, daemon=True).start()
 input()
 """
-AFTER_THE_EVENT_LOOP = """
+WITH_A_LIMIT_FOR_CLOSING = """
+import contextlib
 async def main():
-    async with incumbent.connect(URL, ttl=TTL_S) as cluster, Lock(cluster, "x").hold() as term:
-        def work():
-            with term.in_this_thread():
-                inside()
-        threading.Thread(target=work, daemon=True).start()
-        await asyncio.to_thread(input)
-        raise SystemExit
-import incumbent.leadership.connect
-incumbent.leadership.connect.DRAIN_S_MAX = 0.1
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(None) as limit, incumbent.connect(URL, ttl=TTL_S) as cluster:
+            session = await cluster._context.sessions.live(0)
+            await cluster._context.sessions.start_guardian()
+            await cluster.engine.stand(session.session, "lock/x", "r", b"")
+            print(flush=True)
+            await asyncio.to_thread(input)
+            limit.reschedule(asyncio.get_running_loop().time() + 1)
 asyncio.run(main())
 """
 WITHOUT_RELEASING = """
@@ -62,8 +62,8 @@ def start(server, program):
 
 @pytest.mark.parametrize(
     ("program", "in_an_outage"),
-    [(IN_A_DAEMON_THREAD, False), (AFTER_THE_EVENT_LOOP, False), (WITHOUT_RELEASING, True)],
-    ids=["daemon thread", "after the event loop", "outage"],
+    [(IN_A_DAEMON_THREAD, False), (WITH_A_LIMIT_FOR_CLOSING, True), (WITHOUT_RELEASING, True)],
+    ids=["daemon thread", "cancelled close", "outage"],
 )
 def test_a_session_that_is_left_at_exit_is_ended(server, program, in_an_outage):
     with start(server, program) as process:

@@ -25,7 +25,7 @@ AREAS: Final[Mapping[str, Mapping[int, str]]] = {
         14: "Clock drift within the declared bound never causes two leaders. Beyond it, the fence protects the resource.",
         15: "The leader's TTL, not the next candidate's, determines when it may be replaced.",
         16: "The requested TTL is either granted exactly or rejected.",
-        17: "Without proof that the leader has died, a candidate waits a full TTL from when it first saw the leader.",
+        17: "Without proof that the leader has died, a candidate waits a full TTL from when a client first saw the leader.",
     },
     "Renewal": {
         18: "Temporary errors do not end a term. If the engine reports that the term is over, it ends immediately.",

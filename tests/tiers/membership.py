@@ -36,6 +36,7 @@ GATE = (
     # Fault injection.
     "engines/redis/test_sentinel.py",
     "engines/test_topologies.py::*_hold[mysql-maintained-dropped",
+    "engines/test_topologies.py::*_hold[postgresql-plain-time-limit]",
     "engines/test_topologies.py::*_hold[postgresql-single-retirement]",
     "engines/test_topologies.py::*_hold[redis-plain-restart]",
     "engines/test_topologies.py::*_hold[redis-sentinel-lost-write]",
