@@ -81,12 +81,16 @@ class Replicas:
         )
 
     async def until(self, condition, within_s=20):
-        async with asyncio.timeout(within_s):
-            while not condition():
-                for task in self.tasks.values():
-                    if task.done():
-                        task.result()
-                await asyncio.sleep(0.01)
+        try:
+            async with asyncio.timeout(within_s):
+                while not condition():
+                    for task in self.tasks.values():
+                        if task.done():
+                            task.result()
+                    await asyncio.sleep(0.01)
+        except TimeoutError as error:
+            lines = [f"{name}: {one.status()}" for name, one in self.standbys.items()]
+            raise TimeoutError("\n".join([f"still waiting after {within_s} s", *lines])) from error
 
     async def in_sync(self, *names):
         """Until the set of the active replica has exactly these."""

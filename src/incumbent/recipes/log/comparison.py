@@ -28,6 +28,7 @@ class LogReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     position: tuple[int, int] = (0, 0)  # the epoch of its last record, and the end of its log
     runs: tuple[tuple[int, int], ...] = ((0, 0),)  # `EpochLog.runs`, up to the last record with user data
     torn: bool = False  # a damaged final write was removed, and may have been acknowledged
+    disputes: int = 0  # the epoch of a leader that lacks records which this replica knows to be committed
 
 
 class LogComparison(NamedTuple):
@@ -41,8 +42,11 @@ def compare_logs(reports: Mapping[str, LogReport], members: Mapping[str, str]) -
     if missing := {name for name, _ in named} - reports.keys():
         return LogComparison(problem=f"waiting for {_listed(missing)} to start")
     lost = {name for name, process in named if process not in reports[name].processes}
-    lost |= {name for name, one in reports.items() if one.torn}
+    disputed = [one.disputes for one in reports.values() if one.disputes]
+    stale = {name for name, one in reports.items() if disputed and one.position[0] >= min(disputed)}
+    lost |= stale | {name for name, one in reports.items() if one.torn}
     current = {name: one for name, one in reports.items() if not _was_overruled(one, reports.values())}
+    current = {name: one for name, one in current.items() if name not in stale}
     needed = [_last_acknowledged(one, reports, lost) for one in current.values()]
     complete = [
         name

@@ -71,7 +71,7 @@ class ActiveReplica:
         self._write_set = write_set
         self._patience_s, self._batch_records = patience_s, batch_records
         self._batch: list[bytes] = []
-        opening = encode_record(RecordKind.LEADER_BEGAN, wall_ms())
+        opening = encode_record(RecordKind.LEADER_BEGAN, wall_ms(), number=not state.outputs.is_enabled)
         self._leader = LogLeader(
             node, state.log, known, opening, stored=state.journal.stored, committed=state.committed
         )
@@ -93,7 +93,7 @@ class ActiveReplica:
         self._takes_queries: dict[str, bool] = {}
         self._rejections = OrderRejections(state, self._append, self._query, self._began_s)
         state.on_stored, state.on_applied = self._stored, self._applied
-        self.turns = SnapshotTurns(state, lambda: self._known, ttl_s)
+        self.turns = SnapshotTurns(state, lambda: self._known, ttl_s, self._rejections.record_applied)
         self._appended()
 
     async def keep_set(self, minimum: int | None = None) -> None:
@@ -386,7 +386,7 @@ class ActiveReplica:
             self._paused.clear()
 
     def _publish(self, stream: FrameStream) -> None:
-        if self._state.is_loading:
+        if not self._state.is_verified:
             return
         sequencer = self._state.sequencer
         while not stream.is_slow and (first := self._subscribers[stream]) < sequencer.outputs_end:

@@ -1,4 +1,17 @@
-"""What a standby stores in the engine, and how replicas repair it when it disagrees with their disks."""
+"""What a standby stores in the engine, and how replicas repair it when it disagrees with their disks.
+
+Three values order what was written, from coarse to fine:
+
+- The **history** rises only when an operator forces a replica. Records of a lower history are set aside without
+  a comparison, so the other two values only matter within one history.
+- The **epoch** is a leader's fencing token, and is stored with each of its records. It rises with each term, also
+  across histories, and shows where two logs part.
+- The **lineage** lists the recent epochs, each with its leader's process and number of writes to this cell. Its
+  last term is the cell's epoch. A disk that has seen a write outside it proves that the engine has lost data.
+
+None of them reveals a copy of a directory that was made while the cell's process was running. If such a copy leads,
+a follower that is told to cut committed records disputes its epoch, and logs that reach that epoch cannot win.
+"""
 
 from __future__ import annotations
 
@@ -68,7 +81,7 @@ class StandbyCell(InSyncSet, frozen=True, kw_only=True, omit_defaults=True):
     def with_report(self, node: str, report: LogReport) -> StandbyCell:
         """Add a report. If that decides the comparison, the result lists who may lead and has no reports."""
         cell = replace(self, reports={**self.reports, node: report})
-        if all(map(self.agrees_with, cell.reports.values())):
+        if all(self.agrees_with(one) and not one.disputes for one in cell.reports.values()):
             return _without_torn_logs(cell)
         return _rebuilt(cell)
 
@@ -87,7 +100,12 @@ def _rebuilt(cell: StandbyCell) -> StandbyCell:
     reports = cell.reports
     complete, problem = compare_logs(reports, cell.members)
     if problem:
-        return _undecided(cell, "the engine was restored or emptied, or the name was reused", problem)
+        cause = "the engine was restored or emptied, or the name was reused"
+        if any(one.disputes for one in reports.values()):
+            cause = (
+                "the last leader lacks acknowledged commands, as after a start from a copy of its directory"
+            )
+        return _undecided(cell, cause, problem)
     best = reports[complete[0]]
     lacking = [name for name in reports if name not in complete]
     rebuilt = StandbyCell(

@@ -2,22 +2,50 @@
 
 from __future__ import annotations
 
-from typing import Final, Generic, TypeVar
+import struct
+from array import array
+from heapq import heappop, heappush
+from typing import Final, TypeVar
 
 DIGESTS_KEPT_MAX: Final = 64
+CHECKSUM: Final = struct.Struct("<QI")
+"""The data of an APPLIED record: a snapshot position, and the CRC-32 of the outputs since then."""
 
-K = TypeVar("K", int, tuple[int, int])
 V = TypeVar("V")
 
 
-class DigestComparison(Generic[K]):
-    """A key identifies the part of the log that a checksum covers."""
+class OutputComparison:
+    """Compares this replica's outputs with those that a leader has acknowledged."""
+
+    def __init__(self, start: int) -> None:
+        self.pending: list[tuple[int, int, int]] = []  # a heap of the leaders' checksums: end, start and CRC
+        self.differs = 0  # the end of the first one that did not match
+        self.is_enabled = True
+        self.restart(start)
+
+    def restart(self, start: int) -> None:
+        self.start = start  # the last snapshot position that was passed
+        self.crcs = array("I", [0])  # of the outputs since then, after each record
+
+    def expect(self, start: int, end: int, crc: int) -> None:
+        if self.is_enabled and not self.differs:
+            heappush(self.pending, (end, start, crc))
+
+    def compare(self) -> None:
+        while self.pending and self.pending[0][0] < self.start + len(self.crcs):
+            end, start, crc = heappop(self.pending)
+            if start == self.start <= end and self.crcs[end - start] != crc:
+                self.pending, self.differs = [], end
+
+
+class DigestComparison:
+    """Compares dumps. A key is their snapshot position."""
 
     def __init__(self) -> None:
-        self.ours: dict[K, int] = {}
-        self.leaders: dict[K, int] = {}
+        self.ours: dict[int, int] = {}
+        self.leaders: dict[int, int] = {}
 
-    def differs(self, key: K, crc: int, *, is_ours: bool) -> bool:
+    def differs(self, key: int, crc: int, *, is_ours: bool) -> bool:
         """Record a checksum. True if the other side has a different one."""
         same, other = (self.ours, self.leaders) if is_ours else (self.leaders, self.ours)
         keep_recent(same, key, crc)
@@ -29,7 +57,7 @@ def is_pickle(dump: bytes) -> bool:
     return b"\x80\x02" <= bytes(dump[:2]) <= b"\x80\x05" and dump[-1:] == b"."
 
 
-def keep_recent(values: dict[K, V], key: K, value: V) -> None:
+def keep_recent(values: dict[int, V], key: int, value: V) -> None:
     """Add a value, and drop the one with the lowest key if there are too many."""
     values[key] = value
     if len(values) > DIGESTS_KEPT_MAX:

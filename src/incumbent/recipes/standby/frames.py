@@ -26,6 +26,7 @@ class ReplicaJoins(msgspec.Struct, frozen=True, array_like=True, tag="joins"):
     rules_known: int = 1  # the newest version of the state machine's rules that the replica has
     takes_queries: bool = False  # release 0.2.0 closes the connection at an ApplyQuery
     snapshot_every: int = 0  # 0 up to release 0.3.0, which closes the connection at a SnapshotTurn
+    address: str = ""  # empty up to release 0.5.0, which gives up its journal if an OutputsDigest differs
 
 
 class ClientJoins(msgspec.Struct, frozen=True, array_like=True, tag="client"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from incumbent.errors import IncumbentError, ProtocolViolation
+from incumbent.errors import IncumbentError, ProtocolViolation, StateDiverged
 from incumbent.net.address import Address
 from incumbent.recipes.log.follower import LogFollower
 from incumbent.recipes.log.messages import LogCut, LogRecords
@@ -44,10 +44,14 @@ class FollowerRefused(IncumbentError):
         self.lasts = lasts
 
 
+class LeaderLacksRecords(IncumbentError):
+    """The active replica lacks records that this one knows to be committed."""
+
+
 class PassiveReplica:
     """One connection to the active replica."""
 
-    def __init__(self, state: ReplicaState, name: str, node: str, known: StandbyCell) -> None:
+    def __init__(self, state: ReplicaState, name: str, node: str, known: StandbyCell, address: str) -> None:
         """Raises StaleToken when this process followed or led a later epoch."""
         self._state = state
         self._leader_is_old = known.written is None  # of release 0.2.0
@@ -55,7 +59,7 @@ class PassiveReplica:
         journal, rules_known = state.journal, state.sequencer.rules_known
         self._joins = ReplicaJoins(
             VERSION, name, node, journal.process, journal.head.history, epoch, rules_known,
-            takes_queries=True, snapshot_every=state.snapshot_every,
+            takes_queries=True, snapshot_every=state.snapshot_every, address=address,
         )  # fmt: skip
         self._follower = LogFollower(
             state.log, epoch=epoch, stored=state.journal.stored, committed=state.committed
@@ -67,7 +71,7 @@ class PassiveReplica:
         self._sending: asyncio.Task[None] | None = None  # this replica's snapshot
 
     async def follow(self, address: Address, host: StandbyHost) -> None:
-        """Until the connection ends. Raises OSError when there is none, Refused, ProtocolViolation, StateDiverged."""
+        """Until the connection ends. Raises OSError when there is none, FollowerRefused, LeaderLacksRecords, ProtocolViolation."""
         await host.dial(self._stream, address)
         self._follower.stored = self._state.journal.stored  # a write may have ended meanwhile
         self._state.on_stored, self._state.on_saved = self._stored, self._saved
@@ -107,7 +111,10 @@ class PassiveReplica:
                 is_latest = follower.log.epoch_at(frame.committed - 1) == frame.epoch
                 self._state.commit(follower.committed, is_latest=is_latest or self._leader_is_old)
             case LogCut():
-                follower.cut_by(frame)
+                try:
+                    follower.cut_by(frame)
+                except StateDiverged as error:
+                    raise LeaderLacksRecords(str(error)) from error
                 self._state.changed()
                 self._stream.send(follower.position)
             case ReplicaDigest():
@@ -116,7 +123,8 @@ class PassiveReplica:
                 if self._leader_is_old and raised is not None and raised.offset < frame.end:
                     self._state.fail(raised.error)  # the only sign that such a leader has applied the order
             case OutputsDigest():
-                self._state.compare_outputs(frame, is_ours=False)
+                self._state.outputs.expect(frame.start, frame.end, frame.crc)
+                self._state.commit(follower.committed, is_latest=False)
             case SnapshotTurn():
                 self._takes_turns = True
                 self._state.take_turn(frame)

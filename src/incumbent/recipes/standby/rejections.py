@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from incumbent.recipes.log.insync import InSyncSet
+from incumbent.recipes.standby.digests import CHECKSUM
 from incumbent.recipes.standby.frames import ApplyReport
 from incumbent.recipes.standby.replica import RaisedOrder, ReplicaState
 from incumbent.recipes.standby.sequencer import RecordKind, encode_record
@@ -35,11 +36,13 @@ class OrderRejections:
         query: Callable[[str, int], bool],
         now_s: float,
     ) -> None:
-        self.has_responded = False  # to a client, since the last confirmation
+        self.has_responded = bool(
+            state.outputs.crcs[-1]
+        )  # since the last confirmation, maybe as a former leader
         self.results: dict[str, ApplyReport] = {}
         self._state, self._append, self._query = state, append, query
         self._confirmed_s = self._raised_s = now_s
-        self._decided_end = state.log.end  # the records below may hold a decision
+        self._inherited = self._decided_end = state.log.end  # the records below may hold a decision
         self._has_warned = False
 
     def check(self, known: InSyncSet, now_s: float) -> None:
@@ -55,7 +58,14 @@ class OrderRejections:
     def _confirm(self, now_s: float) -> None:
         if now_s - self._confirmed_s >= CONFIRM_S:
             self.has_responded, self._confirmed_s = False, now_s
-            self._append([encode_record(RecordKind.APPLIED, 0, number=self._state.applied)])
+            self.record_applied()
+
+    def record_applied(self) -> None:
+        """There is no checksum until this replica has matched those of former leaders."""
+        state, data = self._state, b""
+        if state.outputs.is_enabled and state.is_verified and state.applied >= self._inherited:
+            data = CHECKSUM.pack(state.outputs.start, state.outputs.crcs[-1])
+        self._append([encode_record(RecordKind.APPLIED, 0, number=state.applied, data=data)])
 
     def _decide(self, raised: RaisedOrder, followers: list[str], now_s: float) -> None:
         offset, error = raised

@@ -15,7 +15,7 @@ from zlib import crc32
 
 from incumbent.errors import InvariantViolated, StateDiverged
 from incumbent.recipes.log.journal import Journal, to_its_end
-from incumbent.recipes.standby.digests import DigestComparison
+from incumbent.recipes.standby.digests import CHECKSUM, DigestComparison, OutputComparison
 from incumbent.recipes.standby.frames import OutputsDigest, SnapshotReport, SnapshotTurn
 from incumbent.recipes.standby.sequencer import (
     OrderAnswer,
@@ -36,6 +36,9 @@ SLICE_RECORDS: Final = 32
 """Records read from the log at one time."""
 SNAPSHOT_BYTES: Final = 256 << 20
 """The size of the records after which there is an extra snapshot position, because memory holds them all."""
+_DECISIONS: Final = frozenset(
+    map(int, (RecordKind.ORDER_REJECTED, RecordKind.APPLIED, RecordKind.LEADER_BEGAN))
+)
 
 
 class RaisedOrder(NamedTuple):
@@ -58,6 +61,7 @@ class ReplicaState:
         self.on_digest: Callable[[int, int], None] = lambda _end, _crc: None
         self.on_position: Callable[[OutputsDigest], None] = lambda _: None
         self.on_saved: Callable[[SnapshotReport], None] = lambda _: None
+        self.on_compared: Callable[[], None] = lambda: None  # `outputs.differs` has changed
         self.snapshot_every = snapshot_every
         self.compares_dumps = self.dumps_can_stop = True
         self.skipped = SkippedSnapshots()
@@ -65,13 +69,13 @@ class ReplicaState:
         self.dumping_since_s: float | None = None
         self.dump_s = math.inf  # how long the next dump is expected to take
         self._turn: SnapshotTurn | None = None
-        self._states, self._outputs = DigestComparison[int](), DigestComparison[tuple[int, int]]()
+        self._states, self.outputs = DigestComparison(), OutputComparison(self.log.start)
+        self.recalled = 0  # the commit point according to the journal, when it was opened
         self._due = asyncio.Event()
         self._pending = False  # a slice is scheduled
         self._failure: BaseException | None = None
         self._snapshot: tuple[int, bytes, SnapshotReport | None] | None = None  # to be stored
-        self._position = self.log.start  # the last snapshot position that was passed
-        self._fresh_bytes = self._fresh_crc = 0  # of the records since then, and of their outputs
+        self._fresh_bytes = 0  # of the records since the last snapshot position
         self._former_end = self.log.start  # of the snapshot before
         self._newest_end = self.log.start  # of the newest snapshot, even if it is not stored yet
         self.raised: RaisedOrder | None = None
@@ -110,6 +114,17 @@ class ReplicaState:
             self.dump_s = (
                 asyncio.get_running_loop().time() - began_s
             )  # the best estimate until the first dump
+
+    def replay(self) -> None:
+        """Begin to apply what a leader has confirmed in this journal, which shows whether the code has changed.
+
+        A confirmation holds even if its own record was never committed.
+        """
+        self._read_decisions(self.log.end)
+        self._rejections = {at: why for at, why in self._rejections.items() if at < self._confirmed}
+        self.recalled = self._scanned = max(self.committed, self._confirmed)
+        self._turn = SnapshotTurn(self.recalled + 1, 0)
+        self.commit(self.recalled)
 
     async def run(self) -> None:
         """Write records and snapshots until cancelled. Raises StorageFailed, and the error given to `fail`."""
@@ -204,12 +219,17 @@ class ReplicaState:
         self._pending = False
         if self.is_loading or self._failure is not None:
             return
-        self._read_decisions()
+        differed = self.outputs.differs
+        self._read_decisions(self.committed)
+        if self.is_waiting:
+            self._dump_or_skip()
         loop = asyncio.get_running_loop()
         until = loop.time() + SLICE_S
         told: list[tuple[bytes, OrderAnswer]] = []
         while self._can_apply() and loop.time() < until:
             stop = min(self._applicable, self.applied + SLICE_RECORDS, self._next_snapshot)
+            crcs = self.outputs.crcs
+            crc = crcs[-1]
             for record in self.log.read(self.applied, stop - self.applied).payloads:
                 try:
                     answer = self.sequencer.apply(record, self._rejections.get(self.applied))
@@ -219,24 +239,34 @@ class ReplicaState:
                 self.applied += 1
                 if answer is not None:
                     for output in answer[1].outputs:
-                        self._fresh_crc = crc32(output, self._fresh_crc)
+                        crc = crc32(output, crc)
                     if self.applied > self._answered:
                         told.append(answer)
+                crcs.append(crc)
                 self._fresh_bytes += len(record)
                 if self.applied % self.snapshot_every == 0 or self._fresh_bytes >= SNAPSHOT_BYTES:
                     self._reach_position()
                     break
                 if loop.time() >= until:
                     break
+        if self._undo is None:
+            self.outputs.compare()
+        if self.outputs.differs != differed:
+            self.on_compared()
         if self._can_apply():
             self._pending = True
             loop.call_soon(self._apply)
         elif self.raised is not None and self.raised.offset < self._confirmed:
             self.fail(self.raised.error)  # a leader has applied it, so the fault is in this replica
-        self.on_applied(told)
+        self.on_applied(told if self.is_verified else [])  # a client that still waits sends its orders again
+
+    @property
+    def is_verified(self) -> bool:
+        """Whether the outputs have matched every checksum that is known."""
+        return not (self.is_loading or self.outputs.pending or self.outputs.differs)
 
     def _can_apply(self) -> bool:
-        is_sound = self._failure is None and self.raised is None and self._undo is None
+        is_sound = self._failure is self.raised is self._undo is None and not self.outputs.differs
         return is_sound and not (self.is_waiting or self._must_dump) and self.applied < self._applicable
 
     def _on_raised(self, record: bytes, error: Exception) -> None:
@@ -246,18 +276,25 @@ class ReplicaState:
         logger.warning("the state machine raised an exception at record %d", self.applied, exc_info=error)
         self.raised = RaisedOrder(self.applied, error)
 
-    def _read_decisions(self) -> None:
+    def _read_decisions(self, end: int) -> None:
         """Look ahead in the committed records, because a decision comes after the order that it is about."""
-        kinds = frozenset((RecordKind.ORDER_REJECTED.value, RecordKind.APPLIED.value))
-        while self._scanned < self.committed:
-            records = self.log.read(self._scanned, self.committed - self._scanned).payloads
+        while self._scanned < end:
+            records = self.log.read(self._scanned, end - self._scanned).payloads
+            if self.outputs.differs:  # there are no more snapshots
+                self.skipped.add(self._scanned, self._scanned + len(records), sum(map(len, records)))
             self._scanned += len(records)
-            for record in [record for record in records if record[0] in kinds]:
+            for record in [record for record in records if record[0] in _DECISIONS]:
                 offset, message = number_and_data(record)
                 if record[0] == RecordKind.APPLIED:
                     self._confirmed = max(self._confirmed, offset)
                     self._applicable = max(self._applicable, offset)
-                elif offset >= self._loaded_end:
+                    if message:
+                        start, crc = CHECKSUM.unpack_from(message)
+                        self.outputs.expect(start, offset, crc)
+                elif record[0] == RecordKind.LEADER_BEGAN:
+                    if offset:
+                        self.outputs.pending, self.outputs.differs = [], 0
+                elif offset >= max(self._loaded_end, self._confirmed):  # `replay` has read the others
                     if self._undo is None and self.outcome_at(offset) is not None:
                         self._undo, self.raised = offset, None
                         self._machine_due.set()
@@ -277,9 +314,10 @@ class ReplicaState:
     async def _load(self, end: int, state: bytes) -> None:
         self.is_loading = True
         await self._call_machine(self.sequencer.load, state)
-        self.applied = self._former_end = self._newest_end = self._loaded_end = self._position = end
+        self.applied = self._former_end = self._newest_end = self._loaded_end = end
         self._snapshot = self.raised = self._undo = None
-        self._fresh_bytes = self._fresh_crc = 0
+        self._fresh_bytes = 0
+        self.outputs.restart(end)
         self.skipped = SkippedSnapshots()
         self.is_loading = self.is_waiting = self._must_dump = False
 
@@ -295,9 +333,9 @@ class ReplicaState:
         return (self.applied // self.snapshot_every + 1) * self.snapshot_every
 
     def _reach_position(self) -> None:
-        outputs = OutputsDigest(self._position, self.applied, self._fresh_crc)
-        self.compare_outputs(outputs, is_ours=True)
-        self.on_position(outputs)
+        self.outputs.compare()
+        if not self.outputs.differs:
+            self.on_position(OutputsDigest(self.outputs.start, self.applied, self.outputs.crcs[-1]))
         self.is_waiting = True
         self._dump_or_skip()
 
@@ -311,15 +349,17 @@ class ReplicaState:
     def _dump_or_skip(self) -> None:
         end = self.applied
         turn = self._turn or SnapshotTurn(0, end)
+        if self.outputs.differs:
+            return  # a snapshot would replace the records that the right code needs
         if end < turn.skip_below and not self.skipped.is_full:
-            self.skipped.add(self._position, end, self._fresh_bytes)
+            self.skipped.add(self.outputs.start, end, self._fresh_bytes)
         elif end < turn.skip_below or end <= turn.dump_through:
             self._must_dump = True
             self._machine_due.set()
         else:
             return
-        self.is_waiting, self._position = False, end
-        self._fresh_bytes = self._fresh_crc = 0
+        self.is_waiting, self._fresh_bytes = False, 0
+        self.outputs.restart(end)
 
     async def _dump(self) -> None:
         if self._failure is not None:
@@ -342,20 +382,12 @@ class ReplicaState:
     def compare_states(self, end: int, crc: int, *, is_ours: bool) -> None:
         """Fail if this replica's dump of the records below `end` differs from the leader's."""
         if self.compares_dumps and self._states.differs(end, crc, is_ours=is_ours):
-            self._diverged(end, "dump() differs")
-
-    def compare_outputs(self, outputs: OutputsDigest, *, is_ours: bool) -> None:
-        """Fail if the outputs differ. This needs no dump, so it also works at skipped positions."""
-        if self._outputs.differs((outputs.end, outputs.start), outputs.crc, is_ours=is_ours):
-            self._diverged(outputs.end, "outputs differ")
-
-    def _diverged(self, end: int, difference: str) -> None:
-        self.fail(
-            StateDiverged(
-                f"after {end} records, the state machine's {difference} from the leader's. Make apply() and "
-                "dump() deterministic, then restart this replica; it will copy the leader's state"
+            self.fail(
+                StateDiverged(
+                    f"after {end} records, the state machine's dump() differs from the leader's. Make apply() and "
+                    "dump() deterministic, then restart this replica; it will copy the leader's state"
+                )
             )
-        )
 
     async def install(self, end: int, epoch: int, state: bytes) -> None:
         """The leader's snapshot replaces log and state. A cancellation waits for that."""

@@ -46,7 +46,8 @@ class StateMachine(Protocol):
     To change what commands do in a rolling upgrade, give the new code ``rules_version = 2`` (the default is
     1) and a ``use_rules(version)`` method, and keep the behaviour of version 1 until that is called. Once all
     replicas run the new code, each calls it before the same command. It is also called before `load`. A
-    replica with older code stops at that point with `Unsupported`.
+    replica with older code stops at that point with `Unsupported`. Without a new version, a replica whose
+    code changes acknowledged outputs does not serve.
     """
 
     def apply(self, order: bytes, at_ms: int) -> Sequence[bytes]:
@@ -74,7 +75,7 @@ class StateMachine(Protocol):
 
 
 class RecordKind(IntEnum):
-    LEADER_BEGAN = 0
+    LEADER_BEGAN = 0  # the number is 1 if earlier checksums of outputs no longer apply
     SESSION_OPENED = 1
     SESSION_CLOSED = 2
     ORDER = 3
@@ -82,7 +83,9 @@ class RecordKind(IntEnum):
     # Release 0.2.0 ignores the following kinds.
     SET_CHANGED = 5  # see LogLeader.announce
     ORDER_REJECTED = 6  # the number is the order's offset, and the data is the error message
-    APPLIED = 7  # the number is an offset: the leader has applied or rejected all orders below it
+    APPLIED = (
+        7  # the number is an offset: the leader has applied or rejected all orders below it; see CHECKSUM
+    )
 
 
 class StandbyOutput(NamedTuple):

@@ -48,8 +48,8 @@ class ShardedStandby:
         tls: Certificates for mutual TLS.
         node_names: See `Standby`.
         force: The numbers of the shards to lead even if this node lacks acknowledged commands.
-        options: Passed to each `Standby`: `minimum`, `lower_minimum`, `patience`, `snapshot_every`, `address`
-            and `insecure`.
+        options: Passed to each `Standby`: `minimum`, `lower_minimum`, `patience`, `snapshot_every`, `address`,
+            `insecure` and `accept_changed_outputs`.
 
     Raises:
         InvalidInput: An argument is invalid.
@@ -88,6 +88,8 @@ class ShardedStandby:
             )
             for number, shard in enumerate(names)
         ]  # fmt: skip
+        for shard in self._shards:
+            shard._siblings = self._shards  # noqa: SLF001
 
     def status(self) -> ShardedStatus:
         """Return the node's readiness and gauges. It is ready when all its shards are."""

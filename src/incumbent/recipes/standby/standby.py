@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -52,7 +52,7 @@ from incumbent.recipes.standby.host import StandbyHost
 from incumbent.recipes.standby.known_replicas import remember_replicas
 from incumbent.recipes.standby.lag import publish_lag
 from incumbent.recipes.standby.monitor import CommitMonitor
-from incumbent.recipes.standby.passive import FollowerRefused, PassiveReplica
+from incumbent.recipes.standby.passive import FollowerRefused, LeaderLacksRecords, PassiveReplica
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import StateMachine, use_rules
 from incumbent.recipes.standby.server import ReplicaServer
@@ -70,6 +70,13 @@ REFUSED_S: Final = 1.0
 BUMP_NEEDED: Final = "the engine issues tokens that were used before: run `incumbent engine bump URL`"
 SNAPSHOT_EVERY: Final = 100_000
 BACKLOG_CHECK_S: Final = 0.1
+COMPARE_S: Final = 2.0
+"""How long a replica whose outputs differ gives the others to compare theirs."""
+OUTPUTS_DIFFER: Final = (
+    "this replica's outputs differ from those that were acknowledged. Its journal is kept: return to the former "
+    "code, and change apply() only with a new rules_version. If apply() is not deterministic, or the new results "
+    "are wanted, restart all replicas with accept_changed_outputs=True"
+)
 
 
 class Standby:
@@ -104,6 +111,7 @@ class Standby:
         node_names: Patterns for the DNS names in the replicas' certificates, if they are not
             ``NODE.CLUSTER.incumbent``.
         lower_minimum: Also apply `minimum` if it is below the group's stored value.
+        accept_changed_outputs: Serve even if this code gives other outputs than those that were acknowledged.
 
     Raises:
         InvalidInput: An argument is invalid.
@@ -131,6 +139,7 @@ class Standby:
         address: str = "",
         node_names: Iterable[str] = (),
         lower_minimum: bool = False,
+        accept_changed_outputs: bool = False,
     ) -> None:
         self.name = name
         self.node = node
@@ -147,7 +156,8 @@ class Standby:
         self._patience_s = seconds("patience", patience)
         self._snapshot_every = snapshot_every
         self._host = host or StandbyHost(tls, node_names, is_node=True)
-        self._force = force
+        self._force, self._compares_outputs = force, not accept_changed_outputs
+        self._siblings: Sequence[Standby] = [self]  # the shards that share this code, and stop together
         self._context = context_of(cluster)
         self._election = cluster.election(f"standby/{name}", candidate=node, fenced=True)
         self._preference = self._election.preference  # while this replica can take over immediately
@@ -159,6 +169,9 @@ class Standby:
         self._role = asyncio.Lock()  # held while this replica follows, and while it is active
         self._elected = self._is_open = False
         self._disputes = False  # this replica's disk contradicts the cell, and it is about to report that
+        self._stale_leader: tuple[int, str] | None = (
+            None  # the epoch and name of one that lacks committed records
+        )
         self._monitor = CommitMonitor(self._election, self._context.ttl)
         self._server = ReplicaServer(name, self._host, lambda: self._known, lambda: self._elected)
         self._state: ReplicaState
@@ -183,7 +196,9 @@ class Standby:
         if not self._is_open:
             return ReplicaStatus(problem="the journal is not open")
         known, state, problem = self._known, self._state, ""
-        if known.in_sync.get(self.node) != state.journal.process:
+        if state.outputs.differs:
+            problem = OUTPUTS_DIFFER
+        elif known.in_sync.get(self.node) != state.journal.process:
             problem = "this replica is not in sync"
         elif len(known.in_sync) < known.minimum:
             problem = "too few replicas are in sync"
@@ -213,7 +228,7 @@ class Standby:
 
         Raises:
             StorageFailed: A write to the disk failed.
-            StateDiverged: This replica's state differs from that of the others.
+            StateDiverged: This replica's outputs or state differ from those of the others.
         """
         self._now_s = asyncio.get_running_loop().time
         while True:
@@ -235,14 +250,19 @@ class Standby:
                     )  # fmt: skip
                 stack.push_async_callback(self._server.listen(self.address).close)
                 self._is_open = True
+                self._state.outputs.is_enabled, self._state.on_compared = self._compares_outputs, self._tell
                 try:
+                    if journal.head.history:
+                        self._state.replay()
                     await first_end(
-                        self._state.run(), self._watch_set(), self._reconcile(), self._follow(), self._lead()
-                    )
+                        self._state.run(), self._watch_set(), self._reconcile(), self._follow(), self._lead(),
+                        self._stop_if_outputs_differ(),
+                    )  # fmt: skip
                 except StateDiverged:
-                    await self._state.journal.begin_history(
-                        0
-                    )  # it never leads, and takes another's state at the next start
+                    if not self._state.outputs.differs:
+                        await journal.begin_history(
+                            0
+                        )  # it never leads, and copies the state at its next start
                     raise
                 except _UnusableJournal as reason:
                     logger.warning(
@@ -252,6 +272,38 @@ class Standby:
                 finally:
                     self._is_open = False
             await self._host.put_aside(self._directory)
+
+    # --- when the outputs differ
+
+    async def _stop_if_outputs_differ(self) -> None:
+        """The leader's code may be the wrong one. So this replica keeps storing records while others need it."""
+        state = self._state
+        while True:
+            while not state.outputs.differs:
+                await self._changed.wait()
+            message = f"standby {self.name}: after {state.outputs.differs} records, {OUTPUTS_DIFFER}"
+            logger.error("%s", message)
+            while state.outputs.differs:
+                await asyncio.sleep(COMPARE_S)
+                can_stop = all([one._is_open and await one._is_dispensable() for one in self._siblings])  # noqa: SLF001
+                if state.outputs.differs and (can_stop or state.skipped.is_full):
+                    raise StateDiverged(message)
+
+    async def _is_dispensable(self) -> bool:
+        """Whether enough others agree with the acknowledged outputs, or nobody serves this replica's journal."""
+        known, state = self._known, self._state
+        others = {one.candidate for one in await self._context.ask(self._election.candidates)} - {self.node}
+        if not others:
+            return state.committed == state.recalled
+        # Until it is in sync, a record that accepts the change may still arrive.
+        is_complete = self.is_in_sync or not state.outputs.differs
+        return is_complete and len(others) >= max(known.minimum, min(2, len(known.in_sync) - 1))
+
+    @property
+    def _has_replayed(self) -> bool:
+        return (
+            self._is_open and self._state.applied >= self._state.recalled and not self._state.outputs.differs
+        )
 
     # --- the cell
 
@@ -292,10 +344,12 @@ class Standby:
                 self._tell()
 
     def _trusts_cell(self) -> bool:
-        return (
-            not self._is_comparing
-            and self._known.agrees_with(self._state.journal.head)
-            and not self._unusable()
+        return not self._is_comparing and not self._contradicts_cell() and not self._unusable()
+
+    def _contradicts_cell(self) -> bool:
+        known = self._known
+        return self._stale_leader == (known.epoch, known.leader) or not known.agrees_with(
+            self._state.journal.head
         )
 
     def _remember_cell(self) -> None:
@@ -369,18 +423,17 @@ class Standby:
             await changed.wait()
 
     async def _report(self) -> None:
-        head = self._state.journal.head
         await self._context.ask(self._read_set)  # the leader's frames can be ahead of the watch
         if not self._known.reports and (reason := self._unusable()):
             raise _UnusableJournal(reason)
-        if not self._known.reports and not self._known.agrees_with(head):
+        if not self._known.reports and self._contradicts_cell():
             self._disputes = True
             self._tell()
         try:
             # Not `async with self._role`: if the comparison ends first, that would wait for a whole term.
             while self._is_comparing and (self._role.locked() or not self._is_flushed()):  # noqa: ASYNC110
                 await asyncio.sleep(RETRY_S)
-            while self._known.reports or (self._disputes and not self._known.agrees_with(head)):
+            while self._known.reports or (self._disputes and self._contradicts_cell()):
                 if self._role.locked() or (wanted := self._with_own_report()) == self._known:
                     return
                 await self._write_unelected(wanted, self._version)
@@ -394,14 +447,16 @@ class Standby:
         return self._state.journal.stored == self._state.log.end
 
     def _with_own_report(self) -> StandbyCell:
-        return self._known.with_report(self.node, report_on(self._state.journal, self._minimum))
+        known, report = self._known, report_on(self._state.journal, self._minimum)
+        disputes = known.epoch if self._stale_leader == (known.epoch, known.leader) else 0
+        return known.with_report(self.node, replace(report, disputes=disputes))
 
     # --- leading
 
     def _may_lead(self) -> bool:
         """A replica without records may found the set; later only those lead that have everything."""
         journal = self._state.journal
-        if self._is_comparing:
+        if self._is_comparing or self._state.outputs.differs:
             return False
         if self._known.history == journal.head.history and self._known.may_lead(
             self.node, journal.head.processes
@@ -419,6 +474,8 @@ class Standby:
 
     async def _lead(self) -> None:
         """Stand for election for as long as this replica has every committed order."""
+        while not all(one._has_replayed for one in self._siblings):  # noqa: ASYNC110, SLF001
+            await asyncio.sleep(RETRY_S)
         if self._force:
             await self._begin_history()
         while True:
@@ -553,7 +610,7 @@ class Standby:
                 await changed.wait()
 
     async def _until_disputed(self) -> None:
-        while not self._is_comparing and self._known.leader == self.node:
+        while not self._is_comparing and self._known.leader == self.node and not self._state.outputs.differs:
             await self._changed.wait()
 
     # --- following
@@ -573,8 +630,12 @@ class Standby:
                     if self._known != known or not self._trusts_cell():
                         continue
                     self._remember_cell()
-                    passive = PassiveReplica(self._state, self.name, self.node, known)
+                    passive = PassiveReplica(self._state, self.name, self.node, known, self._advertised)
                     await self._until_led_anew(passive, known)
+                except LeaderLacksRecords as error:
+                    logger.error("standby %s: %s; the replicas will compare their logs", self.name, error)
+                    self._stale_leader = known.epoch, known.leader
+                    self._tell()
                 except (FollowerRefused, TlsMismatch) as error:
                     if isinstance(error, TlsMismatch) or error.lasts:
                         pause_s = REFUSED_S

@@ -40,9 +40,18 @@ DUMP_S_LONG: Final = 0.5
 
 
 class SnapshotTurns:
-    """For one term."""
+    """For one term. `record_applied` appends the checksum of the outputs to the log."""
 
-    def __init__(self, state: ReplicaState, known: Callable[[], InSyncSet], ttl_s: float) -> None:
+    def __init__(
+        self,
+        state: ReplicaState,
+        known: Callable[[], InSyncSet],
+        ttl_s: float,
+        record_applied: Callable[[], None],
+    ) -> None:
+        self._record_applied = record_applied
+        self._comparing: dict[str, FrameStream] = {}  # the followers that are sent each OutputsDigest
+        self._outputs = OutputsDigest(0, 0, 0)  # the latest one
         self._state, self._known, self._quick_s = state, known, QUICK_DUMP_TTLS * ttl_s
         self._followers: dict[str, FrameStream] = {}  # in the order of their next turns
         self._independent: dict[str, FrameStream] = {}  # of an earlier release, or with other positions
@@ -68,6 +77,9 @@ class SnapshotTurns:
 
     def joined(self, stream: FrameStream, joins: ReplicaJoins) -> None:
         self.left(joins.node)
+        if joins.address:
+            self._comparing[joins.node] = stream
+            stream.send(self._outputs)
         if joins.snapshot_every == self._state.snapshot_every:
             self._followers[joins.node] = stream
             self._behind[joins.node] = (0, -math.inf)
@@ -76,7 +88,7 @@ class SnapshotTurns:
             self._independent[joins.node] = stream
 
     def left(self, node: str) -> None:
-        for by_node in (self._followers, self._independent, self._parts, self._behind):
+        for by_node in (self._followers, self._independent, self._comparing, self._parts, self._behind):
             by_node.pop(node, None)
         self._end_turn(node)
 
@@ -100,12 +112,16 @@ class SnapshotTurns:
     def _reached(self, outputs: OutputsDigest) -> None:
         """This replica has applied the records below a snapshot position."""
         end = outputs.end
-        for stream in self._followers.values():
-            stream.send(outputs)
         if end <= self._passed:  # inherited, or replayed after a rollback
             self._state.take_turn(SnapshotTurn(end + 1, 0))
             return
         self._passed = end
+        if self._state.outputs.is_enabled:
+            self._outputs = outputs
+            for stream in self._comparing.values():
+                stream.send(outputs)  # the record would arrive after their dumps
+            if outputs.crc:
+                self._record_applied()
         if not self._dumper:
             substitutes = self.substitutes()
             if self._state.dump_s < self._quick_s or not substitutes:
