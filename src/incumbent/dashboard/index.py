@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import zlib
 from bisect import bisect_left, insort
 from collections import Counter
@@ -14,6 +15,7 @@ import msgspec
 from incumbent.dashboard.documents import STATES, ElectionPage, OverviewRow
 
 PAGE_ROWS: Final = 50
+_SHARD: Final = re.compile(r"(standby/.+)/\d+-of-\d+")
 
 
 class _Indexed(NamedTuple):
@@ -58,7 +60,10 @@ class ElectionIndex:
 
     def overview(self, search: str, state: str, offset: int) -> dict[str, Any]:
         """One page of the elections that are in `state` and contain every word of `search`."""
-        found = self._order
+        found, counts, hidden = self._order, self._counts.copy(), set() if search else self._repetitive()
+        if hidden:
+            found = [key for key in found if key[1] not in hidden]
+            counts.subtract(self._entries[name].row.state for name in hidden)
         if state in STATES:
             rank = STATES.index(state)
             found = found[bisect_left(found, (rank, "")) : bisect_left(found, (rank + 1, ""))]
@@ -66,7 +71,20 @@ class ElectionIndex:
             found = [key for key in found if word in self._entries[key[1]].words]
         offset = max(0, min(offset, (len(found) - 1) // PAGE_ROWS * PAGE_ROWS))
         rows = [self._entries[name].row for _, name in found[offset : offset + PAGE_ROWS]]
-        return {"rows": rows, "offset": offset, "matches": len(found), "counts": dict(self._counts)}
+        return {"rows": rows, "offset": offset, "matches": len(found), "counts": dict(counts)}
+
+    def _repetitive(self) -> set[str]:
+        """The idle row of each sharded standby, and the shards that have the same trouble as an earlier one."""
+        hidden, first = set[str](), dict[tuple[str, str], str]()
+        for _, name in self._order:
+            if shard := _SHARD.fullmatch(name):
+                if (group := self._entries.get(shard[1])) and group.row.state == "idle":
+                    hidden.add(shard[1])
+                if (reason := self._entries[name].row.reason) and first.setdefault(
+                    (shard[1], reason), name
+                ) != name:
+                    hidden.add(name)
+        return hidden
 
     def election(self, name: str) -> dict[str, Any]:
         if (entry := self._entries.get(name)) is None:

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.recipes")
+
+NO_LEADER_S: Final = 5.0
+"""How long a client finds no leader before it logs a warning."""
 
 
 class ConnectFailures:
@@ -46,4 +50,5 @@ class ConnectFailures:
         if not self._rejections or (hopeful if self._was_accepted else hopeful - self._unreachable):
             return None
         field, problem = next(iter(self._rejections.values()))
-        return InvalidInput(field, problem, "use settings that match those of the nodes")
+        fix = "retry later" if field == "clients" else "use settings that match those of the nodes"
+        return InvalidInput(field, problem, fix)

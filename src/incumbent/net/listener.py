@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 from collections.abc import Callable
 from typing import Any, Final
@@ -13,6 +14,7 @@ from incumbent.net.connection_slots import ConnectionSlots
 from incumbent.net.streams import MessageStream
 from incumbent.net.tls import Tls, accept
 from incumbent.system import readiness
+from incumbent.system.open_files import descriptors_max
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
@@ -23,10 +25,14 @@ WILDCARDS: Final = ("0.0.0.0", "::")  # noqa: S104  - compared, not bound
 BACKLOG: Final = 256
 SILENT_MAX: Final = 64
 """Connections that have not introduced themselves. One more closes the oldest of the host that has the most."""
+RESERVED_MAX: Final = 128
+"""The highest descriptors, up to a quarter of all, are kept for journals and followers."""
+SILENT_RESERVED_MAX: Final = 16
+"""Like SILENT_MAX, for connections with such descriptors."""
 HANDSHAKE_S: Final = 5.0
 RETRY_S: Final = 0.2
 LOG_EVERY_S: Final = 10.0
-"""The shortest time between two log messages about failed handshakes."""
+"""The shortest time between two log messages of one level."""
 
 
 class StreamListener:
@@ -38,15 +44,15 @@ class StreamListener:
         self._socket.setblocking(False)
         self._tls = tls
         self._make = make
-        self._quiet_until_s = 0.0
-        self._silent = ConnectionSlots(SILENT_MAX)
+        self._quiet_until_s: dict[int, float] = {}
+        self._silent, self._in_reserve = ConnectionSlots(SILENT_MAX), ConnectionSlots(SILENT_RESERVED_MAX)
         self._streams: set[MessageStream[Any]] = set()
         self._introducing: dict[asyncio.Task[None], socket.socket] = {}
         self._listen()
 
     def introduced(self, stream: MessageStream[Any]) -> None:
         """This connection has said whose it is, and keeps its place."""
-        self._silent.remove(stream)
+        (self._in_reserve if stream.no_room else self._silent).remove(stream)
 
     async def close(self) -> None:
         """Ends all connections. What was sent before still leaves."""
@@ -72,7 +78,7 @@ class StreamListener:
         asyncio.get_running_loop().call_later(seconds, self._listen)
 
     def _accept(self) -> None:
-        if (wait_s := self._silent.wait_s()) > 0:
+        if (wait_s := max(self._silent.wait_s(), self._in_reserve.wait_s())) > 0:
             self._pause(wait_s)
             return
         try:
@@ -85,7 +91,13 @@ class StreamListener:
             return
         sock.setblocking(False)
         stream = self._make()
-        self._silent.add(stream, sock, address[0])
+        limit = descriptors_max()
+        if limit and sock.fileno() >= limit - min(limit // 4, RESERVED_MAX):  # it is the lowest free one
+            stream.no_room = (
+                f"too many clients for this node's limit of {limit} open files: raise its `ulimit -n`"
+            )
+            self._log(logging.WARNING, stream.no_room)
+        (self._in_reserve if stream.no_room else self._silent).add(stream, sock, address[0])
         task = start_task(self._introduce(stream, sock))
         self._introducing[task] = sock
         task.add_done_callback(self._introduced)
@@ -99,14 +111,17 @@ class StreamListener:
         sock = self._introducing.pop(task)
         if task.cancelled() or task.exception() is not None:  # a cancelled task may not even have begun
             sock.close()
-            now_s = asyncio.get_running_loop().time()
-            if not task.cancelled() and now_s >= self._quiet_until_s:
-                self._quiet_until_s = now_s + LOG_EVERY_S
-                logger.info("a connection was rejected: %s", task.exception())
+            if not task.cancelled():
+                self._log(logging.INFO, f"a connection was rejected: {task.exception()}")
+
+    def _log(self, level: int, message: str) -> None:
+        if (now_s := asyncio.get_running_loop().time()) >= self._quiet_until_s.get(level, 0):
+            self._quiet_until_s[level] = now_s + LOG_EVERY_S
+            logger.log(level, "%s", message)
 
     def ended(self, stream: MessageStream[Any]) -> None:
         self._streams.discard(stream)
-        self._silent.remove(stream)
+        self.introduced(stream)
 
 
 def _family(address: Address) -> socket.AddressFamily:

@@ -40,6 +40,7 @@ class MessageStream(asyncio.Protocol, Generic[F]):
         self.has_received = False
         self.peer_names: frozenset[str] = frozenset()  # the DNS names in the other side's certificate
         self.is_trusted: Callable[[], bool] = lambda: True  # checked before the first frame is read
+        self.no_room = ""  # why a client must be rejected on this connection; see StreamListener
         self._codec = codec
         self._writable = asyncio.Event()
         self._writable.set()

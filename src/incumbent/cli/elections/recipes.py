@@ -111,6 +111,10 @@ async def _standby(election: Election) -> RecipeStatus | None:
     if found is None:
         return None
     lines = [f"in sync: {', '.join(found.in_sync) or 'none'}; a commit needs {found.minimum}"]
+    if found.rules_versions:
+        lines.append(
+            "rules_version: " + ", ".join(f"{name} has {n}" for name, n in found.rules_versions.items())
+        )
     if found.missing:
         lines.append(f"missing: {', '.join(found.missing)}")
     blocked = f"writes are blocked: {found.blocked}" if found.blocked else ""

@@ -15,7 +15,7 @@ from typing import Final, Self
 
 from incumbent.errors import Compacted, DiskFull, InvalidInput, OutcomeUnknown, ProtocolViolation
 from incumbent.net.address import Address, address_of
-from incumbent.net.failures import ConnectFailures
+from incumbent.net.failures import NO_LEADER_S, ConnectFailures
 from incumbent.net.security import ConnectionSecurity, TlsMismatch
 from incumbent.net.tls import TlsFiles
 from incumbent.recipes.partition_logs.following import REFUSED_S
@@ -35,6 +35,9 @@ from incumbent.recipes.partition_logs.frames import (
 from incumbent.recipes.partition_logs.leading import NodeStream
 from incumbent.recipes.partitions.table import PARTITIONS_MAX, PartitionTable, decode_partitions
 from incumbent.system.tasks import start_task
+from incumbent.text import get_logger
+
+logger = get_logger("incumbent.partitions")
 
 CONNECT_RETRY_S: Final = 0.02
 CONNECT_TIMEOUT_S: Final = 1.0
@@ -94,6 +97,7 @@ class PartitionClient:
     async def __aenter__(self) -> Self:
         for address in self._first:
             self._connect(address)
+        self._connecting[""] = start_task(self._warn_without_leader())
         return self
 
     async def __aexit__(
@@ -175,6 +179,17 @@ class PartitionClient:
             asked.sent = None
             self._send(number, asked)
 
+    async def _warn_without_leader(self) -> None:
+        before, is_reported = set[int](), False
+        while True:
+            await asyncio.sleep(NO_LEADER_S)
+            unsent = {
+                one.partition for one in self._asked.values() if not one.sent or one.sent[0].closed.is_set()
+            }
+            if (lasting := sorted(unsent & before)) and not is_reported:
+                logger.warning("%s: no leader found for partition %d; still trying", self._name, lasting[0])
+            before, is_reported = unsent, bool(lasting)
+
     # --- connections
 
     def _connect(self, address: str) -> None:
@@ -246,8 +261,8 @@ class PartitionClient:
             case AnswerFailed(number, problem):
                 if (answer := self._answer_to(number)) is not None:
                     answer.set_exception(OutcomeUnknown(f"the service on the leader failed: {problem}"))
-            case Unwelcome(problem):
-                self._failures.rejected(target, "name", problem)
+            case Unwelcome(problem, field):
+                self._failures.rejected(target, field, problem)
             case _:
                 raise ProtocolViolation(f"a client received an unexpected {type(frame).__name__} message")
 

@@ -43,6 +43,7 @@ class Unwelcome(msgspec.Struct, frozen=True, array_like=True, tag="unwelcome"):
     """The last frame before a close."""
 
     problem: str
+    field: str = "name"  # the cause, for a client
 
 
 class LogStart(msgspec.Struct, frozen=True, array_like=True, tag="start", gc=False):

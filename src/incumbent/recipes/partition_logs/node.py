@@ -375,7 +375,9 @@ class PartitionLogs:
             case PartitionRequest() if stream in self._requests.clients:
                 self._requests.request(stream, frame)
             case NodeFollows(version, name) | ClientAsks(version, name):
-                problem = self._security.not_a_node(stream) if isinstance(frame, NodeFollows) else ""
+                problem = (
+                    self._security.not_a_node(stream) if isinstance(frame, NodeFollows) else stream.no_room
+                )
                 if isinstance(frame, NodeFollows) and (
                     frame.peer not in ("", self._node) or frame.node == self._node
                 ):
@@ -386,7 +388,7 @@ class PartitionLogs:
                         f"not {name!r} with version {version}"
                     )
                 if problem:
-                    stream.send(Unwelcome(problem))
+                    stream.send(Unwelcome(problem, "clients" if problem == stream.no_room else "name"))
                     stream.close()
                     return
                 self._listener.introduced(stream)

@@ -45,6 +45,8 @@ SET_LOOK_S: Final = 0.05
 BACKLOG_RECORDS_MAX: Final = 100_000
 """Records that are not applied yet, above which clients are not read."""
 OUTPUTS_SENT_MAX: Final = 1024
+RULES_WAIT_S: Final = 300.0
+"""How long new rules wait for a replica that is away, and may only be restarting."""
 
 
 class ActiveReplica:
@@ -78,6 +80,8 @@ class ActiveReplica:
         self._followers: dict[str, FrameStream] = {}
         self._rules_known = {node: state.sequencer.rules_known}
         self._rules_version = state.sequencer.rules_version  # or a later one that is on its way
+        self.listed: list[str] | None = None  # the replicas that were not removed, once they are read
+        self._absent, self._absent_s = set[str](), 0.0  # those that new rules wait for, and since when
         self._sending: dict[str, asyncio.Task[None]] = {}  # snapshots
         self._seen: dict[str, tuple[int, float]] = {}  # a follower's last progress, and when it was seen
         self._began_s = asyncio.get_running_loop().time()
@@ -178,6 +182,9 @@ class ActiveReplica:
         self._seen[joins.node] = (0, asyncio.get_running_loop().time())
         self._leader.joined(joins.node, joins.process)
         self._rules_known[joins.node] = joins.rules_known
+        logger.info(
+            "standby %s: %s follows, with rules_version %d", joins.name, joins.node, joins.rules_known
+        )
         self._takes_queries[joins.node] = joins.takes_queries
         self.turns.joined(stream, joins)
 
@@ -242,7 +249,19 @@ class ActiveReplica:
         """Use the newest rules that all have: those that follow, and those that may lead next although they are away."""
         replicas = {*self._rules_known, *self._known.in_sync, *self._known.eligible}
         newest = min(self._rules_known.get(node, 0) for node in replicas)
-        if newest > self._rules_version:
+        if newest <= self._rules_version or self.listed is None:
+            self._absent = set()
+            return
+        now, absent = asyncio.get_running_loop().time(), set(self.listed) - replicas
+        if absent and absent != self._absent:
+            names = ", ".join(sorted(absent))
+            logger.warning(
+                "version %d of the rules waits up to %g s for %s to return", newest, RULES_WAIT_S, names
+            )
+            self._absent_s = now
+        self._absent = absent
+        if not absent or now - self._absent_s > RULES_WAIT_S:
+            logger.info("version %d of the rules begins; the replicas have %s", newest, self._rules_known)
             self._rules_version = newest
             self._append([encode_record(RecordKind.RULES_CHANGED, wall_ms(), number=newest)])
 

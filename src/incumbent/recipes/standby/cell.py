@@ -15,6 +15,7 @@ a follower that is told to cut committed records disputes its epoch, and logs th
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 import msgspec
@@ -123,6 +124,12 @@ def _rebuilt(cell: StandbyCell) -> StandbyCell:
 def _undecided(cell: StandbyCell, cause: str, problem: str) -> StandbyCell:
     logs = ", ".join(f"{name} has {one.position[1]} records" for name, one in sorted(cell.reports.items()))
     return replace(cell, problem=f"{cause}: {problem} ({logs}). {FORCE_ADVICE}")
+
+
+def problem_for(name: str, problem: str) -> str:
+    """Adapt FORCE_ADVICE to a shard, which is forced by its number."""
+    shard = re.search(r"/(\d+)-of-\d+$", name)
+    return problem.replace("force=True", f"force=[{shard[1]}]") if shard else problem
 
 
 def decode_cell(value: bytes | None) -> StandbyCell:

@@ -14,8 +14,9 @@ from types import TracebackType
 from typing import Final, NamedTuple, Self
 
 from incumbent.errors import Compacted, EngineUnavailable, IncarnationChanged, InvalidInput, OutcomeUnknown
-from incumbent.net.address import Address, address_of
-from incumbent.net.failures import ConnectFailures
+from incumbent.net.address import Address, address_of, show_address
+from incumbent.net.failures import NO_LEADER_S, ConnectFailures
+from incumbent.net.listener import WILDCARDS
 from incumbent.net.security import TlsMismatch
 from incumbent.net.tls import TlsFiles
 from incumbent.recipes.log.messages import first_that_fit
@@ -50,6 +51,9 @@ logger = get_logger("incumbent.standby")
 
 RETRY_S: Final = 0.02
 RETRY_S_MAX: Final = 1.0
+SEARCH_S: Final = 0.25
+"""How long a client waits for a leader at its own addresses, which may be aliases, before it tries others."""
+LEARNED_MAX: Final = 32
 ORDERS_SENT_MAX: Final = 256
 """Orders in one frame."""
 OUTPUT_FRAMES_MAX: Final = 64
@@ -67,12 +71,13 @@ class StandbyResponse(NamedTuple):
 
 class ActiveFinder:
     """Connections to all replicas. `on_active` is called with the connection of each new active replica,
-    and `on_error` repeatedly while the replicas rejected this client."""
+    and `on_error` repeatedly while the replicas rejected this client. It adds to `learned`, the newest last."""
 
     def __init__(
         self,
         name: str,
         addresses: tuple[Address, ...],
+        learned: dict[Address, None],
         host: StandbyHost,
         on_active: Callable[[FrameStream, ReplicaLeads], None],
         on_frame: Callable[[StandbyFrame], None],
@@ -81,18 +86,35 @@ class ActiveFinder:
     ) -> None:
         self.stream: FrameStream | None = None  # to the active replica
         self.address: Address | None = None  # of it
-        self._name, self._host = name, host
+        self._name, self._host, self._addresses, self._learned = name, host, addresses, learned
         self._on_active, self._on_frame, self._on_drained = on_active, on_frame, on_drained
         self._on_error = on_error
         self._failures = ConnectFailures(addresses)
         self._lost = asyncio.Event()  # set and replaced when there is no active replica any more
-        self._newest = (0, 0)  # history and epoch of the newest active replica
-        self._tasks = [start_task(self._keep(address)) for address in addresses]
+        self._newest = self._reported = (0, 0)  # history and epoch of the newest leader, and of any report
+        self._tasks = {address: start_task(self._keep(address)) for address in addresses}
+        self._searching = start_task(self._search())
 
     async def close(self) -> None:
-        for task in self._tasks:
+        for task in (tasks := [self._searching, *self._tasks.values()]):
             task.cancel()
-        await asyncio.wait(self._tasks)
+        await asyncio.wait(tasks)
+
+    async def _search(self) -> None:
+        """Connect to the learned addresses while the active replica is missing."""
+        misses = 0
+        while True:
+            await asyncio.sleep(SEARCH_S)
+            misses = misses + 1 if self.stream is None or self._reported > self._newest else 0
+            if misses > 1:
+                for address in self._tasks.keys() - self._learned.keys() - set(self._addresses):
+                    self._tasks.pop(address).cancel()
+                self._tasks |= {
+                    one: start_task(self._keep(one)) for one in self._learned if one not in self._tasks
+                }
+            if misses == NO_LEADER_S // SEARCH_S:
+                tried = ", ".join(map(show_address, self._tasks))
+                logger.warning("standby %s: no active replica found at %s; still trying", self._name, tried)
 
     async def _keep(self, address: Address) -> None:
         """A connection to this address, again and again."""
@@ -115,7 +137,7 @@ class ActiveFinder:
                 stream.close()
                 if self.stream is stream:
                     self._change(None)
-            if (permanent := self._failures.error()) is not None:
+            if self.stream is None and (permanent := self._failures.error()) is not None:
                 self._on_error(permanent)
             with suppress(TimeoutError):
                 async with asyncio.timeout(backoff.next_s()):
@@ -140,15 +162,22 @@ class ActiveFinder:
             self._on_frame(frame)
 
     def _heard(self, address: Address, stream: FrameStream, leads: ReplicaLeads) -> None:
+        self._reported = max(self._reported, (leads.history, leads.epoch))
+        for text in leads.addresses:
+            with suppress(InvalidInput):
+                if (other := address_of("address", text))[0] not in WILDCARDS:
+                    self._learned[other] = self._learned.pop(other, None)
+            if len(self._learned) > LEARNED_MAX:
+                del self._learned[next(iter(self._learned))]
         if not leads.leads:
             if self.stream is stream:
                 self._change(None)
             return
-        if (
-            leads.history,
-            leads.epoch,
-        ) >= self._newest:  # a former active replica may not know yet that it is over
-            self._newest = (leads.history, leads.epoch)
+        # A former active replica may not know yet that it is over, and the current one repeats its report.
+        if (term := (leads.history, leads.epoch)) > self._newest or (
+            term == self._newest and self.stream is not stream
+        ):
+            self._newest = term
             self._change(stream)
             self.address = address
             self._on_active(stream, leads)
@@ -164,7 +193,7 @@ class StandbyClient:
 
     Args:
         name: The name passed to `Standby`.
-        addresses: The ``host:port`` of every replica.
+        addresses: The ``host:port`` of the replicas. The client learns of those that are added later.
         tls: Certificates for mutual TLS.
         host: A replacement for the network, used in simulations.
         node_names: Patterns for the DNS names in the replicas' certificates. Other servers are rejected.
@@ -189,7 +218,7 @@ class StandbyClient:
         self._host = host or StandbyHost(tls, node_names)
         self._room = asyncio.Semaphore(ANSWERS_KEPT_MAX)  # for orders without an answer, cancelled ones too
         self._finder: ActiveFinder | None = None  # None outside of the block
-        self._history = 0
+        self._history, self._learned = 0, dict[Address, None]()
         self._begin_session()
 
     def _begin_session(self) -> None:
@@ -205,6 +234,7 @@ class StandbyClient:
         self._finder = ActiveFinder(
             self._name,
             self._addresses,
+            self._learned,
             self._host,
             self._on_active,
             self._on_frame,
@@ -295,7 +325,9 @@ class StandbyClient:
             if inbox.empty():  # it is repeated, and nobody may be reading
                 inbox.put_nowait(error)
 
-        finder = ActiveFinder(self._name, self._addresses, self._host, on_active, on_frame, on_error)
+        finder = ActiveFinder(
+            self._name, self._addresses, self._learned, self._host, on_active, on_frame, on_error
+        )
         history = 0
         try:
             while True:

@@ -12,6 +12,8 @@ from incumbent.recipes.standby.sequencer import OrderAnswer
 
 VERSION: Final = 1
 ORDER_BYTES_MAX: Final = 1 << 20
+NO_DUMP: Final = -1
+"""In place of the checksum of a dump that raised."""
 
 
 class ReplicaJoins(msgspec.Struct, frozen=True, array_like=True, tag="joins"):
@@ -42,6 +44,13 @@ class ReplicaLeads(msgspec.Struct, frozen=True, array_like=True, tag="leads"):
     leads: bool
     epoch: int
     history: int
+    addresses: tuple[str, ...] = ()  # of the other replicas that it knows
+
+
+class DialReport(msgspec.Struct, frozen=True, array_like=True, tag="dialed"):
+    """Whether the leader has reached a follower at the address in its ReplicaJoins."""
+
+    reached: bool
 
 
 class JoinRefused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
@@ -147,7 +156,7 @@ class Outputs(msgspec.Struct, frozen=True, array_like=True, tag="outputs", gc=Fa
 StandbyFrame = (
     ReplicaJoins | ClientJoins | ReplicaLeads | JoinRefused | LogPosition | LogAcknowledged | LogCut | LogRecords
     | SnapshotPart | ReplicaDigest | SessionOpens | SessionCloses | Orders | Answers | Subscribes | Outputs
-    | ApplyQuery | ApplyReport | OutputsDigest | SnapshotTurn | SnapshotReport | SnapshotQuery
+    | ApplyQuery | ApplyReport | OutputsDigest | SnapshotTurn | SnapshotReport | SnapshotQuery | DialReport
 )  # fmt: skip
 
 CODEC: Final = FrameCodec[StandbyFrame](StandbyFrame)

@@ -14,6 +14,7 @@ from incumbent.recipes.standby.frames import (
     VERSION,
     ApplyQuery,
     ApplyReport,
+    DialReport,
     JoinRefused,
     OutputsDigest,
     ReplicaDigest,
@@ -111,10 +112,14 @@ class PassiveReplica:
                 is_latest = follower.log.epoch_at(frame.committed - 1) == frame.epoch
                 self._state.commit(follower.committed, is_latest=is_latest or self._leader_is_old)
             case LogCut():
+                end = follower.log.end
                 try:
                     follower.cut_by(frame)
                 except StateDiverged as error:
                     raise LeaderLacksRecords(str(error)) from error
+                # After a restart, the commit point is only known as of the last APPLIED record.
+                log = logger.warning if self._state.committed == self._state.recalled else logger.info
+                log("dropped %d unconfirmed records that the leader does not have", end - follower.log.end)
                 self._state.changed()
                 self._stream.send(follower.position)
             case ReplicaDigest():
@@ -125,6 +130,8 @@ class PassiveReplica:
             case OutputsDigest():
                 self._state.outputs.expect(frame.start, frame.end, frame.crc)
                 self._state.commit(follower.committed, is_latest=False)
+            case DialReport():
+                self._state.is_reachable = frame.reached
             case SnapshotTurn():
                 self._takes_turns = True
                 self._state.take_turn(frame)

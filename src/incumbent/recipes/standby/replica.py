@@ -16,7 +16,7 @@ from zlib import crc32
 from incumbent.errors import InvariantViolated, StateDiverged
 from incumbent.recipes.log.journal import Journal, to_its_end
 from incumbent.recipes.standby.digests import CHECKSUM, DigestComparison, OutputComparison
-from incumbent.recipes.standby.frames import OutputsDigest, SnapshotReport, SnapshotTurn
+from incumbent.recipes.standby.frames import NO_DUMP, OutputsDigest, SnapshotReport, SnapshotTurn
 from incumbent.recipes.standby.sequencer import (
     OrderAnswer,
     RecordKind,
@@ -65,6 +65,8 @@ class ReplicaState:
         self.snapshot_every = snapshot_every
         self.compares_dumps = self.dumps_can_stop = True
         self.skipped = SkippedSnapshots()
+        self.is_reachable = True  # unless the last leader could not connect to this replica
+        self.failed_dumps = 0  # since the last one that worked
         self.is_waiting = False  # at a snapshot position, for its turn
         self.dumping_since_s: float | None = None
         self.dump_s = math.inf  # how long the next dump is expected to take
@@ -87,7 +89,10 @@ class ReplicaState:
         self._confirmed = 0  # a leader has applied or rejected the orders below
         self._answered = 0  # a rollback replays the records below, without responding again
         self._undo: int | None = None  # the offset of a rejected order that has touched the state
-        self._must_dump = False
+        self._must_dump, self._interval = (
+            False,
+            (0, 0, 0),
+        )  # the records that the dump is for, as in `skipped`
         self._uses_thread = True
         self._machine_due, self._snapshot_due = asyncio.Event(), asyncio.Event()
         # Acquired in this order.
@@ -266,8 +271,9 @@ class ReplicaState:
         return not (self.is_loading or self.outputs.pending or self.outputs.differs)
 
     def _can_apply(self) -> bool:
-        is_sound = self._failure is self.raised is self._undo is None and not self.outputs.differs
-        return is_sound and not (self.is_waiting or self._must_dump) and self.applied < self._applicable
+        is_sound = self._failure is None and self.raised is None and self._undo is None
+        is_held = self.is_waiting or self._must_dump or self.outputs.differs
+        return is_sound and not is_held and self.applied < self._applicable
 
     def _on_raised(self, record: bytes, error: Exception) -> None:
         if record[0] != RecordKind.ORDER or isinstance(error, InvariantViolated):
@@ -351,8 +357,9 @@ class ReplicaState:
         turn = self._turn or SnapshotTurn(0, end)
         if self.outputs.differs:
             return  # a snapshot would replace the records that the right code needs
+        self._interval = self.outputs.start, end, self._fresh_bytes
         if end < turn.skip_below and not self.skipped.is_full:
-            self.skipped.add(self.outputs.start, end, self._fresh_bytes)
+            self.skipped.add(*self._interval)
         elif end < turn.skip_below or end <= turn.dump_through:
             self._must_dump = True
             self._machine_due.set()
@@ -366,10 +373,21 @@ class ReplicaState:
             return
         loop, end = asyncio.get_running_loop(), self.applied
         self.dumping_since_s = began_s = loop.time()
-        state, crc = await self._call_machine(self.sequencer.snapshot)
+        try:
+            state, crc = await self._call_machine(self.sequencer.snapshot)
+        except Exception:
+            if self.skipped.is_full:
+                raise
+            logger.exception("dump() raised after %d records; the log grows until it is corrected", end)
+            state, crc = b"", NO_DUMP
         self._must_dump, self.dumping_since_s, self.dump_s = False, None, loop.time() - began_s
-        self.keep_snapshot(end, state, SnapshotReport(end, crc, self.dump_s))
-        self.compare_states(end, crc, is_ours=True)
+        self.failed_dumps = self.failed_dumps + 1 if crc == NO_DUMP else 0
+        if crc == NO_DUMP:
+            self.skipped.add(*self._interval)
+            self.on_saved(SnapshotReport(end, crc, self.dump_s))  # ends this follower's turn
+        else:
+            self.keep_snapshot(end, state, SnapshotReport(end, crc, self.dump_s))
+            self.compare_states(end, crc, is_ours=True)
         self.on_digest(end, crc)
 
     def keep_snapshot(self, end: int, state: bytes, report: SnapshotReport | None = None) -> None:

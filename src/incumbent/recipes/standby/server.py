@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
+from contextlib import closing, suppress
+from itertools import count
 from typing import Final
 
-from incumbent.errors import ProtocolViolation
-from incumbent.net.address import Address
+from incumbent.errors import InvalidInput, ProtocolViolation
+from incumbent.net.address import Address, address_of
 from incumbent.recipes.log.messages import LogAcknowledged, LogPosition
 from incumbent.recipes.standby.active import ActiveReplica
 from incumbent.recipes.standby.cell import StandbyCell
@@ -14,6 +17,7 @@ from incumbent.recipes.standby.frames import (
     VERSION,
     ApplyReport,
     ClientJoins,
+    DialReport,
     JoinRefused,
     Orders,
     ReplicaJoins,
@@ -27,9 +31,15 @@ from incumbent.recipes.standby.frames import (
 )
 from incumbent.recipes.standby.host import ReplicaListener, StandbyHost
 from incumbent.recipes.standby.streams import FrameStream
+from incumbent.system.tasks import start_task
+from incumbent.text import get_logger
+
+logger = get_logger("incumbent.standby")
 
 EARLY_FRAMES_MAX: Final = 2
 """A follower says who it is and where its log ends, and then waits."""
+DIAL_S: Final = 2.0
+"""The timeout of an attempt to reach a follower, and the pause before the next one."""
 
 
 class ReplicaServer:
@@ -40,6 +50,9 @@ class ReplicaServer:
         self._name, self._host, self._cell, self._is_elected = name, host, cell, is_elected
         self._early: dict[FrameStream, list[StandbyFrame]] = {}  # of followers that read the cell first
         self._clients: dict[FrameStream, None] = {}  # in the order in which they came
+        self._dialed: dict[
+            FrameStream, tuple[str, asyncio.Task[None]]
+        ] = {}  # each follower's address and `_dial`
         self._listener: ReplicaListener
 
     def listen(self, address: Address) -> ReplicaListener:
@@ -49,7 +62,7 @@ class ReplicaServer:
 
     def begin_term(self, active: ActiveReplica) -> None:
         self.active = active
-        self._tell_clients()
+        self.tell_clients()
         early, self._early = self._early, {}
         for stream, frames in early.items():
             stream.take(*frames)
@@ -59,7 +72,7 @@ class ReplicaServer:
         active, self.active = self.active, None
         if active is not None:
             active.end()
-            self._tell_clients()
+            self.tell_clients()
         early, self._early = self._early, {}
         for stream in early:
             stream.close()
@@ -100,9 +113,16 @@ class ReplicaServer:
                 stream.follower = frame.node
                 self._listener.introduced(stream)
                 active.follower_joined(stream, frame)
+                if frame.address and stream not in self._dialed:
+                    if self._cell().in_sync.get(frame.node) != frame.process:  # before it can campaign
+                        stream.send(DialReport(reached=False))
+                    self._dialed[stream] = frame.address, start_task(self._dial(stream, frame.address))
+                    self.tell_clients()
             case ClientJoins():
-                if problem := self._refusal(frame.version, frame.name):
-                    stream.send(JoinRefused(problem, retry=False))
+                if problem := self._refusal(frame.version, frame.name) or stream.no_room:
+                    stream.send(
+                        JoinRefused(problem, False, "clients" if problem == stream.no_room else "name")
+                    )
                     stream.close()
                     return
                 self._clients[stream] = None
@@ -118,6 +138,26 @@ class ReplicaServer:
                 self._serve_client(stream, frame)
             case _:
                 raise ProtocolViolation(f"received an unexpected {type(frame).__name__} message")
+
+    async def _dial(self, follower: FrameStream, address: str) -> None:
+        """Until the follower responds at its address. Nobody could follow it otherwise, so it ranks last."""
+        responses = asyncio.Queue[StandbyFrame]()
+        for attempt in count():
+            probe = FrameStream(lambda _, frame: responses.put_nowait(frame))
+            with suppress(OSError, InvalidInput), closing(probe):
+                async with asyncio.timeout(DIAL_S):
+                    await self._host.dial(probe, address_of("address", address))
+                    probe.send(ClientJoins(VERSION, self._name))
+                    match await responses.get():
+                        case ReplicaLeads(leads=False) | JoinRefused(field="clients"):
+                            return follower.send(DialReport(reached=True))
+            follower.send(DialReport(reached=False))
+            if not attempt:
+                logger.warning(
+                    "standby %s: cannot connect to %s at %s, so it only leads if no other replica can; check its "
+                    "`address` and the firewall", self._name, follower.follower, address,
+                )  # fmt: skip
+            await asyncio.sleep(DIAL_S)
 
     def _serve_client(
         self, stream: FrameStream, frame: SessionOpens | SessionCloses | Orders | Subscribes
@@ -142,9 +182,11 @@ class ReplicaServer:
         return "" if name == self._name else f"this is a replica of {self._name!r}, not of {name!r}"
 
     def _leads(self) -> ReplicaLeads:
-        return ReplicaLeads(self.active is not None, self._cell().epoch, self._cell().history)
+        cell = self.active.known if self.active else self._cell()  # a former leader keeps its own epoch
+        others = [address for address, _ in self._dialed.values()] if self.active else [cell.address]
+        return ReplicaLeads(self.active is not None, cell.epoch, cell.history, tuple(others))
 
-    def _tell_clients(self) -> None:
+    def tell_clients(self) -> None:
         for stream in self._clients:
             stream.send(self._leads())
 
@@ -152,6 +194,8 @@ class ReplicaServer:
         self._listener.ended(stream)
         self._clients.pop(stream, None)
         self._early.pop(stream, None)
+        if stream in self._dialed:
+            self._dialed.pop(stream)[1].cancel()
         if self.active is not None:
             self.active.client_left(stream)
             if stream.follower:

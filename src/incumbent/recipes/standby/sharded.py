@@ -101,6 +101,8 @@ class ShardedStandby:
             minimum=min(one.minimum for one in each),
             committed=sum(one.committed for one in each),
             unapplied=sum(one.unapplied for one in each),
+            rules_version=min(one.rules_version for one in each),
+            failed_dumps=sum(one.failed_dumps for one in each),
             active_shards=sum(one.active for one in each),
             active_keys=sum(len(shard.keyed.machines) for shard in self._shards if shard.is_active),
         )

@@ -46,17 +46,17 @@ from incumbent.recipes.log.insync import REPLICAS_MAX, encode_set
 from incumbent.recipes.log.lineage import TERMS_MAX
 from incumbent.recipes.standby.active import ActiveReplica
 from incumbent.recipes.standby.backlog import BacklogWatch
-from incumbent.recipes.standby.cell import CELL, StandbyCell, decode_cell, report_on
+from incumbent.recipes.standby.cell import CELL, StandbyCell, decode_cell, problem_for, report_on
 from incumbent.recipes.standby.digests import is_pickle
 from incumbent.recipes.standby.host import StandbyHost
-from incumbent.recipes.standby.known_replicas import remember_replicas
+from incumbent.recipes.standby.known_replicas import read_replicas, remember_replicas
 from incumbent.recipes.standby.lag import publish_lag
 from incumbent.recipes.standby.monitor import CommitMonitor
 from incumbent.recipes.standby.passive import FollowerRefused, LeaderLacksRecords, PassiveReplica
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import StateMachine, use_rules
 from incumbent.recipes.standby.server import ReplicaServer
-from incumbent.recipes.standby.status import ReplicaStatus
+from incumbent.recipes.standby.status import RULES_TAG, ReplicaStatus
 from incumbent.recipes.tasks import first_end
 from incumbent.system import callbacks
 from incumbent.system.tasks import start_task
@@ -70,6 +70,8 @@ REFUSED_S: Final = 1.0
 BUMP_NEEDED: Final = "the engine issues tokens that were used before: run `incumbent engine bump URL`"
 SNAPSHOT_EVERY: Final = 100_000
 BACKLOG_CHECK_S: Final = 0.1
+ENGINE_TTLS_MAX: Final = 1.5
+"""The cell is read once in each TTL. A follower that has not managed to for this long cannot take over."""
 COMPARE_S: Final = 2.0
 """How long a replica whose outputs differ gives the others to compare theirs."""
 OUTPUTS_DIFFER: Final = (
@@ -164,7 +166,7 @@ class Standby:
         self._backlog = BacklogWatch(self._context.ttl)
         self._engine = cluster.engine
         self._known = self._last_written = StandbyCell()
-        self._version = 0
+        self._version, self._read_s = 0, 0.0
         self._changed = asyncio.Event()  # the cell, or who leads: replaced at each change
         self._role = asyncio.Lock()  # held while this replica follows, and while it is active
         self._elected = self._is_open = False
@@ -198,6 +200,8 @@ class Standby:
         known, state, problem = self._known, self._state, ""
         if state.outputs.differs:
             problem = OUTPUTS_DIFFER
+        elif not self.is_active and self._now_s() - self._read_s > ENGINE_TTLS_MAX * self._context.ttl:
+            problem = "this replica cannot reach the engine"
         elif known.in_sync.get(self.node) != state.journal.process:
             problem = "this replica is not in sync"
         elif len(known.in_sync) < known.minimum:
@@ -205,12 +209,14 @@ class Standby:
         elif not self.is_active and not self._is_current():
             problem = "this replica is still applying commands or taking a snapshot"
         return ReplicaStatus(
-            problem=known.problem or problem,
+            problem=problem_for(self.name, known.problem) or problem,
             active=self.is_active,
             in_sync=len(known.in_sync),
             minimum=known.minimum,
             committed=state.committed,
             unapplied=state.log.end - state.applied,
+            rules_version=state.sequencer.rules_version,
+            failed_dumps=state.failed_dumps,
         )
 
     def _is_current(self) -> bool:
@@ -320,13 +326,16 @@ class Standby:
         """A read returns at least the version that was known when it began, unless the engine was restored from a backup."""
         known = self._version
         cell = await self._engine.read_cell(self._election.name, CELL)
+        self._read_s = self._now_s()
         self._heard(cell, restored=cell.version < known or cell.version == known == self._version)
 
     def _heard(self, cell: Cell, *, restored: bool = False) -> None:
         if cell.version > self._version or not self._version or restored:
             before, self._known, self._version = self._known, decode_cell(cell.value), cell.version
             if self._known.problem not in ("", before.problem):
-                logger.warning("standby %s has no leader: %s", self.name, self._known.problem)
+                logger.warning(
+                    "standby %s has no leader: %s", self.name, problem_for(self.name, self._known.problem)
+                )
             stored = self._known.minimum
             if (
                 self._known.epoch
@@ -342,6 +351,8 @@ class Standby:
                 self._is_current()  # notices that this replica has left the set
                 self._remember_cell()
                 self._tell()
+            if self._known.epoch != before.epoch:
+                self._server.tell_clients()
 
     def _trusts_cell(self) -> bool:
         return not self._is_comparing and not self._contradicts_cell() and not self._unusable()
@@ -468,9 +479,9 @@ class Standby:
         return not self._known.in_sync and not self._known.eligible and not self._state.log.end
 
     def _priority(self) -> int:
-        """A replica that would keep clients waiting ranks below all that would not."""
+        """A replica that would keep clients waiting ranks below all that would not, and an unreachable one last."""
         is_fit = self._is_current() and self._now_s() >= self._monitor.demoted_until_s
-        return self._preference.priority - (0 if is_fit else REPLICAS_MAX)
+        return self._preference.priority - REPLICAS_MAX * ((not is_fit) + 2 * (not self._state.is_reachable))
 
     async def _lead(self) -> None:
         """Stand for election for as long as this replica has every committed order."""
@@ -478,11 +489,12 @@ class Standby:
             await asyncio.sleep(RETRY_S)
         if self._force:
             await self._begin_history()
+        tags = {RULES_TAG: str(self._state.sequencer.rules_known)}
         while True:
             while not self._may_lead():
                 await self._changed.wait()
             priority = self._priority()
-            self._election.preference = dataclasses.replace(self._preference, priority=priority)
+            self._election.preference = dataclasses.replace(self._preference, priority=priority, tags=tags)
             campaigning = start_task(self._campaign())
             try:
                 while not campaigning.done() and (
@@ -501,9 +513,8 @@ class Standby:
             cell = await self._context.ask(lambda: self._engine.read_cell(self._election.name, CELL))
             leader = await self._election.leader()
             if isinstance(leader, Leader) and leader.candidate != self.node:
-                raise InvalidInput(
-                    "force", f"{leader.candidate} is active", "stop it first, or remove force=True"
-                )
+                fix = problem_for(self.name, "stop it first, or remove force=True")
+                raise InvalidInput("force", f"{leader.candidate} is active", fix)
             wanted = self._or_new(decode_cell(cell.value)).forced(self.node, self._state.journal.head)
             if await self._write_unelected(wanted, cell.version):
                 break
@@ -512,8 +523,8 @@ class Standby:
         self._tell()
         logger.warning(
             "standby %s: %s was forced to lead with %d records, so acknowledged commands may be lost "
-            "(history %d begins); remove force=True before its next start",
-            self.name, self.node, self._state.log.end, wanted.history,
+            "(history %d begins); remove %s before its next start",
+            self.name, self.node, self._state.log.end, wanted.history, problem_for(self.name, "force=True"),
         )  # fmt: skip
 
     def _or_new(self, cell: StandbyCell) -> StandbyCell:
@@ -549,8 +560,9 @@ class Standby:
                     self._monitor.until_stalled(active, self._state),
                     self._monitor.until_dump_is_long(active, self._state),
                     publish_lag(self._engine, term.claimed, active.lag),
-                    self._publish_replicas(),
+                    self._publish_replicas(active),
                 )
+                await self._election.resign()  # or the history would report that its work finished
         finally:
             self._elected = False
             self._server.end_term()
@@ -592,14 +604,18 @@ class Standby:
         self._last_written = self._known
         return self._known
 
-    async def _publish_replicas(self) -> None:
+    async def _publish_replicas(self, active: ActiveReplica) -> None:
         """Record the replicas whenever there is a spare one, so that its loss is noticed. Until cancelled."""
         is_reported = False
         while True:
-            known, changed = self._known, self._changed
+            known, changed, sequencer = self._known, self._changed, self._state.sequencer
             try:
                 if len(known.in_sync) > known.minimum:
                     await remember_replicas(self._engine, self._election.name, known.in_sync)
+                if sequencer.rules_known > sequencer.rules_version:
+                    active.listed = await read_replicas(self._engine, self._election.name)
+                    await asyncio.sleep(REFUSED_S)  # an operator may remove one
+                    continue
             except (IncumbentError, *TRANSIENT) as error:
                 # The term's own requests report an outage.
                 if not is_reported and not isinstance(error, TRANSIENT):

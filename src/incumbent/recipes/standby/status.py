@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import ClassVar, NamedTuple
+from typing import ClassVar, Final, NamedTuple
 
 from incumbent.engines.api import Engine
 from incumbent.errors import InvalidInput
-from incumbent.leadership.state.member_value import candidate_of
-from incumbent.recipes.standby.cell import CELL, FORCE_ADVICE, StandbyCell, decode_cell
+from incumbent.leadership.state.member_value import candidate_of, read_member
+from incumbent.recipes.standby.cell import CELL, FORCE_ADVICE, StandbyCell, decode_cell, problem_for
 from incumbent.recipes.standby.known_replicas import forget_replica, read_replicas
+
+RULES_TAG: Final = "rules_version"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -30,6 +32,10 @@ class ReplicaStatus:
     """The number of committed records that this replica has."""
     unapplied: int = field(default=0, metadata={"help": "Records received but not yet applied"})
     """The number of records that it has received but not yet applied."""
+    rules_version: int = field(default=0, metadata={"help": "Version of the rules in use"})
+    """The version of the state machine's rules that is in use."""
+    failed_dumps: int = field(default=0, metadata={"help": "Consecutive dumps that raised"})
+    """The number of times that `dump` has raised since it last worked."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,6 +54,7 @@ class StandbyStatus(NamedTuple):
     blocked: str  # why no command can be committed, and what to do; "" if the engine shows no reason
     degraded: str  # why one more failure would block writes, and what to do; "" if not, or already blocked
     missing: list[str]  # replicas that were in sync, and are now down or out of sync
+    rules_versions: dict[str, int]  # the newest in each candidate's code; release 0.5.0 does not report it
 
 
 async def read_standby_status(engine: Engine, election: str) -> StandbyStatus | None:
@@ -60,7 +67,10 @@ async def read_standby_status(engine: Engine, election: str) -> StandbyStatus | 
     cell = decode_cell(value)
     in_sync = sorted(cell.in_sync.keys() & cell.members.keys())
     # An unresponsive follower stays in the set until the next command, but its candidacy expires.
-    candidates = set(map(candidate_of, (await engine.roster(election)).members))
+    members = [read_member(entry) for entry in (await engine.roster(election)).members]
+    candidates = {name for name, _, _ in members}
+    tags = {name: info.tags.get(RULES_TAG, "") for name, info, _ in members if info}
+    rules = {name: int(tag) for name, tag in sorted(tags.items()) if tag.isdecimal()}
     available = candidates.intersection(in_sync)
     missing = sorted({*await read_replicas(engine, election), *cell.members} - available)
     blocked, degraded = cell.problem or _shortage(cell, in_sync, len(candidates)), ""
@@ -70,7 +80,7 @@ async def read_standby_status(engine: Engine, election: str) -> StandbyStatus | 
             f"one more failure stops all writes (down or out of sync: {names}). Start or repair {names}. "
             "If a replica is gone permanently, run `incumbent remove` for it"
         )
-    return StandbyStatus(in_sync, cell.minimum, blocked, degraded, missing)
+    return StandbyStatus(in_sync, cell.minimum, problem_for(election, blocked), degraded, missing, rules)
 
 
 async def remove_replica(engine: Engine, election: str, node: str) -> bool:

@@ -19,6 +19,7 @@ from incumbent.errors import ProtocolViolation
 from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.standby.digests import keep_recent
 from incumbent.recipes.standby.frames import (
+    NO_DUMP,
     ApplyQuery,
     OutputsDigest,
     ReplicaDigest,
@@ -136,7 +137,7 @@ class SnapshotTurns:
 
     def _own_dump_ended(self, end: int, crc: int) -> None:
         self._dumped = end
-        if self._state.compares_dumps:
+        if self._state.compares_dumps and crc != NO_DUMP:
             for stream in self._independent.values() if self._state.dumps_can_stop else ():
                 stream.send(ReplicaDigest(end, crc))  # they don't report their checksums
             keep_recent(self._digests, end, (crc, set()))
@@ -175,7 +176,7 @@ class SnapshotTurns:
 
     def _reported(self, node: str, report: SnapshotReport) -> None:
         self._state.dump_s = report.dump_s
-        if report.end in self._digests:
+        if report.end in self._digests and report.crc != NO_DUMP:
             crc, agreeing = self._digests[report.end]
             if report.crc == crc:
                 agreeing.add(node)
