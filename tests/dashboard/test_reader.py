@@ -242,3 +242,17 @@ def test_the_index_pages_filters_and_reorders():
     assert names(state="problem") == names("JOB 007") == ["job-007"]
     assert names("007", "ok") == []
     assert index.overview("", "", 0)["counts"] == {"problem": 1, "warning": 0, "ok": PAGE_ROWS, "idle": 0}
+
+
+def test_overview_lists_a_problem_that_shards_share_once():
+    index = ElectionIndex()
+    rows = [OverviewRow("standby/books", "standby", "idle", "")]
+    for number, reason in enumerate(["c is down", "c is down", "blocked"]):
+        rows.append(OverviewRow(f"standby/books/{number}-of-3", "standby", "problem", "", reason=reason))
+    rows.append(OverviewRow("standby/other/0-of-1", "standby", "problem", "", reason="c is down"))
+    for row in rows:
+        index.put(ElectionPage(row, {}, row.name, ()))
+    overview = index.overview("", "", 0)
+    assert overview["rows"] == [rows[1], rows[3], rows[4]]
+    assert overview["counts"] == {"problem": 3, "warning": 0, "ok": 0, "idle": 0}
+    assert index.overview("books", "", 0)["matches"] == 4

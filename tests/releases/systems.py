@@ -49,6 +49,17 @@ async def start_standby(directory, node, address):
     await serve_standby(directory, node, address, Text(), 5)
 
 
+class Shouting(Text):
+    """The same state as `Text`, with other outputs."""
+
+    def apply(self, order, at_ms):
+        return [output.upper() for output in super().apply(order, at_ms)]
+
+
+async def start_shouting_standby(directory, node, address):
+    await serve_standby(directory, node, address, Shouting(), 5)
+
+
 async def serve_standby(directory, node, address, machine, snapshot_every):
     cluster = await held.enter_async_context(connect(engine(directory)))
     running[node] = standby = Standby(

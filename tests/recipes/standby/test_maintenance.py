@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from contextlib import aclosing
+import sys
+from contextlib import AsyncExitStack, aclosing
 
 import pytest
 
@@ -13,6 +14,7 @@ from incumbent.net import listener
 from incumbent.recipes.standby import StandbyClient, rejections, skipped, turns
 from incumbent.recipes.standby import client as clients
 from incumbent.recipes.standby.status import read_standby_status
+from tests.examples import ROOT
 from tests.leadership.lab import cut, mend
 from tests.net.certificates import Authority
 from tests.net.ports import free_port
@@ -20,6 +22,7 @@ from tests.recipes.standby.replicas import Total, running, steady
 from tests.recipes.standby.test_changed_code import confirmed
 from tests.recipes.standby.test_faults import OnStranger
 from tests.recipes.standby.test_sharded import Nodes
+from tests.recipes.standby.test_upgrade import kill
 
 pytestmark = pytest.mark.slow
 
@@ -201,3 +204,39 @@ async def test_advice_for_a_shard_is_an_argument_that_a_node_accepts(tmp_path):
         await nodes.stop("a")
         status = await read_standby_status(cluster.engine, "standby/total/1-of-2")
         assert status.blocked.endswith("restart it once with force=[1]")
+
+
+LIMITED = """
+import asyncio, pathlib, resource, sys
+from tests.recipes.standby.replicas import Steady
+
+resource.setrlimit(resource.RLIMIT_NOFILE, (128, 128))
+replicas = Steady(pathlib.Path(sys.argv[1]), snapshot_every=10)
+replicas.addresses["a"] = sys.argv[2]
+
+async def main():
+    replicas.start("a")
+    await replicas.tasks["a"]
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.linux
+async def test_more_clients_than_descriptors_leave_room_for_snapshots_and_a_follower(tmp_path, caplog):
+    async with steady(tmp_path, "") as replicas, AsyncExitStack() as stack, asyncio.timeout(50):
+        address = replicas.addresses["a"]
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, "-c", LIMITED, tmp_path, address, cwd=ROOT
+        )
+        stack.push_async_callback(kill, process)
+        first = await stack.enter_async_context(StandbyClient("total", [address]))
+        await first.send(b"0")
+        for _ in range(150):
+            await stack.enter_async_context(StandbyClient("total", [address]))
+        await replicas.until(lambda: "limit of 128 open files" in caplog.text)
+        replicas.start("b")
+        for total in range(1, 40):
+            assert await first.send(b"1") == (b"%d" % total,)
+        await replicas.until(lambda: replicas.machines["b"].total == 39)
+        assert process.returncode is None

@@ -194,6 +194,13 @@ async def test_follower_that_is_elected_during_its_dump_steps_down(tmp_path, cap
         await add(2 * EVERY)
         assert replicas.active == "c"
         assert "b steps down because its dump() is slow" in caplog.text
+        async with asyncio.timeout(10):
+            while True:
+                history = await replicas.standbys["c"]._election.operations.history()
+                if ended := [one for one in history if one.candidate == "b" and one.reason]:
+                    break
+                await asyncio.sleep(0.02)
+        assert (ended[0].reason, ended[0].finished) == ("resigned", False)
 
 
 @pytest.mark.usefixtures("prompt_handover")
