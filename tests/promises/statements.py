@@ -98,8 +98,8 @@ AREAS: Final[Mapping[str, Mapping[int, str]]] = {
     },
     "Standbys": {
         69: "A standby that is missing commands, or whose state was found to differ, does not take over unless it is forced to. "
-        "Outputs are compared whenever a snapshot is due. Dumps other than pickles are compared when the active replica takes "
-        "one, and count as different if enough other replicas agree.",
+        "Outputs are compared with the acknowledged ones each second and at each start. Dumps other than pickles are compared "
+        "when the active replica takes one, and count as different if enough other replicas agree.",
         70: "After a takeover, every output appears exactly once.",
         71: "A new active replica has applied every acknowledged command before its first output.",
     },

@@ -14,6 +14,8 @@ OF_REJECTIONS: Final = "tests/recipes/standby/test_rejections.py::"
 OF_STALLS: Final = "tests/recipes/standby/test_stalls.py::"
 OF_OPERATION: Final = "tests/recipes/standby/test_operation.py::"
 OF_SHARDS: Final = "tests/recipes/standby/test_sharded.py::"
+OF_CHANGED: Final = "tests/recipes/standby/test_changed_code.py::"
+OF_MAINTENANCE: Final = "tests/recipes/standby/test_maintenance.py::"
 OF_TURNS: Final = "tests/recipes/standby/test_snapshot_turns.py::"
 
 REPLICATION: Final[tuple[Mutant, ...]] = (
@@ -76,10 +78,91 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
     Mutant(
         "snapshot turns: outputs are not compared",
         "recipes/standby/replica.py",
-        "self._fresh_crc = crc32(output, self._fresh_crc)",
+        "crc = crc32(output, crc)",
         "pass",
         (suite(OF_TURNS + "test_different_outputs_are_detected_without_a_dump"),),
         promises=("P69",),
+    ),
+    Mutant(
+        "acknowledged: a replica campaigns before it has replayed its journal",
+        "recipes/standby/standby.py",
+        "if journal.head.history:\n",
+        "if False:\n",
+        (suite(OF_CHANGED + "test_changed_code_that_starts_first_does_not_displace_the_others"),),
+        promises=("P69",),
+    ),
+    Mutant(
+        "acknowledged: a replica whose outputs differ may lead",
+        "recipes/standby/standby.py",
+        "if self._is_comparing or self._state.outputs.differs:",
+        "if self._is_comparing:",
+        (suite(OF_CHANGED + "test_leader_whose_change_only_affects_new_commands_stops_no_follower"),),
+        promises=("P69",),
+    ),
+    Mutant(
+        "acknowledged: a replica whose outputs differ gives up its journal",
+        "recipes/standby/standby.py",
+        "if not self._state.outputs.differs:\n",
+        "if True:\n",
+        (suite(OF_CHANGED + "test_changed_code_stops_and_the_former_code_continues_from_its_journal"),),
+    ),
+    Mutant(
+        "acknowledged: a replica whose outputs differ takes a snapshot",
+        "recipes/standby/replica.py",
+        "            return  # a snapshot would replace",
+        "            pass  # a snapshot would replace",
+        (suite(OF_CHANGED + "test_changed_code_takes_no_snapshot_of_its_state"),),
+    ),
+    Mutant(
+        "acknowledged: a leader with changed code stops its followers",
+        "recipes/standby/standby.py",
+        "(can_stop or state.skipped.is_full)",
+        "True",
+        (suite(OF_CHANGED + "test_leader_whose_change_only_affects_new_commands_stops_no_follower"),),
+    ),
+    Mutant(
+        "acknowledged: shards don't know of each other's outputs",
+        "recipes/standby/sharded.py",
+        "shard._siblings = self._shards",
+        "shard._siblings = [shard]",
+        (suite(OF_CHANGED + "test_node_that_differs_in_one_shard_leads_no_other"),),
+    ),
+    Mutant(
+        "acknowledged: changed code publishes before it is compared",
+        "recipes/standby/active.py",
+        "if not self._state.is_verified:",
+        "if self._state.is_loading:",
+        (suite(OF_CHANGED + "test_leader_publishes_and_confirms_nothing_that_it_has_not_compared"),),
+    ),
+    Mutant(
+        "acknowledged: changed code records a checksum before it is compared",
+        "recipes/standby/rejections.py",
+        " and state.is_verified and state.applied >= self._inherited",
+        "",
+        (suite(OF_CHANGED + "test_leader_publishes_and_confirms_nothing_that_it_has_not_compared"),),
+    ),
+    Mutant(
+        "acknowledged: a restart forgets the commit point",
+        "recipes/standby/replica.py",
+        "max(self.committed, self._confirmed)",
+        "self.committed",
+        (suite(OF_MAINTENANCE + "test_intact_replicas_win_against_a_leader_that_started_from_a_copy"),),
+        promises=("P60",),
+    ),
+    Mutant(
+        "acknowledged: the log of a disputed leader can win",
+        "recipes/log/comparison.py",
+        "if disputed and one.position[0] >= min(disputed)",
+        "if False",
+        (suite("tests/recipes/log/test_comparison.py"),),
+        promises=("P60",),
+    ),
+    Mutant(
+        "standby: an unreachable node keeps its priority",
+        "recipes/standby/passive.py",
+        "is_reachable = frame.reached",
+        "is_reachable = True",
+        (suite(OF_MAINTENANCE + "test_shard_does_not_return_to_a_preferred_node_that_is_unreachable"),),
     ),
     Mutant(
         "standby: a follower whose dump differs keeps running",

@@ -49,6 +49,18 @@ def test_stale_leader_loses_despite_newest_and_longest_log():
     assert compare_logs(after_restore(), ALL).complete == ("b",)
 
 
+def test_disputed_leader_loses_although_the_others_have_seen_its_term():
+    """P60."""
+    reports = {
+        "a": report("a1", RESTORED, (10, 5), (30, 99)),
+        "b": report("b1", RESTORED, (10, 49), disputes=30),
+        "c": report("c1", RESTORED, (10, 50)),
+    }
+    assert compare_logs(reports, ALL).complete == ("c",)
+    followed = reports | {"c": report("c1", RESTORED, (10, 5), (30, 99))}
+    assert "a, c lost records" in compare_logs(followed, ALL).problem
+
+
 def test_comparison_waits_for_every_known_replica():
     reports = after_restore()
     del reports["b"]

@@ -6,13 +6,21 @@ import asyncio
 import json
 import os
 import shutil
+import zlib
 
 import pytest
 
 from incumbent.cli import main
 from incumbent.errors import StateDiverged
+from incumbent.recipes.log.journal import Journal
 from incumbent.recipes.standby import active, rejections, skipped, standby
+from incumbent.recipes.standby.cell import StandbyCell
+from incumbent.recipes.standby.digests import CHECKSUM
+from incumbent.recipes.standby.frames import Subscribes
 from incumbent.recipes.standby.known_replicas import read_replicas
+from incumbent.recipes.standby.replica import ReplicaState
+from incumbent.recipes.standby.sequencer import RecordKind, encode_record, number_and_data
+from incumbent.recipes.standby.streams import FrameStream
 from tests.recipes.standby.replicas import Total, steady
 from tests.recipes.standby.test_sharded import Nodes
 from tests.recipes.standby.test_standby import Doubling
@@ -90,10 +98,34 @@ async def test_changed_code_that_starts_first_does_not_displace_the_others(tmp_p
         assert await replicas.send(b"1") == 101
 
 
+@pytest.mark.parametrize(("machine", "is_right"), [(Total, True), (WithFee, False)])
+async def test_leader_publishes_and_confirms_nothing_that_it_has_not_compared(tmp_path, machine, is_right):
+    """It was elected before it had applied its predecessor's records."""
+    state = await ReplicaState.open(await Journal.open(tmp_path / "a", "total", "a"), machine(), 1000)
+    session, sent = b"s" * 16, []
+    records = [
+        encode_record(RecordKind.SESSION_OPENED, 1, session),
+        encode_record(RecordKind.ORDER, 1, session, 1, b"100"),
+        encode_record(RecordKind.APPLIED, 0, number=2, data=CHECKSUM.pack(0, zlib.crc32(b"100"))),
+    ]
+    state.log.append(1, records)
+    known = StandbyCell(epoch=2, leader="a", in_sync={"a": state.journal.process})
+    leader, subscriber = active.ActiveReplica(state, "a", known, None, 1, 1), FrameStream(lambda *_: None)
+    subscriber.send = sent.append
+    leader.subscribes(subscriber, Subscribes(0))
+    state.commit(4)
+    while state._pending:
+        await asyncio.sleep(0)
+    leader._rejections.record_applied()
+    state.journal.close()
+    assert [frame.outputs for frame in sent] == [(b"100",)] * is_right
+    assert bool(number_and_data(state.log.read(4, 1).payloads[0])[1]) == is_right
+
+
 async def test_changed_code_takes_no_snapshot_of_its_state(tmp_path, monkeypatch):
     monkeypatch.setattr(rejections, "CONFIRM_S", 600)
     async with steady(tmp_path, "", snapshot_every=20) as replicas, replicas.client() as client:
-        await replicas.start_in_order("ab")
+        await replicas.start_in_order("a")
         await replicas.start_in_order("c", WithFee)
         for _ in range(50):
             await client.send(b"100")
@@ -118,7 +150,7 @@ async def test_leader_whose_change_only_affects_new_commands_stops_no_follower(t
         await asyncio.sleep(2 * standby.COMPARE_S)
         assert replicas.active is None  # their total is not the acknowledged one
         replicas.start("a", accept_changed_outputs=True)  # the former code
-        assert await replicas.send(b"0") == 109  # its snapshot has the fee
+        assert await replicas.send(b"0") == 110  # replayed without the fee
         await replicas.until(lambda: not differs(replicas, "b") and not differs(replicas, "c"))
         assert not list(tmp_path.glob("*/aside-*"))
 
