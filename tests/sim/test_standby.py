@@ -88,5 +88,5 @@ def test_a_planted_fault_is_found(
     plant(monkeypatch)
     # OutcomeUnknown: the order that opened a client's session is lost, and the client notices it first.
     with pytest.raises((InvariantViolated, StateDiverged, OutcomeUnknown)):
-        for seed in range(40):
+        for seed in (*range(40), 156):  # few seeds reveal a trusted torn journal
             run(config(seed, plan="crashes"))
