@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -46,17 +46,17 @@ from incumbent.recipes.log.insync import REPLICAS_MAX, encode_set
 from incumbent.recipes.log.lineage import TERMS_MAX
 from incumbent.recipes.standby.active import ActiveReplica
 from incumbent.recipes.standby.backlog import BacklogWatch
-from incumbent.recipes.standby.cell import CELL, StandbyCell, decode_cell, report_on
+from incumbent.recipes.standby.cell import CELL, StandbyCell, decode_cell, problem_for, report_on
 from incumbent.recipes.standby.digests import is_pickle
 from incumbent.recipes.standby.host import StandbyHost
-from incumbent.recipes.standby.known_replicas import remember_replicas
+from incumbent.recipes.standby.known_replicas import read_replicas, remember_replicas
 from incumbent.recipes.standby.lag import publish_lag
 from incumbent.recipes.standby.monitor import CommitMonitor
-from incumbent.recipes.standby.passive import FollowerRefused, PassiveReplica
+from incumbent.recipes.standby.passive import FollowerRefused, LeaderLacksRecords, PassiveReplica
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import StateMachine, use_rules
 from incumbent.recipes.standby.server import ReplicaServer
-from incumbent.recipes.standby.status import ReplicaStatus
+from incumbent.recipes.standby.status import RULES_TAG, ReplicaStatus
 from incumbent.recipes.tasks import first_end
 from incumbent.system import callbacks
 from incumbent.system.tasks import start_task
@@ -70,6 +70,15 @@ REFUSED_S: Final = 1.0
 BUMP_NEEDED: Final = "the engine issues tokens that were used before: run `incumbent engine bump URL`"
 SNAPSHOT_EVERY: Final = 100_000
 BACKLOG_CHECK_S: Final = 0.1
+ENGINE_TTLS_MAX: Final = 1.5
+"""The cell is read once in each TTL. A follower that has not managed to for this long cannot take over."""
+COMPARE_S: Final = 2.0
+"""How long a replica whose outputs differ gives the others to compare theirs."""
+OUTPUTS_DIFFER: Final = (
+    "this replica's outputs differ from those that were acknowledged. Its journal is kept: return to the former "
+    "code, and change apply() only with a new rules_version. If apply() is not deterministic, or the new results "
+    "are wanted, restart all replicas with accept_changed_outputs=True"
+)
 
 
 class Standby:
@@ -104,6 +113,7 @@ class Standby:
         node_names: Patterns for the DNS names in the replicas' certificates, if they are not
             ``NODE.CLUSTER.incumbent``.
         lower_minimum: Also apply `minimum` if it is below the group's stored value.
+        accept_changed_outputs: Serve even if this code gives other outputs than those that were acknowledged.
 
     Raises:
         InvalidInput: An argument is invalid.
@@ -131,6 +141,7 @@ class Standby:
         address: str = "",
         node_names: Iterable[str] = (),
         lower_minimum: bool = False,
+        accept_changed_outputs: bool = False,
     ) -> None:
         self.name = name
         self.node = node
@@ -147,18 +158,22 @@ class Standby:
         self._patience_s = seconds("patience", patience)
         self._snapshot_every = snapshot_every
         self._host = host or StandbyHost(tls, node_names, is_node=True)
-        self._force = force
+        self._force, self._compares_outputs = force, not accept_changed_outputs
+        self._siblings: Sequence[Standby] = [self]  # the shards that share this code, and stop together
         self._context = context_of(cluster)
         self._election = cluster.election(f"standby/{name}", candidate=node, fenced=True)
         self._preference = self._election.preference  # while this replica can take over immediately
         self._backlog = BacklogWatch(self._context.ttl)
         self._engine = cluster.engine
         self._known = self._last_written = StandbyCell()
-        self._version = 0
+        self._version, self._read_s = 0, 0.0
         self._changed = asyncio.Event()  # the cell, or who leads: replaced at each change
         self._role = asyncio.Lock()  # held while this replica follows, and while it is active
         self._elected = self._is_open = False
         self._disputes = False  # this replica's disk contradicts the cell, and it is about to report that
+        self._stale_leader: tuple[int, str] | None = (
+            None  # the epoch and name of one that lacks committed records
+        )
         self._monitor = CommitMonitor(self._election, self._context.ttl)
         self._server = ReplicaServer(name, self._host, lambda: self._known, lambda: self._elected)
         self._state: ReplicaState
@@ -183,19 +198,25 @@ class Standby:
         if not self._is_open:
             return ReplicaStatus(problem="the journal is not open")
         known, state, problem = self._known, self._state, ""
-        if known.in_sync.get(self.node) != state.journal.process:
+        if state.outputs.differs:
+            problem = OUTPUTS_DIFFER
+        elif not self.is_active and self._now_s() - self._read_s > ENGINE_TTLS_MAX * self._context.ttl:
+            problem = "this replica cannot reach the engine"
+        elif known.in_sync.get(self.node) != state.journal.process:
             problem = "this replica is not in sync"
         elif len(known.in_sync) < known.minimum:
             problem = "too few replicas are in sync"
         elif not self.is_active and not self._is_current():
             problem = "this replica is still applying commands or taking a snapshot"
         return ReplicaStatus(
-            problem=known.problem or problem,
+            problem=problem_for(self.name, known.problem) or problem,
             active=self.is_active,
             in_sync=len(known.in_sync),
             minimum=known.minimum,
             committed=state.committed,
             unapplied=state.log.end - state.applied,
+            rules_version=state.sequencer.rules_version,
+            failed_dumps=state.failed_dumps,
         )
 
     def _is_current(self) -> bool:
@@ -213,7 +234,7 @@ class Standby:
 
         Raises:
             StorageFailed: A write to the disk failed.
-            StateDiverged: This replica's state differs from that of the others.
+            StateDiverged: This replica's outputs or state differ from those of the others.
         """
         self._now_s = asyncio.get_running_loop().time
         while True:
@@ -235,14 +256,19 @@ class Standby:
                     )  # fmt: skip
                 stack.push_async_callback(self._server.listen(self.address).close)
                 self._is_open = True
+                self._state.outputs.is_enabled, self._state.on_compared = self._compares_outputs, self._tell
                 try:
+                    if journal.head.history:
+                        self._state.replay()
                     await first_end(
-                        self._state.run(), self._watch_set(), self._reconcile(), self._follow(), self._lead()
-                    )
+                        self._state.run(), self._watch_set(), self._reconcile(), self._follow(), self._lead(),
+                        self._stop_if_outputs_differ(),
+                    )  # fmt: skip
                 except StateDiverged:
-                    await self._state.journal.begin_history(
-                        0
-                    )  # it never leads, and takes another's state at the next start
+                    if not self._state.outputs.differs:
+                        await journal.begin_history(
+                            0
+                        )  # it never leads, and copies the state at its next start
                     raise
                 except _UnusableJournal as reason:
                     logger.warning(
@@ -252,6 +278,38 @@ class Standby:
                 finally:
                     self._is_open = False
             await self._host.put_aside(self._directory)
+
+    # --- when the outputs differ
+
+    async def _stop_if_outputs_differ(self) -> None:
+        """The leader's code may be the wrong one. So this replica keeps storing records while others need it."""
+        state = self._state
+        while True:
+            while not state.outputs.differs:
+                await self._changed.wait()
+            message = f"standby {self.name}: after {state.outputs.differs} records, {OUTPUTS_DIFFER}"
+            logger.error("%s", message)
+            while state.outputs.differs:
+                await asyncio.sleep(COMPARE_S)
+                can_stop = all([one._is_open and await one._is_dispensable() for one in self._siblings])  # noqa: SLF001
+                if state.outputs.differs and (can_stop or state.skipped.is_full):
+                    raise StateDiverged(message)
+
+    async def _is_dispensable(self) -> bool:
+        """Whether enough others agree with the acknowledged outputs, or nobody serves this replica's journal."""
+        known, state = self._known, self._state
+        others = {one.candidate for one in await self._context.ask(self._election.candidates)} - {self.node}
+        if not others:
+            return state.committed == state.recalled
+        # Until it is in sync, a record that accepts the change may still arrive.
+        is_complete = self.is_in_sync or not state.outputs.differs
+        return is_complete and len(others) >= max(known.minimum, min(2, len(known.in_sync) - 1))
+
+    @property
+    def _has_replayed(self) -> bool:
+        return (
+            self._is_open and self._state.applied >= self._state.recalled and not self._state.outputs.differs
+        )
 
     # --- the cell
 
@@ -268,13 +326,16 @@ class Standby:
         """A read returns at least the version that was known when it began, unless the engine was restored from a backup."""
         known = self._version
         cell = await self._engine.read_cell(self._election.name, CELL)
+        self._read_s = self._now_s()
         self._heard(cell, restored=cell.version < known or cell.version == known == self._version)
 
     def _heard(self, cell: Cell, *, restored: bool = False) -> None:
         if cell.version > self._version or not self._version or restored:
             before, self._known, self._version = self._known, decode_cell(cell.value), cell.version
             if self._known.problem not in ("", before.problem):
-                logger.warning("standby %s has no leader: %s", self.name, self._known.problem)
+                logger.warning(
+                    "standby %s has no leader: %s", self.name, problem_for(self.name, self._known.problem)
+                )
             stored = self._known.minimum
             if (
                 self._known.epoch
@@ -290,12 +351,16 @@ class Standby:
                 self._is_current()  # notices that this replica has left the set
                 self._remember_cell()
                 self._tell()
+            if self._known.epoch != before.epoch:
+                self._server.tell_clients()
 
     def _trusts_cell(self) -> bool:
-        return (
-            not self._is_comparing
-            and self._known.agrees_with(self._state.journal.head)
-            and not self._unusable()
+        return not self._is_comparing and not self._contradicts_cell() and not self._unusable()
+
+    def _contradicts_cell(self) -> bool:
+        known = self._known
+        return self._stale_leader == (known.epoch, known.leader) or not known.agrees_with(
+            self._state.journal.head
         )
 
     def _remember_cell(self) -> None:
@@ -369,18 +434,17 @@ class Standby:
             await changed.wait()
 
     async def _report(self) -> None:
-        head = self._state.journal.head
         await self._context.ask(self._read_set)  # the leader's frames can be ahead of the watch
         if not self._known.reports and (reason := self._unusable()):
             raise _UnusableJournal(reason)
-        if not self._known.reports and not self._known.agrees_with(head):
+        if not self._known.reports and self._contradicts_cell():
             self._disputes = True
             self._tell()
         try:
             # Not `async with self._role`: if the comparison ends first, that would wait for a whole term.
             while self._is_comparing and (self._role.locked() or not self._is_flushed()):  # noqa: ASYNC110
                 await asyncio.sleep(RETRY_S)
-            while self._known.reports or (self._disputes and not self._known.agrees_with(head)):
+            while self._known.reports or (self._disputes and self._contradicts_cell()):
                 if self._role.locked() or (wanted := self._with_own_report()) == self._known:
                     return
                 await self._write_unelected(wanted, self._version)
@@ -394,14 +458,16 @@ class Standby:
         return self._state.journal.stored == self._state.log.end
 
     def _with_own_report(self) -> StandbyCell:
-        return self._known.with_report(self.node, report_on(self._state.journal, self._minimum))
+        known, report = self._known, report_on(self._state.journal, self._minimum)
+        disputes = known.epoch if self._stale_leader == (known.epoch, known.leader) else 0
+        return known.with_report(self.node, replace(report, disputes=disputes))
 
     # --- leading
 
     def _may_lead(self) -> bool:
         """A replica without records may found the set; later only those lead that have everything."""
         journal = self._state.journal
-        if self._is_comparing:
+        if self._is_comparing or self._state.outputs.differs:
             return False
         if self._known.history == journal.head.history and self._known.may_lead(
             self.node, journal.head.processes
@@ -413,19 +479,22 @@ class Standby:
         return not self._known.in_sync and not self._known.eligible and not self._state.log.end
 
     def _priority(self) -> int:
-        """A replica that would keep clients waiting ranks below all that would not."""
+        """A replica that would keep clients waiting ranks below all that would not, and an unreachable one last."""
         is_fit = self._is_current() and self._now_s() >= self._monitor.demoted_until_s
-        return self._preference.priority - (0 if is_fit else REPLICAS_MAX)
+        return self._preference.priority - REPLICAS_MAX * ((not is_fit) + 2 * (not self._state.is_reachable))
 
     async def _lead(self) -> None:
         """Stand for election for as long as this replica has every committed order."""
+        while not all(one._has_replayed for one in self._siblings):  # noqa: ASYNC110, SLF001
+            await asyncio.sleep(RETRY_S)
         if self._force:
             await self._begin_history()
+        tags = {RULES_TAG: str(self._state.sequencer.rules_known)}
         while True:
             while not self._may_lead():
                 await self._changed.wait()
             priority = self._priority()
-            self._election.preference = dataclasses.replace(self._preference, priority=priority)
+            self._election.preference = dataclasses.replace(self._preference, priority=priority, tags=tags)
             campaigning = start_task(self._campaign())
             try:
                 while not campaigning.done() and (
@@ -444,9 +513,8 @@ class Standby:
             cell = await self._context.ask(lambda: self._engine.read_cell(self._election.name, CELL))
             leader = await self._election.leader()
             if isinstance(leader, Leader) and leader.candidate != self.node:
-                raise InvalidInput(
-                    "force", f"{leader.candidate} is active", "stop it first, or remove force=True"
-                )
+                fix = problem_for(self.name, "stop it first, or remove force=True")
+                raise InvalidInput("force", f"{leader.candidate} is active", fix)
             wanted = self._or_new(decode_cell(cell.value)).forced(self.node, self._state.journal.head)
             if await self._write_unelected(wanted, cell.version):
                 break
@@ -455,8 +523,8 @@ class Standby:
         self._tell()
         logger.warning(
             "standby %s: %s was forced to lead with %d records, so acknowledged commands may be lost "
-            "(history %d begins); remove force=True before its next start",
-            self.name, self.node, self._state.log.end, wanted.history,
+            "(history %d begins); remove %s before its next start",
+            self.name, self.node, self._state.log.end, wanted.history, problem_for(self.name, "force=True"),
         )  # fmt: skip
 
     def _or_new(self, cell: StandbyCell) -> StandbyCell:
@@ -492,8 +560,9 @@ class Standby:
                     self._monitor.until_stalled(active, self._state),
                     self._monitor.until_dump_is_long(active, self._state),
                     publish_lag(self._engine, term.claimed, active.lag),
-                    self._publish_replicas(),
+                    self._publish_replicas(active),
                 )
+                await self._election.resign()  # or the history would report that its work finished
         finally:
             self._elected = False
             self._server.end_term()
@@ -535,14 +604,18 @@ class Standby:
         self._last_written = self._known
         return self._known
 
-    async def _publish_replicas(self) -> None:
+    async def _publish_replicas(self, active: ActiveReplica) -> None:
         """Record the replicas whenever there is a spare one, so that its loss is noticed. Until cancelled."""
         is_reported = False
         while True:
-            known, changed = self._known, self._changed
+            known, changed, sequencer = self._known, self._changed, self._state.sequencer
             try:
                 if len(known.in_sync) > known.minimum:
                     await remember_replicas(self._engine, self._election.name, known.in_sync)
+                if sequencer.rules_known > sequencer.rules_version:
+                    active.listed = await read_replicas(self._engine, self._election.name)
+                    await asyncio.sleep(REFUSED_S)  # an operator may remove one
+                    continue
             except (IncumbentError, *TRANSIENT) as error:
                 # The term's own requests report an outage.
                 if not is_reported and not isinstance(error, TRANSIENT):
@@ -553,7 +626,7 @@ class Standby:
                 await changed.wait()
 
     async def _until_disputed(self) -> None:
-        while not self._is_comparing and self._known.leader == self.node:
+        while not self._is_comparing and self._known.leader == self.node and not self._state.outputs.differs:
             await self._changed.wait()
 
     # --- following
@@ -573,8 +646,12 @@ class Standby:
                     if self._known != known or not self._trusts_cell():
                         continue
                     self._remember_cell()
-                    passive = PassiveReplica(self._state, self.name, self.node, known)
+                    passive = PassiveReplica(self._state, self.name, self.node, known, self._advertised)
                     await self._until_led_anew(passive, known)
+                except LeaderLacksRecords as error:
+                    logger.error("standby %s: %s; the replicas will compare their logs", self.name, error)
+                    self._stale_leader = known.epoch, known.leader
+                    self._tell()
                 except (FollowerRefused, TlsMismatch) as error:
                     if isinstance(error, TlsMismatch) or error.lasts:
                         pause_s = REFUSED_S
