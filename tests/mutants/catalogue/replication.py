@@ -158,6 +158,21 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
         promises=("P60",),
     ),
     Mutant(
+        "acknowledged: a snapshot of a stale copy replaces committed records",
+        "recipes/standby/passive.py",
+        "in self._starts:",
+        "in self._starts[-1:]:",
+        (suite(OF_MAINTENANCE + "test_copy_that_has_served_for_several_snapshots_replaces_no_journal"),),
+        promises=("P69",),
+    ),
+    Mutant(
+        "acknowledged: a term without records discredits later leaders",
+        "recipes/standby/cell.py",
+        " if start[0] <= log.newest",
+        "",
+        (suite(OF_MAINTENANCE + "test_copy_that_led_without_a_commit_discredits_no_later_leader"),),
+    ),
+    Mutant(
         "standby: an unreachable node keeps its priority",
         "recipes/standby/passive.py",
         "is_reachable = frame.reached",

@@ -77,6 +77,45 @@ async def test_copy_that_has_served_alone_waits_for_an_operator(
         assert sorted(path.parent.name for path in tmp_path.glob("*/aside-*")) == list(aside)
 
 
+@pytest.mark.parametrize("restarts", [0, 1])
+async def test_copy_that_has_served_for_several_snapshots_replaces_no_journal(
+    tmp_path, monkeypatch, caplog, restarts
+):
+    """P69. The others would be sent a snapshot, and not told to cut anything."""
+    monkeypatch.setattr(rejections, "CONFIRM_S", 0.05)
+    async with steady(tmp_path, "", snapshot_every=30) as replicas:
+        await lead_from_a_copy(replicas)
+        while replicas.standbys["a"]._state.log.start < 60:
+            await replicas.send(b"0")
+        for _ in range(restarts):
+            await replicas.stop("a")
+            replicas.start("a")
+            assert await replicas.send(b"0") == 5
+        for name in "bc":
+            replicas.start(name)
+        await replicas.until(lambda: "a lost records" in caplog.text and replicas.active is None)
+        await replicas.stop("b")
+        replicas.start("b", force=True)
+        assert await replicas.send(b"0") == 1005
+
+
+async def test_copy_that_led_without_a_commit_discredits_no_later_leader(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(rejections, "CONFIRM_S", 0.05)
+    async with steady(tmp_path, "", minimum=2, snapshot_every=30) as replicas:
+        await lead_from_a_copy(replicas)
+        await replicas.stop("a")
+        shutil.rmtree(tmp_path / "a")
+        for name in "ab":
+            replicas.start(name, patience=0.2)
+        await replicas.until(lambda: replicas.active == "b")
+        while replicas.standbys["b"]._state.log.start < 60:
+            await replicas.send(b"0")
+        replicas.start("c")
+        await replicas.until(lambda: replicas.standbys["c"].status().committed >= 60)
+        assert await replicas.send(b"1") == 1006
+        assert "compare their logs" not in caplog.text
+
+
 @pytest.mark.parametrize("secured", [False, True])
 async def test_client_and_subscriber_follow_a_group_whose_replicas_were_all_replaced(tmp_path, secured):
     tls = Authority(tmp_path / "ca").issue("total") if secured else None

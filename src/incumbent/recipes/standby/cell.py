@@ -10,7 +10,8 @@ Three values order what was written, from coarse to fine:
   last term is the cell's epoch. A disk that has seen a write outside it proves that the engine has lost data.
 
 None of them reveals a copy of a directory that was made while the cell's process was running. If such a copy leads,
-a follower that is told to cut committed records disputes its epoch, and logs that reach that epoch cannot win.
+a follower that is told to cut committed records disputes its epoch, and logs that reach that epoch cannot win. So does
+one that finds a later epoch's start among its committed records, because a snapshot would replace them without a cut.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ import msgspec
 from msgspec.structs import replace
 
 from incumbent.recipes.log.comparison import REPORTED_MAX, LogReport, compare_logs, compare_torn_logs
+from incumbent.recipes.log.epochs import EpochLog
 from incumbent.recipes.log.insync import InSyncSet, ProcessId, decode_set
 from incumbent.recipes.log.journal import Journal, JournalHead
 from incumbent.recipes.log.lineage import Lineage, LineageTerm
@@ -31,6 +33,7 @@ CELL: Final = "in-sync"
 NO_PROCESS: Final = "-"
 """Keeps a replica's place in the set without letting it lead. A set that is smaller than the minimum would
 mean that nothing was ever acknowledged."""
+STARTS_MAX: Final = 16
 FORCE_ADVICE: Final = "To continue with one replica's data, restart it once with force=True"
 
 
@@ -43,6 +46,7 @@ class StandbyCell(InSyncSet, frozen=True, kw_only=True, omit_defaults=True):
         default_factory=dict
     )  # these must set their journals aside
     problem: str = ""  # why no replica leads, for operators
+    starts: tuple[tuple[int, int], ...] = ()  # the last epochs of the leader's log, with their first offsets
 
     @property
     def lineage(self) -> Lineage:
@@ -61,6 +65,10 @@ class StandbyCell(InSyncSet, frozen=True, kw_only=True, omit_defaults=True):
         if disk.history != self.history:
             return disk.history < self.history
         return self.lineage.covers(disk.lineage.last)
+
+    def starts_with(self, epoch: int, log: EpochLog) -> tuple[tuple[int, int], ...]:
+        """`starts` once `log` is led in `epoch`. A term that left no record in it is omitted."""
+        return (*(start for start in self.starts if start[0] <= log.newest), (epoch, log.end))[-STARTS_MAX:]
 
     def with_minimum(self, minimum: int) -> StandbyCell | None:
         """None if it is unchanged or must wait: a set below its minimum would let an empty replica lead."""

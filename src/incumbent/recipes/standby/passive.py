@@ -56,7 +56,7 @@ class PassiveReplica:
         """Raises StaleToken when this process followed or led a later epoch."""
         self._state = state
         self._leader_is_old = known.written is None  # of release 0.2.0
-        epoch = known.epoch
+        epoch, self._starts = known.epoch, known.starts
         journal, rules_known = state.journal, state.sequencer.rules_known
         self._joins = ReplicaJoins(
             VERSION, name, node, journal.process, journal.head.history, epoch, rules_known,
@@ -142,6 +142,12 @@ class PassiveReplica:
                 if (outcome := self._state.outcome_at(frame.offset)) is not None:
                     self._stream.send(ApplyReport(frame.offset, outcome))
             case SnapshotPart():
+                for epoch, end in self._starts:
+                    if epoch > follower.log.newest and end < follower.committed:
+                        has = f"it had only {end} of {follower.committed}"
+                        raise LeaderLacksRecords(
+                            f"the leader of epoch {epoch} lacked committed records: {has}"
+                        )
                 self._parts.append(frame.data)
                 if frame.last:
                     await self._state.install(frame.end, frame.epoch, b"".join(self._parts))

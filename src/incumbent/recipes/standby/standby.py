@@ -588,6 +588,7 @@ class Standby:
                 return None
             wanted = before.led_by(self.node, journal.process, epoch=term.token, address=self._advertised)
             wanted = replace(wanted, written=before.lineage.led_by(term.token, journal.process), problem="")
+            wanted = replace(wanted, starts=before.starts_with(term.token, journal.log))
             if await self._write(term, wanted) == wanted:
                 if journal.head.history != wanted.history:
                     await journal.begin_history(wanted.history, wanted.lineage)
