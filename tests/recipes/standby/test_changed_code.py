@@ -6,6 +6,9 @@ import asyncio
 import json
 import os
 import shutil
+import sys
+import time
+import types
 import zlib
 
 import pytest
@@ -17,6 +20,7 @@ from incumbent.recipes.standby import active, rejections, skipped, standby
 from incumbent.recipes.standby.cell import StandbyCell
 from incumbent.recipes.standby.digests import CHECKSUM
 from incumbent.recipes.standby.frames import Subscribes
+from incumbent.recipes.standby.host import code_checksum
 from incumbent.recipes.standby.known_replicas import read_replicas
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import RecordKind, encode_record, number_and_data
@@ -39,6 +43,16 @@ class WithFee(Total):
 class Random(Total):
     def apply(self, order, at_ms):
         return [*super().apply(order, at_ms), os.urandom(4)]
+
+
+class Stamped(Total):
+    def apply(self, order, at_ms):
+        return [*super().apply(order, at_ms), b"%d" % time.time()]
+
+
+class RandomWithPartialLoad(Random):
+    def load(self, saved):
+        self.total = int(saved) or self.total
 
 
 @pytest.fixture(autouse=True)
@@ -106,7 +120,7 @@ async def test_leader_publishes_and_confirms_nothing_that_it_has_not_compared(tm
     records = [
         encode_record(RecordKind.SESSION_OPENED, 1, session),
         encode_record(RecordKind.ORDER, 1, session, 1, b"100"),
-        encode_record(RecordKind.APPLIED, 0, number=2, data=CHECKSUM.pack(0, zlib.crc32(b"100"))),
+        encode_record(RecordKind.APPLIED, 0, number=2, data=CHECKSUM.pack(0, zlib.crc32(b"100"), 0)),
     ]
     state.log.append(1, records)
     known = StandbyCell(epoch=2, leader="a", in_sync={"a": state.journal.process})
@@ -191,8 +205,8 @@ async def test_random_outputs_survive_snapshots_and_a_restart_once_they_are_acce
     async with steady(tmp_path, "", minimum=2, snapshot_every=50) as replicas:
         await replicas.start_in_order("abc", Random)
         await replicas.send(b"1")
-        await replicas.until(lambda: differs(replicas, "b") and differs(replicas, "c"))
         assert await replicas.send(b"1") == 2
+        await confirmed(replicas)
         await replicas.stop_all()
         for name in "abc":
             replicas.start(name, Random(), accept_changed_outputs=True)
@@ -200,6 +214,73 @@ async def test_random_outputs_survive_snapshots_and_a_restart_once_they_are_acce
             assert await replicas.send(b"1") == total
         await replicas.stop(replicas.active)
         assert await replicas.send(b"1") == 40
+
+
+@pytest.mark.parametrize("machine", [Random, Stamped])
+@pytest.mark.parametrize("names", ["a", "abc"])
+async def test_unchanged_code_that_is_not_deterministic_keeps_serving_with_a_warning(
+    tmp_path, caplog, names, machine
+):
+    async with steady(tmp_path, "", minimum=min(2, len(names)), snapshot_every=20) as replicas:
+        await replicas.start_in_order(names, machine)
+        await replicas.send(b"1")
+        await confirmed(replicas)
+        await asyncio.sleep(1)  # for another timestamp
+        await replicas.stop_all()
+        for name in names:
+            replicas.start(name, machine())
+        for total in range(2, 20):
+            assert await replicas.send(b"1") == total
+        await replicas.in_sync(*names)
+        await replicas.stop(leader := replicas.active)
+        replicas.start(leader, machine())
+        assert await replicas.send(b"1") == 20
+        assert "the state machine is not deterministic" in caplog.text
+
+
+async def test_shards_that_are_not_deterministic_survive_a_failover(tmp_path):
+    options = {"minimum": 2, "shards": 3, "machine": Random}
+    async with steady(tmp_path, kind=Nodes, **options) as nodes, nodes.client(shards=3) as client:
+        await nodes.leading(a=1, b=1, c=1)
+        keys = {client.shard_of(f"S{number}"): f"S{number}" for number in range(30)}.values()
+        await asyncio.gather(*(client.send(key, b"1") for key in keys))
+        await confirmed(nodes)
+        await nodes.stop("a")
+        async with asyncio.timeout(20):
+            assert [(await client.send(key, b"1"))[0] for key in keys] == [b"2"] * 3
+
+
+@pytest.mark.parametrize("case", ["a change adds random outputs", "a setting has changed", "load is partial"])
+async def test_other_differences_are_not_taken_for_code_that_was_never_deterministic(tmp_path, case):
+    """P69."""
+    before, after = {
+        "a change adds random outputs": (Total(), Random()),
+        "a setting has changed": (Total(), Total()),
+        "load is partial": (RandomWithPartialLoad(), RandomWithPartialLoad()),
+    }[case]
+    if case == "a setting has changed":
+        after.total = 7
+    async with steady(tmp_path, "") as replicas:
+        replicas.start("a", before)
+        await replicas.send(b"100")
+        await confirmed(replicas)
+        await replicas.stop("a")
+        replicas.start("a", after)
+        await stops(replicas, "a")
+
+
+def test_checksum_of_the_code_covers_the_file_of_a_base_class(tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "rules", module := types.ModuleType("rules"))
+    module.__file__ = str(path := tmp_path / "rules.py")
+
+    class Book(type("Base", (), {"__module__": "rules"})):
+        pass
+
+    assert code_checksum(Book) == 0
+    path.write_text("FEE = 0")
+    before = code_checksum(Book)
+    path.write_text("FEE = 1")
+    assert 0 != code_checksum(Book) != before
 
 
 async def test_node_that_differs_in_one_shard_leads_no_other(tmp_path):

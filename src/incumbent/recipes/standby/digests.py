@@ -8,8 +8,8 @@ from heapq import heappop, heappush
 from typing import Final, TypeVar
 
 DIGESTS_KEPT_MAX: Final = 64
-CHECKSUM: Final = struct.Struct("<QI")
-"""The data of an APPLIED record: a snapshot position, and the CRC-32 of the outputs since then."""
+CHECKSUM: Final = struct.Struct("<QII")
+"""The data of an APPLIED record: a snapshot position, the CRC-32 of the outputs since then, and `code_checksum`."""
 
 V = TypeVar("V")
 
@@ -18,8 +18,9 @@ class OutputComparison:
     """Compares this replica's outputs with those that a leader has acknowledged."""
 
     def __init__(self, start: int) -> None:
-        self.pending: list[tuple[int, int, int]] = []  # a heap of the leaders' checksums: end, start and CRC
+        self.pending: list[tuple[int, int, int, int]] = []  # a heap of checksums: end, start, CRC and code
         self.differs = 0  # the end of the first one that did not match
+        self.code = self.leaders_code = 0  # `code_checksum` here, and of the leader that wrote that one
         self.is_enabled = True
         self.restart(start)
 
@@ -27,15 +28,15 @@ class OutputComparison:
         self.start = start  # the last snapshot position that was passed
         self.crcs = array("I", [0])  # of the outputs since then, after each record
 
-    def expect(self, start: int, end: int, crc: int) -> None:
+    def expect(self, start: int, end: int, crc: int, code: int) -> None:
         if self.is_enabled and not self.differs:
-            heappush(self.pending, (end, start, crc))
+            heappush(self.pending, (end, start, crc, code))
 
     def compare(self) -> None:
         while self.pending and self.pending[0][0] < self.start + len(self.crcs):
-            end, start, crc = heappop(self.pending)
+            end, start, crc, code = heappop(self.pending)
             if start == self.start <= end and self.crcs[end - start] != crc:
-                self.pending, self.differs = [], end
+                self.pending, self.differs, self.leaders_code = [], end, code
 
 
 class DigestComparison:

@@ -83,6 +83,7 @@ class OutputsDigest(msgspec.Struct, frozen=True, array_like=True, tag="outputs d
     start: int
     end: int
     crc: int
+    code: int = 0  # the leader's `code_checksum`
 
 
 class SnapshotTurn(msgspec.Struct, frozen=True, array_like=True, tag="turn"):

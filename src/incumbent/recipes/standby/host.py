@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable
+from inspect import getfile
 from pathlib import Path
 from typing import Protocol
+from zlib import crc32
 
 from incumbent.net.address import Address
 from incumbent.net.listener import StreamListener
@@ -57,3 +60,13 @@ class StandbyHost:
     async def check_closed(self, stream: FrameStream, address: Address) -> None:
         """Raise an error if mismatched TLS settings explain why the peer closed `stream`."""
         await self.security.check_closed(stream, address)
+
+
+def code_checksum(machine: type) -> int:
+    """The CRC-32 of a class's name, and of the files that define it and its bases. 0 if one can't be read."""
+    libraries = {"incumbent", *sys.stdlib_module_names}  # an upgrade of these is not a change of the program
+    bases = [one for one in machine.__mro__ if one.__module__.partition(".")[0] not in libraries]
+    try:
+        return crc32(b"".join(one.__name__.encode() + Path(getfile(one)).read_bytes() for one in bases))
+    except (OSError, TypeError):
+        return 0

@@ -128,7 +128,7 @@ class PassiveReplica:
                 if self._leader_is_old and raised is not None and raised.offset < frame.end:
                     self._state.fail(raised.error)  # the only sign that such a leader has applied the order
             case OutputsDigest():
-                self._state.outputs.expect(frame.start, frame.end, frame.crc)
+                self._state.outputs.expect(frame.start, frame.end, frame.crc, frame.code)
                 self._state.commit(follower.committed, is_latest=False)
             case DialReport():
                 self._state.is_reachable = frame.reached
@@ -144,10 +144,7 @@ class PassiveReplica:
             case SnapshotPart():
                 for epoch, end in self._starts:
                     if epoch > follower.log.newest and end < follower.committed:
-                        has = f"it had only {end} of {follower.committed}"
-                        raise LeaderLacksRecords(
-                            f"the leader of epoch {epoch} lacked committed records: {has}"
-                        )
+                        raise LeaderLacksRecords(f"epoch {epoch} began without the committed record {end}")
                 self._parts.append(frame.data)
                 if frame.last:
                     await self._state.install(frame.end, frame.epoch, b"".join(self._parts))

@@ -64,7 +64,7 @@ class OrderRejections:
         """There is no checksum until this replica has matched those of former leaders."""
         state, data = self._state, b""
         if state.outputs.is_enabled and state.is_verified and state.applied >= self._inherited:
-            data = CHECKSUM.pack(state.outputs.start, state.outputs.crcs[-1])
+            data = CHECKSUM.pack(state.outputs.start, state.outputs.crcs[-1], state.outputs.code)
         self._append([encode_record(RecordKind.APPLIED, 0, number=state.applied, data=data)])
 
     def _decide(self, raised: RaisedOrder, followers: list[str], now_s: float) -> None:

@@ -36,6 +36,8 @@ SLICE_RECORDS: Final = 32
 """Records read from the log at one time."""
 SNAPSHOT_BYTES: Final = 256 << 20
 """The size of the records after which there is an extra snapshot position, because memory holds them all."""
+REPLAYS_APART_S: Final = 1.0
+"""Long enough to change a timestamp in whole seconds."""
 _DECISIONS: Final = frozenset(
     map(int, (RecordKind.ORDER_REJECTED, RecordKind.APPLIED, RecordKind.LEADER_BEGAN))
 )
@@ -89,10 +91,8 @@ class ReplicaState:
         self._confirmed = 0  # a leader has applied or rejected the orders below
         self._answered = 0  # a rollback replays the records below, without responding again
         self._undo: int | None = None  # the offset of a rejected order that has touched the state
-        self._must_dump, self._interval = (
-            False,
-            (0, 0, 0),
-        )  # the records that the dump is for, as in `skipped`
+        self._must_dump = False
+        self._interval = 0, 0, 0  # the records that the dump is for, as in `skipped`
         self._uses_thread = True
         self._machine_due, self._snapshot_due = asyncio.Event(), asyncio.Event()
         # Acquired in this order.
@@ -295,8 +295,8 @@ class ReplicaState:
                     self._confirmed = max(self._confirmed, offset)
                     self._applicable = max(self._applicable, offset)
                     if message:
-                        start, crc = CHECKSUM.unpack_from(message)
-                        self.outputs.expect(start, offset, crc)
+                        start, crc, code = CHECKSUM.unpack_from(message)
+                        self.outputs.expect(start, offset, crc, code)
                 elif record[0] == RecordKind.LEADER_BEGAN:
                     if offset:
                         self.outputs.pending, self.outputs.differs = [], 0
@@ -316,6 +316,36 @@ class ReplicaState:
                 )
             self._answered = self.applied
             await self._load(end, state)
+
+    async def accept_if_not_deterministic(self) -> bool:
+        """Stop comparing outputs if the code that acknowledged them is this code, and two replays of it differ.
+
+        Neither is enough alone: `code_checksum` misses some changes, and a change may add a timestamp.
+        """
+        outputs, end = self.outputs, self.outputs.differs
+        if not outputs.code or outputs.code != outputs.leaders_code:
+            return False
+        async with self._machine_lock:
+            first = await self._replay_again(end)
+            await asyncio.sleep(REPLAYS_APART_S)
+            second = await self._replay_again(end)
+            await to_its_end(self._roll_back())
+        if is_accepted := first[0] == second[0] and first[1] != second[1]:  # unless `load` leaves old state
+            outputs.is_enabled, outputs.differs = False, 0
+            self.on_compared()
+        self.commit(self.committed, is_latest=False)
+        return is_accepted
+
+    async def _replay_again(self, end: int) -> tuple[int, int]:
+        """The CRCs of the loaded snapshot and of the outputs up to `end`. The caller must roll back afterwards."""
+        await to_its_end(self._roll_back())
+        self.is_loading, crc = True, 0
+        loaded = crc32(await self._call_machine(self.sequencer.dump))
+        for at in range(self.applied, end):
+            if answer := self.sequencer.apply(self.log.read(at, 1).payloads[0], self._rejections.get(at)):
+                crc = crc32(b"".join(answer[1].outputs), crc)
+            await asyncio.sleep(0)
+        return loaded, crc
 
     async def _load(self, end: int, state: bytes) -> None:
         self.is_loading = True
@@ -339,9 +369,10 @@ class ReplicaState:
         return (self.applied // self.snapshot_every + 1) * self.snapshot_every
 
     def _reach_position(self) -> None:
-        self.outputs.compare()
-        if not self.outputs.differs:
-            self.on_position(OutputsDigest(self.outputs.start, self.applied, self.outputs.crcs[-1]))
+        outputs = self.outputs
+        outputs.compare()
+        if not outputs.differs:
+            self.on_position(OutputsDigest(outputs.start, self.applied, outputs.crcs[-1], outputs.code))
         self.is_waiting = True
         self._dump_or_skip()
 

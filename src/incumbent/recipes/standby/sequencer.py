@@ -83,9 +83,7 @@ class RecordKind(IntEnum):
     # Release 0.2.0 ignores the following kinds.
     SET_CHANGED = 5  # see LogLeader.announce
     ORDER_REJECTED = 6  # the number is the order's offset, and the data is the error message
-    APPLIED = (
-        7  # the number is an offset: the leader has applied or rejected all orders below it; see CHECKSUM
-    )
+    APPLIED = 7  # the leader has applied or rejected all orders below the number; the data is a CHECKSUM
 
 
 class StandbyOutput(NamedTuple):

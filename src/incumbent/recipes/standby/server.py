@@ -50,9 +50,7 @@ class ReplicaServer:
         self._name, self._host, self._cell, self._is_elected = name, host, cell, is_elected
         self._early: dict[FrameStream, list[StandbyFrame]] = {}  # of followers that read the cell first
         self._clients: dict[FrameStream, None] = {}  # in the order in which they came
-        self._dialed: dict[
-            FrameStream, tuple[str, asyncio.Task[None]]
-        ] = {}  # each follower's address and `_dial`
+        self._dialed: dict[FrameStream, tuple[str, asyncio.Task[None]]] = {}  # with each one's address
         self._listener: ReplicaListener
 
     def listen(self, address: Address) -> ReplicaListener:

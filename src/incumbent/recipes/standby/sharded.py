@@ -17,7 +17,7 @@ from incumbent.net.tls import TlsFiles
 from incumbent.recipes.log.insync import REPLICAS_MAX
 from incumbent.recipes.standby.cell import CELL
 from incumbent.recipes.standby.digests import is_pickle
-from incumbent.recipes.standby.host import StandbyHost
+from incumbent.recipes.standby.host import StandbyHost, code_checksum
 from incumbent.recipes.standby.keys import SHARDS, KeyedMachines, read_shards, shard_names
 from incumbent.recipes.standby.sequencer import StateMachine
 from incumbent.recipes.standby.shared_port import ShardHost, SharedPort
@@ -151,6 +151,7 @@ class _Shard(Standby):
     def __init__(self, cluster: Cluster, name: str, keyed: KeyedMachines, priority: int, **rest: Any) -> None:
         super().__init__(cluster, name, machine=keyed, **rest)
         self.keyed, self._preference = keyed, Preference(priority=priority, preempt_delay=PREEMPT_S)
+        self._code = code_checksum(type(keyed.new()))
 
     def _dumps_with_pickle(self) -> bool:
         return is_pickle(callbacks.call("dump", self.keyed.new().dump))

@@ -48,7 +48,7 @@ from incumbent.recipes.standby.active import ActiveReplica
 from incumbent.recipes.standby.backlog import BacklogWatch
 from incumbent.recipes.standby.cell import CELL, StandbyCell, decode_cell, problem_for, report_on
 from incumbent.recipes.standby.digests import is_pickle
-from incumbent.recipes.standby.host import StandbyHost
+from incumbent.recipes.standby.host import StandbyHost, code_checksum
 from incumbent.recipes.standby.known_replicas import read_replicas, remember_replicas
 from incumbent.recipes.standby.lag import publish_lag
 from incumbent.recipes.standby.monitor import CommitMonitor
@@ -78,6 +78,10 @@ OUTPUTS_DIFFER: Final = (
     "this replica's outputs differ from those that were acknowledged. Its journal is kept: return to the former "
     "code, and change apply() only with a new rules_version. If apply() is not deterministic, or the new results "
     "are wanted, restart all replicas with accept_changed_outputs=True"
+)
+NOT_DETERMINISTIC: Final = (
+    "the state machine is not deterministic: two replays gave different outputs. This replica no longer compares "
+    "them, so its results may differ from the acknowledged ones. Find the cause with check_state_machine"
 )
 
 
@@ -152,7 +156,7 @@ class Standby:
         check_guarantees(f"standby {name}", cluster.guarantees)
         self._advertised = advertised_address(address, listen)
         self._directory = Path(directory)
-        self._machine = machine
+        self._machine, self._code = machine, code_checksum(type(machine))
         self._empty: bytes | None = None  # the state before the first order
         self._minimum, self._lowers_minimum = minimum, lower_minimum
         self._patience_s = seconds("patience", patience)
@@ -247,7 +251,7 @@ class Standby:
                 journal = await self._host.open_journal(self._directory, self.name, self.node)
                 self._state = await ReplicaState.open(journal, self._machine, self._snapshot_every)
                 stack.callback(self._state.journal.close)
-                self._state.dumps_can_stop = self._dumps_can_stop
+                self._state.dumps_can_stop, self._state.outputs.code = self._dumps_can_stop, self._code
                 if self._dumps_with_pickle():
                     self._state.compares_dumps = False
                     logger.warning(
@@ -266,9 +270,7 @@ class Standby:
                     )  # fmt: skip
                 except StateDiverged:
                     if not self._state.outputs.differs:
-                        await journal.begin_history(
-                            0
-                        )  # it never leads, and copies the state at its next start
+                        await journal.begin_history(0)  # it copies the leader's state at its next start
                     raise
                 except _UnusableJournal as reason:
                     logger.warning(
@@ -287,6 +289,9 @@ class Standby:
         while True:
             while not state.outputs.differs:
                 await self._changed.wait()
+            if await state.accept_if_not_deterministic():
+                logger.warning("standby %s: %s", self.name, NOT_DETERMINISTIC)
+                continue
             message = f"standby {self.name}: after {state.outputs.differs} records, {OUTPUTS_DIFFER}"
             logger.error("%s", message)
             while state.outputs.differs:
