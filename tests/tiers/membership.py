@@ -53,6 +53,7 @@ GATE = (
     "releases/test_listing.py",
     "releases/test_lock_names_etcd_zookeeper.py",
     "releases/test_mixed.py",
+    "releases/test_mixed_standby.py",
     "releases/test_moved.py",
     "releases/test_stored_engines.py",
 )
