@@ -5,8 +5,11 @@ import secrets
 import subprocess
 import sys
 import time
+from email.utils import formatdate
 
+import psycopg
 import pytest
+import time_machine
 
 from incumbent.engines import overdue
 from tests.engines.leading import lead, opened
@@ -69,6 +72,28 @@ async def test_a_client_of_other_names_marks_sessions_and_does_not_end_them(url,
         await asyncio.sleep(2 * LATER_S)
         await renew(url, returning)
     assert not await is_held(url, dead)
+
+
+async def test_nothing_is_marked_while_a_table_lock_blocks_renewals():
+    with postgres() as server:
+        group, _ = await silent_holder(url := server.url())
+        with psycopg.connect(url) as blocking:
+            blocking.execute("LOCK TABLE incumbent.session IN SHARE MODE")
+            await asyncio.sleep(LATER_S)
+            assert await is_held(url, group)
+            await asyncio.sleep(LATER_S)
+        assert await is_held(url, group)
+
+
+@pytest.mark.parametrize("url", ["kubernetes"], indirect=True)
+async def test_a_holder_whose_clock_is_behind_allows_no_marks(url):
+    with time_machine.travel(time.time() - 120):
+        async with opened(url) as engine:
+            engine._server.date = (formatdate(time.time() + 120, usegmt=True), engine._observed.now_ns())
+            await lead(engine, "behind", TTL_S)
+    for _ in range(2):
+        assert await is_held(url, "behind")
+        await asyncio.sleep(LATER_S)
 
 
 def restart(server):

@@ -37,6 +37,8 @@ QUIET_SHARE: Final = 0.4
 """Of its length. A session that is silent for this long has missed a renewal, and the count for its mark begins."""
 OLDER_MS_MIN: Final = 1500
 """A mark replaces a valid one only if it is this much older. Kubernetes reports whole seconds."""
+GAP_PARTS: Final = 2
+"""Renewals are up to a third of a TTL apart, so only a gap of half a session's length counts as an outage."""
 STORE_PARTS: Final = 4
 """A client tries to mark a session again after a quarter of its length."""
 
@@ -66,7 +68,7 @@ class Silence(NamedTuple):
 
 @dataclass(slots=True)
 class QuietCount:
-    """The count for a mark. It never ends a session, and any outage discards it."""
+    """The count for a mark. It never ends a session. Any failure discards it, and so does a gap in this client's renewals."""
 
     silence: Silence
     since_ns: int
@@ -95,7 +97,7 @@ class Sightings(Generic[K, S, P]):
         self._responded_ns: int | None = None
         self._silent_since_ns: int | None = None
         self._quiet = Recent[K, QuietCount](limit)
-        self._shortest_quiet_ns = 0
+        self._renewed_ns = 0  # one of this client's own sessions
 
     def __len__(self) -> int:
         return len(self._seen)
@@ -139,11 +141,10 @@ class Sightings(Generic[K, S, P]):
     # --- marks ----------------------------------------------------------------------------------------------------
 
     def mark(self, key: K, silence: Silence, now: WallTimes, asked_ns: int, now_ns: int) -> WallTimes | None:
-        """Count a quiet session's time, and return the mark that it needs. Before storing it, probe and call `may_store`."""
+        """Count a quiet session's time, and return the mark that it needs. Call `may_store` before storing it."""
         count, seen = self._quiet.get(key), self._seen.get(key)
         if count is None or count.silence[:2] != silence[:2]:
             count = self._quiet[key] = QuietCount(silence, now_ns)
-            self._shortest_quiet_ns = min(self._shortest_quiet_ns or silence.lasts_ns, silence.lasts_ns)
         is_alive = seen is not None and seen.was_renewed and now_ns < seen.ends_ns  # so a clock is wrong
         if not silence.is_overdue or is_alive or now_ns < count.again_ns:
             return None
@@ -154,9 +155,20 @@ class Sightings(Generic[K, S, P]):
         count.mark, count.again_ns = mark, now_ns + silence.lasts_ns // STORE_PARTS
         return mark
 
-    def may_store(self, key: K, mark: WallTimes) -> bool:
-        """False if an outage has been noticed since `mark` returned it."""
+    def renewed(self, now_ns: int) -> None:
+        """This client has renewed a session. Reads don't show that others could have done so too."""
+        self._discard_after_gap(now_ns)
+        self._renewed_ns = now_ns
+
+    def may_store(self, key: K, mark: WallTimes, now_ns: int) -> bool:
+        """Call this after a write. False if there may have been an outage during the mark's count."""
+        self._discard_after_gap(now_ns)
         return (count := self._quiet.get(key)) is not None and count.mark is mark
+
+    def _discard_after_gap(self, now_ns: int) -> None:
+        for key, count in tuple(self._quiet.items()):
+            if (now_ns - max(self._renewed_ns, count.since_ns)) * GAP_PARTS >= count.silence.lasts_ns:
+                del self._quiet[key]
 
     def continue_from_mark(self, key: K, silence: Silence, now: WallTimes, now_ns: int) -> None:
         """Call this after `see`. A client that has noticed an outage keeps its own count."""
@@ -181,11 +193,6 @@ class Sightings(Generic[K, S, P]):
 
     def responded(self, now_ns: int) -> None:
         """Call this before `see`, for a response that shows that a holder could renew."""
-        last_ns = self._responded_ns or 0
-        if self._quiet and (now_ns - last_ns) * OUTAGE_PARTS >= self._shortest_quiet_ns:
-            for key, count in tuple(self._quiet.items()):  # an outage may hide in a time without requests
-                if (now_ns - max(last_ns, count.since_ns)) * OUTAGE_PARTS >= count.silence.lasts_ns:
-                    del self._quiet[key]
         since_ns, self._silent_since_ns, self._responded_ns = self._silent_since_ns, None, now_ns
         limit_ns = 0 if since_ns is None else (now_ns - since_ns) * OUTAGE_PARTS
         if self._shortest_ns is None or limit_ns < self._shortest_ns:

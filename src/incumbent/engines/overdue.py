@@ -16,7 +16,7 @@ logger = get_logger(__name__)
 
 K = TypeVar("K")
 LOOK_EVERY_S: Final = 8.0
-"""At most. It is below a third of the recommended TTL, so that no outage fits between two looks."""
+"""At most. With the recommended TTL, a later caller's wait then fits into gunicorn's default limit of 30 s."""
 LOOKERS_MAX: Final = 8
 """With more live sessions than this, their clients look less often, so that together they send no more requests."""
 DENIED_SLOWDOWN: Final = 100.0
@@ -24,19 +24,18 @@ DENIED_SLOWDOWN: Final = 100.0
 
 
 class OverdueMarks(Generic[K]):
-    """Belongs to one engine. `probe` sends a request that fails or stalls while renewals do."""
+    """Belongs to one engine."""
 
     def __init__(
         self,
         sightings: Sightings[K, Any, Any],
         now_ns: Callable[[], int],
         wall_ms: Callable[[], int],
-        probe: Callable[[], Awaitable[object]],
     ) -> None:
         self.is_enabled = True
         """False if the application requires `survives_clock_step`. Its sessions then allow no marks, and it uses none."""
         self.now_ns, self.wall_ms = now_ns, wall_ms
-        self._sightings, self._probe = sightings, probe
+        self._sightings = sightings
         self._due_s: float | None = None  # of the next look; an idle period doesn't postpone it
 
     async def review(
@@ -44,7 +43,7 @@ class OverdueMarks(Generic[K]):
         silences: Mapping[K, Silence],
         server_ms: int,
         asked_ns: int,
-        store: Callable[[Mapping[K, WallTimes]], Awaitable[object]],
+        store: Callable[[Mapping[K, WallTimes], bool], Awaitable[object]],
         *,
         is_wanted: bool,
     ) -> bool:
@@ -52,6 +51,9 @@ class OverdueMarks(Generic[K]):
 
         Only a caller that wants their places continues from their marks, so a holder can return until then. A mark only
         saves time, so a failure to store it is logged.
+
+        `store` is first called with False, to write marks that are void. A commit that hangs would otherwise appear
+        after the outage, with a time from its beginning.
         """
         sightings, now, now_ns = self._sightings, WallTimes(server_ms, self.wall_ms()), self.now_ns()
         quiet = {key: each for key, each in silences.items() if each.is_quiet and self.is_enabled}
@@ -62,15 +64,16 @@ class OverdueMarks(Generic[K]):
             for key, each in quiet.items()
             if (new := sightings.mark(key, each, now, asked_ns, now_ns))
         }
-        is_watching = not all(each.is_overdue for each in quiet.values())
         try:
-            if marks or (is_watching and not is_wanted):
-                await self._probe()
-            if marks := {key: new for key, new in marks.items() if sightings.may_store(key, new)}:
-                await store(marks)
+            if marks:
+                await store(marks, False)
+            if marks := {
+                key: new for key, new in marks.items() if sightings.may_store(key, new, self.now_ns())
+            }:
+                await store(marks, True)
         except IncumbentError as error:
             logger.info("could not mark overdue sessions: %s", error)
-        return is_watching
+        return not all(each.is_overdue for each in quiet.values())
 
     async def look_forever(self, look: Callable[[], Awaitable[tuple[int, bool]]], rng: Random) -> None:
         """`look` reviews all sessions, or a page of them. It returns how many are alive, and the result of `review`."""

@@ -205,6 +205,44 @@ async def test_an_outage_does_not_count_for_a_mark(world, outage):
 
 
 @simulated
+async def test_looking_for_overdue_sessions_does_not_hide_stalled_commits_from_a_waiter(world):
+    """As during MariaDB's BLOCK_COMMIT, a write that changes nothing still succeeds."""
+    waiter = await active_client(world)
+    await silent_holder(world)
+    store, until_s = waiter.store.raw, world.sim.loop.time() + 1.5 * TTL_S
+    write = store.write
+
+    async def stalled(*arguments, **options):
+        if world.sim.loop.time() < until_s:
+            await asyncio.sleep(min(5, until_s - world.sim.loop.time()))
+            raise OutcomeUnknown("no response")
+        return await write(*arguments, **options)
+
+    store.write = stalled
+    while world.sim.loop.time() < until_s + 2:
+        await asyncio.sleep(1)
+        assert (await waiter.roster("g")).members
+    await close(waiter)
+
+
+@simulated
+async def test_a_write_that_hangs_leaves_no_valid_mark(world):
+    await silent_holder(world)
+    await asyncio.sleep(100)
+    engine = world.engine()
+
+    async def hang(apply):
+        world.sim.loop.call_later(2 * TTL_S, apply)
+        raise OutcomeUnknown("no response")
+
+    engine.store.raw.instead_of_write = hang
+    await engine.roster("g")
+    await engine.close()
+    await asyncio.sleep(2 * TTL_S + 1)
+    assert await wait_s(world) == TTL_S
+
+
+@simulated
 async def test_a_fleet_looks_no_more_often_than_a_few_clients(world):
     async def scans(size):
         world.server.records.clear()

@@ -155,7 +155,8 @@ def test_a_new_process_gets_past_30_frozen_waiters_and_a_healthy_one_keeps_its_p
             crowd.start(waiter.work())
             await asyncio.sleep(0.1)
             waiter.stall_s = 1000
-        await holder.cluster.engine.end_session(next(iter(crowd.lab.store.sessions)))
+        holder.stall_s = 1000
+        await crowd.lab.engine().end_session(next(iter(crowd.lab.store.sessions)))
         await asyncio.sleep(5)
         for name in ("healthy", "next"):
             crowd.start((await crowd.connect(name, DistantEngine(crowd.lab.store))).work())
@@ -164,10 +165,23 @@ def test_a_new_process_gets_past_30_frozen_waiters_and_a_healthy_one_keeps_its_p
             lambda: crowd.turns == ["holder", "healthy"],
             within_s=FREE_WITHIN_S + LOOK_S * (kind == "semaphore"),
         )
-        for waiter in waiters:
-            waiter.stall_s = 0
+        for process in (holder, *waiters):
+            process.stall_s = 0
 
     play(story, kind)
+
+
+def test_an_established_process_leaves_a_slow_waiter_its_place_behind_three_frozen_ones():
+    async def story(crowd):
+        holder, *frozen, slow, _ = await crowd.add("holder", "one", "two", "three", "slow", "quick")
+        for waiter in frozen:
+            waiter.freeze()
+        slow.stall_s = 0.25
+        holder.release.set()
+        await until(lambda: len(crowd.turns) == 2, within_s=3 * FREE_WITHIN_S)
+        assert crowd.turns == ["holder", "slow"]
+
+    play(story)
 
 
 def test_a_single_try_gets_a_lock_that_only_a_frozen_waiter_blocks():

@@ -45,6 +45,27 @@ OVERDUE = (
         f"{RULES}an_outage_does_not_count_for_a_mark",
     ),
     mutant(
+        "a mark is valid although its commit has hung",
+        "overdue",
+        "store(marks, False)",
+        "store(marks, True)",
+        f"{RULES}a_write_that_hangs_leaves_no_valid_mark",
+    ),
+    mutant(
+        "a mark is stored while renewals are locked out",
+        "postgres/overdue",
+        "LOCK TABLE session IN ROW EXCLUSIVE MODE NOWAIT;",
+        "",
+        f"{SERVERS}nothing_is_marked_while_a_table_lock_blocks_renewals",
+    ),
+    mutant(
+        "a holder with a wrong clock allows marks",
+        "kubernetes/overdue",
+        "if is_right and ",
+        "if ",
+        f"{SERVERS}a_holder_whose_clock_is_behind_allows_no_marks",
+    ),
+    mutant(
         "a mark outlasts a restart of MySQL",
         "records/sessions",
         " {reading.run!r}",

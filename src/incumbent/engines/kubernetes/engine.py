@@ -171,9 +171,7 @@ class KubernetesEngine:
 
         async def act(leases: Leases) -> Lease:
             try:
-                return await leases.create(
-                    new_session(name, duration, allows_marks=self.overdue_marks.is_enabled)
-                )
+                return await leases.create(self._overdue.with_consent(new_session(name, duration)))
             except Exists:
                 found = await self._live_session(leases, name, None)
             if duration_ns(found) != duration:
@@ -182,7 +180,7 @@ class KubernetesEngine:
                     "was already used for a session with a different ttl",
                     "use a new request id",
                 )
-            return await leases.update(renewed(found))
+            return await leases.update(self._overdue.with_consent(renewed(found)))
 
         try:
             lease = await self._calls.finish(act, urgent=True)
@@ -237,7 +235,8 @@ class KubernetesEngine:
         if lease is None or uid_of(lease) != reference.uid or self._observed.is_over(lease):
             lease = await self._live_session(leases, reference.name, reference.uid)
         try:
-            self._remember(await leases.update(renewed(lease)))
+            self._remember(await leases.update(self._overdue.with_consent(renewed(lease))))
+            self._observed.sightings.renewed(self._observed.now_ns())
         except NotThere:
             self._forget(reference.name)
             raise SessionGone("the session has ended") from None

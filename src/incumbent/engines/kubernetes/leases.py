@@ -240,12 +240,12 @@ def changed(
     return {**lease, "metadata": metadata, "spec": {**(lease.get("spec") or {}), **(spec or {})}}
 
 
-def new_session(name: str, duration_ns: int, *, allows_marks: bool = False) -> Lease:
+def new_session(name: str, duration_ns: int) -> Lease:
     now = micro_time()
     return new_lease(
         name,
         {IN: COMMON, KIND: "session"},
-        {DURATION: str(duration_ns), **({OVERDUE: ""} if allows_marks else {})},
+        {DURATION: str(duration_ns)},
         {
             "holderIdentity": name,
             "leaseDurationSeconds": whole_seconds(duration_ns),

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime
 from email.utils import parsedate_to_datetime
+from typing import Final
 
 from incumbent.engines.expiry import Silence, WallTimes
 from incumbent.engines.kubernetes.calls import Calls
 from incumbent.engines.kubernetes.client import ApiServer, Conflict, NotThere
 from incumbent.engines.kubernetes.leases import (
-    INCARNATION,
     OVERDUE,
     Lease,
     changed,
@@ -24,43 +24,55 @@ from incumbent.engines.kubernetes.observed import state_of
 from incumbent.engines.overdue import OverdueMarks
 from incumbent.system.clock import wall_ms
 
+SKEW_MS: Final = (-500, 2500)
+"""How far a holder's clock may be ahead of the header, which has whole seconds."""
+
 
 class OverdueLeases:
     """Belongs to one engine."""
 
     def __init__(self, server: ApiServer, calls: Calls) -> None:
         self._server, self._calls, observed = server, calls, server.observed
-        self.marks = OverdueMarks(
-            observed.sightings, observed.now_ns, wall_ms, lambda: calls.leases().find(INCARNATION)
-        )
+        self.marks = OverdueMarks(observed.sightings, observed.now_ns, wall_ms)
+
+    def with_consent(self, session: Lease) -> Lease:
+        """Allow marks only while this host's clock is right, because others compare renewTime with the server's."""
+        server_ms = self._server_ms()
+        is_right = server_ms is not None and SKEW_MS[0] <= self.marks.wall_ms() - server_ms <= SKEW_MS[1]
+        return changed(session, annotations={OVERDUE: "" if is_right and self.marks.is_enabled else None})
 
     async def review(self, sessions: Iterable[Lease], *, is_wanted: bool) -> tuple[int, bool]:
         """The sessions may be outdated, because storing a mark compares the Lease's version."""
         by_name, silences = {name_of(lease): lease for lease in sessions}, dict[str, Silence]()
-        (date, received_ns), now_ns = self._server.date, self.marks.now_ns()
-        try:
-            server_ms = (
-                round(parsedate_to_datetime(date).timestamp() * 1000) + (now_ns - received_ns) // 1_000_000
-            )
-        except ValueError:  # a proxy has removed it
+        asked_ns, server_ms = self.marks.now_ns(), self._server_ms()
+        if server_ms is None:
             return len(by_name), False
         for name, lease in by_name.items():
-            with suppress(
-                KeyError, TypeError, ValueError
-            ):  # it allows no marks, or another program has edited it
-                renewed, (state, *times) = spec(lease, "renewTime"), notes(lease)[OVERDUE].split() or [""]
+            # It may allow no marks, or another program may have edited it.
+            with suppress(KeyError, TypeError, ValueError):
+                renewed, (state, *times) = spec(lease, "renewTime"), notes(lease)[OVERDUE].split(",")
                 mark = WallTimes(*map(int, times)) if state == renewed else None
-                silent_ms = server_ms - round(datetime.fromisoformat(renewed).timestamp() * 1000)
-                silent_ms = (
-                    min(0, silent_ms + 1000) if silent_ms < 0 else silent_ms
-                )  # the header has whole seconds
+                # A time in the future doesn't count: it may be another API server whose clock is right.
+                silent_ms = max(0, server_ms - round(datetime.fromisoformat(renewed).timestamp() * 1000))
                 silences[name] = Silence(state_of(lease), None, duration_ns(lease), silent_ms, mark)
 
-        async def store(marks: Mapping[str, WallTimes]) -> None:
+        async def store(marks: Mapping[str, WallTimes], is_valid: bool) -> None:  # noqa: FBT001
             for name, mark in marks.items():
-                text = f"{spec(by_name[name], 'renewTime')} {mark.server_ms} {mark.client_ms}"
-                with suppress(Conflict, NotThere):
-                    await self._calls.leases().update(changed(by_name[name], annotations={OVERDUE: text}))
+                with suppress(Conflict, KeyError, NotThere):  # KeyError: the first write had a conflict
+                    lease = by_name.pop(name)
+                    text = f"{spec(lease, 'renewTime') * is_valid},{mark.server_ms},{mark.client_ms}"
+                    by_name[name] = await self._calls.leases().update(
+                        changed(lease, annotations={OVERDUE: text})
+                    )
 
         alive = len(by_name) - sum(each.is_quiet for each in silences.values())
-        return alive, await self.marks.review(silences, server_ms, now_ns, store, is_wanted=is_wanted)
+        return alive, await self.marks.review(silences, server_ms, asked_ns, store, is_wanted=is_wanted)
+
+    def _server_ms(self) -> int | None:
+        """None if a proxy has removed the header."""
+        date, received_ns = self._server.date
+        with suppress(ValueError):
+            return round(
+                parsedate_to_datetime(date).timestamp() * 1e3 + (self.marks.now_ns() - received_ns) / 1e6
+            )
+        return None

@@ -108,9 +108,7 @@ class PostgresEngine:
         self._standbys = Standbys(self._settings, clock)
         self._observed = Sightings[bytes, int, queries.ServerRun]()  # of renewal counters
         hosts.on_lost = self._observed.failed
-        self.overdue_marks = OverdueMarks(
-            self._observed, clock.now_ns, wall_ms, lambda: self._ask(queries.probe(), self._calls)
-        )
+        self.overdue_marks = OverdueMarks(self._observed, clock.now_ns, wall_ms)
         self._lanes = RenewalLanes()
         self._own = Recent[Member, bytes](OWN_MAX)  # the sessions of this client's members
         self._next_expiry_ns: int | None = (
@@ -184,6 +182,7 @@ class PostgresEngine:
         await self._call_to_lead(
             queries.renew(own, self._observed.get(own), self._history.need, self._stamp), self._renewals
         )
+        self._observed.renewed(self._clock.now_ns())
 
     async def retain(self, session: Session) -> None:
         own = self._session_id(session.ref)
@@ -547,7 +546,7 @@ class PostgresEngine:
             quiet.silences,
             quiet.server_ms,
             asked_ns,
-            lambda marks: self._ask(quiet.store(marks), self._calls),
+            lambda marks, is_valid: self._ask(quiet.store(marks, is_valid=is_valid), self._calls),
             is_wanted=wanted is not None,
         )
         self._due_earlier.set()

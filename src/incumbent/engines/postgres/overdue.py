@@ -36,11 +36,13 @@ _READ: Final = select_with_header(
     ) AS quiet
 )"""
 ).encode()
+# It takes the locks of a renewal, so that it stores nothing while those are blocked.
 _STORE: Final = (
     f"""
+    LOCK TABLE session IN ROW EXCLUSIVE MODE NOWAIT;
     WITH kept AS (
         SELECT id, value FROM session JOIN unnest(%s::bytea[], %s::bytea[]) AS marks(id, value) USING (id)
-        ORDER BY id FOR KEY SHARE OF session SKIP LOCKED
+        ORDER BY id FOR NO KEY UPDATE OF session SKIP LOCKED
     ), marked AS (
         INSERT INTO member SELECT {_GROUP}, ('x' || left(encode(id, 'hex'), 16))::bit(64)::bigint, id, value FROM kept
         ON CONFLICT (team, revision) DO UPDATE SET value = excluded.value
@@ -55,9 +57,9 @@ class QuietSessions(NamedTuple):
     sessions: int  # that are alive
     run: str  # a mark of any other is void
 
-    def store(self, marks: Mapping[bytes, WallTimes]) -> PostgresQuery[None]:
+    def store(self, marks: Mapping[bytes, WallTimes], *, is_valid: bool) -> PostgresQuery[None]:
         values = [
-            f"{self.silences[session].state} {self.run},{mark.server_ms},{mark.client_ms}".encode()
+            f"{self.silences[session].state} {self.run * is_valid},{mark.server_ms},{mark.client_ms}".encode()
             for session, mark in marks.items()
         ]
         return PostgresQuery("store_marks", (list(marks), values), lambda _: None, sql=_STORE)

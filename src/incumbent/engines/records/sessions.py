@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from incumbent.engines.api import Member
 from incumbent.engines.expiry import Silence, WallTimes
 from incumbent.engines.overdue import OverdueMarks
-from incumbent.engines.records.model import META, REQUEST_BYTES, SESSIONS, SessionRecord, decoded, session_key
+from incumbent.engines.records.model import REQUEST_BYTES, SESSIONS, SessionRecord, decoded, session_key
 from incumbent.engines.records.restores import ATTEMPTS_MAX, StoreReading, StoreView, VerifiedStore, contended
 from incumbent.errors import IncarnationChanged, InvalidInput, NotAllowed, SessionGone
 from incumbent.system.recent import Recent
@@ -40,12 +40,7 @@ class RecordSessions:
         self._store = store
         self._now_ns = store.host.clock.now_ns
         self._seen = store.sightings
-        self.marks = OverdueMarks(
-            self._seen,
-            self._now_ns,
-            store.host.wall_ms,
-            lambda: store.probe(store.latest, META, urgent=False),
-        )
+        self.marks = OverdueMarks(self._seen, self._now_ns, store.host.wall_ms)
         self._after = b""  # where the next look for overdue sessions begins
 
     async def open(self, request: bytes, lasts_ns: int) -> bytes:
@@ -192,12 +187,13 @@ class RecordSessions:
                     state, view.place, record.lasts_ns, reading.server_ms - record.server_ms, mark
                 )
 
-        async def store(marks: Mapping[bytes, WallTimes]) -> None:
+        async def store(marks: Mapping[bytes, WallTimes], is_valid: bool) -> None:  # noqa: FBT001
             for key, mark in marks.items():
-                version = reading.records[key].version
-                await self._store.write(
-                    view, key, replace(records[key], mark=(where, *mark)), version, version
+                version, record = (
+                    reading.records[key].version,
+                    replace(records[key], mark=(where * is_valid, *mark)),
                 )
+                await self._store.write(view, key, record, version, version)
 
         return await self.marks.review(
             silences, reading.server_ms, reading.asked_ns, store, is_wanted=is_wanted
@@ -250,6 +246,7 @@ class RecordSessions:
             if found is None or found.version != version or reading.view.place != seen.view.place:
                 return False
         self.own[record.id] = None
+        self._seen.renewed(self._now_ns())
         self._seen.see(key, (version, record), seen.view.place, record.lasts_ns, self._now_ns())
         return True
 

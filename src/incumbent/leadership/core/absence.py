@@ -21,7 +21,9 @@ from incumbent.leadership.support.environment import log
 ABSENT_S: Final = 1.5
 """How long after it was seen as the first a member is skipped."""
 FOLLOWING_S: Final = (0.4, 0.1, 0.02)
-"""The same after one, two and more skips in a row. Callers that are killed while they wait leave many, and the next has little time."""
+"""The same after one, two and more skips in a row, for a process that connected less than NEW_S ago. It may be killed within
+seconds, like the callers that have left those members."""
+NEW_S: Final = 5.0
 RETURN_S_MAX: Final = 12.0
 """After an outage, healthy waiters have this long to reconnect before they are skipped."""
 LOOK_S: Final = 0.5
@@ -39,6 +41,7 @@ class AbsentWaiters:
         self._context = context
         self._timers: dict[str, tuple[OtherMember | None, asyncio.Task[None]]] = {}
         self._skips: dict[str, int] = {}  # in a row; only while there is a timer
+        self._new_until_s = context.engine_status.now_s() + NEW_S
 
     def saw(
         self, election: str, roster: Roster, has_free_slot: HasFreeSlot | None = None, own: str = ""
@@ -50,7 +53,9 @@ class AbsentWaiters:
         first = roster.members[0]
         target = OtherMember(election, first.id, first.order)
         if self.may_be_absent(first):
-            skips = self._skips.get(election, 0) if first.expires_in is None else len(FOLLOWING_S)
+            skips = (
+                self._skips.get(election, 0) if self._context.engine_status.now_s() < self._new_until_s else 0
+            )
             wait_s = (ABSENT_S, *FOLLOWING_S)[min(skips, len(FOLLOWING_S))]
             self._start(
                 election, target, partial(self._remove, target, first, ReleaseReason.ABSENT, wait_s), own
