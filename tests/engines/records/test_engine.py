@@ -86,14 +86,17 @@ async def test_a_session_has_its_own_ttl_after_a_restart_during_which_no_request
     assert isinstance(await waiter.claim(member), Claimed)
 
 
+@pytest.mark.parametrize("looks", [False, True])
 @simulated
-async def test_a_session_has_its_own_ttl_after_an_outage_without_a_restart(world):
+async def test_a_session_has_its_own_ttl_after_an_outage_without_a_restart(world, looks):
+    """A waiter that doesn't look for overdue sessions sends nothing, and only notices the outage's end."""
     holder, waiter = world.engine(), world.engine()
+    waiter.overdue_marks.is_enabled = looks
     await lead(holder, ttl=20)
     await holder.close()
     member, _ = await waiter.stand(await waiter.open_session(600, "b"), "g", "r", b"")
-    await asyncio.sleep(25)
     waiter.store.raw.is_closed = True
+    await asyncio.sleep(25)
     with pytest.raises(EngineUnavailable):
         await waiter.store.read()
     waiter.store.raw.is_closed = False
