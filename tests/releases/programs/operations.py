@@ -16,7 +16,10 @@ async def main() -> None:
             election = cluster.election("orders", candidate=name, fenced=True, preference=preference)
             return asyncio.create_task(election.run(work))
 
+        began = asyncio.Semaphore(0)
+
         async def work(term: incumbent.Term) -> None:
+            began.release()
             await term.wait_handover()
 
         async def until(name: str) -> None:
@@ -39,6 +42,8 @@ async def main() -> None:
             moved = await operations.handover(to="b", warm_s=30, drain_s=30)
             assert moved.ok, moved
             await first
+            for _ in "ab":  # a candidate that is cancelled before its work begins leaves no record
+                await began.acquire()
             assert (await operations.drain("b")).candidate == "b"
             second.cancel()
             await asyncio.wait([second])
