@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from contextvars import Context
 from random import Random
 from typing import Any, Final, Generic, TypeVar
 
 from incumbent.engines.expiry import Sightings, Silence, WallTimes
 from incumbent.errors import IncumbentError, NotAllowed
+from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -37,6 +39,7 @@ class OverdueMarks(Generic[K]):
         self.now_ns, self.wall_ms = now_ns, wall_ms
         self._sightings = sightings
         self._due_s: float | None = None  # of the next look; an idle period doesn't postpone it
+        self._task: asyncio.Task[None] | None = None
 
     async def review(
         self,
@@ -74,6 +77,18 @@ class OverdueMarks(Generic[K]):
         except IncumbentError as error:
             logger.info("could not mark overdue sessions: %s", error)
         return not all(each.is_overdue for each in quiet.values())
+
+    def start_looking(self, look: Callable[[], Awaitable[tuple[int, bool]]]) -> None:
+        """Run `look_forever` until `stop_looking`, unless it already runs."""
+        if self._task is None:
+            self._task = start_task(
+                self.look_forever(look, Random()), name="incumbent-overdue", context=Context()
+            )
+
+    def stop_looking(self) -> None:
+        task, self._task = self._task, None
+        if task is not None:
+            task.cancel()
 
     async def look_forever(self, look: Callable[[], Awaitable[tuple[int, bool]]], rng: Random) -> None:
         """`look` reviews all sessions, or a page of them. It returns how many are alive, and the result of `review`."""

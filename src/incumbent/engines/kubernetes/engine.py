@@ -7,9 +7,7 @@ import asyncio
 import math
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
-from contextvars import Context
 from functools import partial
-from random import Random
 from typing import Final
 
 from incumbent.engines.api import (
@@ -89,7 +87,6 @@ from incumbent.errors import (
 from incumbent.ports import Clock
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.recent import Recent
-from incumbent.system.tasks import start_task
 
 CONNECT_TIMEOUT_S: Final = 5.0
 CALL_TIMEOUT_S: Final = 5.0
@@ -127,9 +124,6 @@ class KubernetesEngine:
         self._cells = CellStore()
         self._overdue = OverdueLeases(server, self._calls)
         self.overdue_marks = self._overdue.marks
-        self._overdue_task: asyncio.Task[None] | None = (
-            None  # from the first session until the engine is idle
-        )
         groups = GroupReader(self._observed, self._informer, self._history, self._overdue)
         self._claims = Claims(groups, self._cells, self._observed)
         self._sessions: dict[str, Lease] = {}  # sessions' Leases as this engine wrote them last
@@ -187,11 +181,9 @@ class KubernetesEngine:
         except SessionGone:  # the session of an earlier attempt has ended; open a new one
             lease = await self._calls.finish(act, urgent=True)
         self._remember(lease)
-        if self._overdue_task is None:
-            looking = self.overdue_marks.look_forever(
-                lambda: self._overdue.review(self._informer.sessions(), is_wanted=False), Random()
-            )
-            self._overdue_task = start_task(looking, name="incumbent-overdue", context=Context())
+        self.overdue_marks.start_looking(
+            lambda: self._overdue.review(self._informer.sessions(), is_wanted=False)
+        )
         return Session(KubernetesReference(self._settings, name, uid_of(lease)).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
@@ -574,20 +566,15 @@ class KubernetesEngine:
         except SessionGone:
             raise NotFirst("the member's session has ended") from None
 
-    def _stop_looking(self) -> None:
-        task, self._overdue_task = self._overdue_task, None
-        if task is not None:
-            task.cancel()
-
     def _disconnect(self) -> None:
-        self._stop_looking()
+        self.overdue_marks.stop_looking()
         self._informer.pause()
         self._server.close_idle()
 
     async def close(self) -> None:
         self.idle.close()
         if await self._calls.close():
-            self._stop_looking()
+            self.overdue_marks.stop_looking()
             await self._informer.close()
             await self._server.close()
 

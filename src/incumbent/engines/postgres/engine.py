@@ -116,9 +116,6 @@ class PostgresEngine:
         )
         self._due_earlier = asyncio.Event()  # a session is due before that
         self._expiry_task: asyncio.Task[None] | None = None
-        self._overdue_task: asyncio.Task[None] | None = (
-            None  # from the first session until the engine is idle
-        )
         self.idle = IdleTimer(self._disconnect, self._start_expiry)
 
     @classmethod
@@ -169,9 +166,7 @@ class PostgresEngine:
         except NotAllowed:
             # The server rejects the timestamp before the function can list all missing permissions.
             await self._call(replace(query, operation="open_session"))
-        if self._overdue_task is None:
-            looking = self.overdue_marks.look_forever(self._review_quiet, Random())
-            self._overdue_task = start_task(looking, name="incumbent-overdue", context=Context())
+        self.overdue_marks.start_looking(self._review_quiet)
         return Session(Reference(SCHEME, session, self._settings.url).to_bytes(), ttl)
 
     async def renew(self, session: Session) -> None:
@@ -389,9 +384,9 @@ class PostgresEngine:
                     await self._wakeups.wait(news, losses)
 
     def _stop_tasks(self) -> None:
-        for task in filter(None, (self._expiry_task, self._overdue_task)):
-            task.cancel()
-        self._overdue_task = None
+        if self._expiry_task is not None:
+            self._expiry_task.cancel()
+        self.overdue_marks.stop_looking()
 
     def _disconnect(self) -> None:
         self._stop_tasks()
