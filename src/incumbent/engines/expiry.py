@@ -14,7 +14,8 @@ Nobody can renew while the server is down, so the count starts again after an ou
 A client may be killed before its count ends. So when a session is overdue by the server's wall clock, the client stores
 a mark with the state and the time at which its count began. A later client continues from there, by whichever has
 advanced less: the server's clock or the clients'. One step of a clock can make a live session look overdue, or a mark
-look old, but not both. A mark is void once the state has changed or the server has restarted.
+look old, but not both. A mark is void once the state has changed or the server has restarted,
+which Kubernetes doesn't reveal.
 """
 
 from __future__ import annotations
