@@ -323,7 +323,8 @@ async def test_half_a_hello_holds_a_place_for_a_while_only(tmp_path: Path) -> No
         await until(lambda: not len(voter._network._strangers))
 
 
-async def test_clients_beyond_the_bound_are_told_and_a_place_comes_free(tmp_path: Path) -> None:
+async def test_clients_beyond_the_bound_are_told_and_a_place_comes_free(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("incumbent.net.connection_slots.GRACE_S", 60)  # or a slow newcomer replaces a client
     async with one_voter(tmp_path) as (_, address):
         async with AsyncExitStack() as stack:
             for _ in range(SMALL.clients_max):
