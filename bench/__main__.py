@@ -1,4 +1,4 @@
-"""``make bench``: run every benchmark command that docs/performance.md quotes, one after another.
+"""``make bench``: run every benchmark command that docs/reference/performance.md quotes, one after another.
 
 Each result is saved under ``.cache/bench/COMMIT``. A second run on the same commit only runs what is missing.
 """
@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).parents[1]
-PAGE: Final = ROOT / "docs" / "performance.md"
+PAGE: Final = ROOT / "docs/reference/performance.md"
 
 
 def commands(page: str) -> list[str]:

@@ -14,7 +14,12 @@ from typing import Any, Final, NamedTuple
 
 ROOT: Final = Path(__file__).parent.parent
 PAGES: Final = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-EXAMPLE_PAGES: Final = sorted([*ROOT.glob("docs/frameworks/*.md"), *ROOT.glob("docs/tutorials/*.md")])
+EXAMPLE_PAGES: Final = sorted(
+    [
+        *ROOT.glob("docs/frameworks/[a-z]*.md"),
+        *(ROOT / f"docs/data/{name}.md" for name in ("cache", "matching_engine", "message_log")),
+    ]
+)
 """The programs of these pages are also files in `examples/`."""
 
 
@@ -47,7 +52,7 @@ def example_files() -> dict[Path, str]:
 
 def deployment_files() -> dict[Path, str]:
     """The units, settings and manifests that pages show in full."""
-    page = ROOT / "docs/deployment.md"
+    page = ROOT / "docs/operations/deployment.md"
     scheduler, voter = blocks(page, "ini")
     rbac, deployment = blocks(page, "yaml")
     files = {

@@ -95,12 +95,12 @@ def test_only_the_upgrade_notes_mention_earlier_releases() -> None:
     pages = [page for page in PAGES if page.name not in ("upgrading.md", "CONTRIBUTING.md", "releasing.md")]
     releases = "|".join(re.escape(path.name) for path in (ROOT / "tests/releases/recorded").glob("*.*.*"))
     mention = re.compile(rf"(?<![\d.])({releases})(?!\.?\d)")
-    assert mention.search((ROOT / "docs/upgrading.md").read_text())
+    assert mention.search((ROOT / "docs/operations/upgrading.md").read_text())
     assert [page.name for page in pages if mention.search(page.read_text())] == []
 
 
 def test_the_installation_page_lists_every_extra_with_its_libraries() -> None:
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
-    rows = re.findall(r"^\| (`.*?) \|(.*?)\|", (ROOT / "docs/installation.md").read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| (`.*?) \|(.*?)\|", (ROOT / "docs/start/install.md").read_text(), re.MULTILINE)
     quoted = re.compile("`(.+?)`").findall
     assert {extra: quoted(libraries) for names, libraries in rows for extra in quoted(names)} == extras

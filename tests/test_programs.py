@@ -17,7 +17,14 @@ OWN_TESTS = [
     ROOT / "README.md",
     *(
         ROOT / "docs" / f"{name}.md"
-        for name in ("tutorial", "frameworks", "shutdown", "locks", "reference/history", "write-primary")
+        for name in (
+            "start/tutorial",
+            "frameworks/README",
+            "start/shutdown",
+            "guides/locks",
+            "reference/history",
+            "guides/write-primary",
+        )
     ),
     *EXAMPLE_PAGES,
 ]
@@ -53,7 +60,7 @@ def test_a_program_of_the_pages(program: Program, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_copies_of_the_lock_program_take_turns(tmp_path):
-    (program,) = programs(ROOT / "docs/locks.md")
+    (program,) = programs(ROOT / "docs/guides/locks.md")
     command = [sys.executable, program.save(tmp_path)]
     copies = [subprocess.Popen(command, stdout=subprocess.PIPE, cwd=tmp_path) for _ in range(3)]
     counts = [int(line) for copy in copies for line in copy.communicate()[0].split()]
@@ -66,7 +73,9 @@ def test_every_target_of_make_and_every_benchmark_exists() -> None:
     makefile = (ROOT / "Makefile").read_text()
     targets = re.findall(r"(?:`|\$ )make ([a-z]+)", text)
     assert [target for target in targets if f"\n{target}:" not in makefile] == []
-    benchmarks = [command.split() for command in commands((ROOT / "docs/performance.md").read_text())]
+    benchmarks = [
+        command.split() for command in commands((ROOT / "docs/reference/performance.md").read_text())
+    ]
     assert len(benchmarks) > 8
     for script, *words in benchmarks:
         source = (ROOT / script).read_text()

@@ -7,7 +7,7 @@ import re
 from incumbent import Reason, errors
 from tests.examples import ROOT
 
-PAGE = (ROOT / "docs/troubleshooting.md").read_text()
+PAGE = (ROOT / "docs/operations/troubleshooting.md").read_text()
 SOURCE = "".join(path.read_text() for path in (ROOT / "src").rglob("*.py"))
 
 

@@ -16,7 +16,7 @@ from incumbent.engines.local.directory import DATABASE
 from tests.engines.programs import stop_outside_a_write
 from tests.examples import ROOT, blocks, programs
 
-PAGE = ROOT / "docs" / "tutorial.md"
+PAGE = ROOT / "docs/start/tutorial.md"
 PRINTED = re.sub(r"\d{10,}", "TOKEN", "\n".join(blocks(PAGE, "console")))
 
 

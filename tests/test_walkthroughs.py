@@ -12,7 +12,7 @@ from tests.walkthrough import follow
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize("name", ["cache", "matching_engine"])
 def test_a_tutorial_works_as_it_is_written(name, tmp_path):
-    assert follow(ROOT / f"docs/tutorials/{name}.md", tmp_path) > 5
+    assert follow(ROOT / f"docs/data/{name}.md", tmp_path) > 5
 
 
 def test_another_output_is_found(tmp_path):

@@ -15,7 +15,7 @@ import pytest
 from incumbent.cli import main
 from tests.net.ports import free_addresses
 
-PAGE = Path(__file__).parents[2] / "docs" / "engines" / "cluster.md"
+PAGE = Path(__file__).parents[2] / "docs/cluster/README.md"
 SEQUENCE = PAGE.read_text().partition("```sh\n")[2].partition("```")[0]
 """The first cluster of the manual."""
 PROGRAM = """

@@ -264,7 +264,7 @@ def test_cluster_without_a_majority_is_reported_as_stopped() -> None:
 
 
 def test_every_code_is_documented() -> None:
-    pages = (ROOT / "docs" / "engines").glob("*.md")
+    pages = [*ROOT.glob("docs/engines/*.md"), *ROOT.glob("docs/cluster/*.md")]
     page = "".join(page.read_text() for page in pages)
     source = ROOT / "src" / "incumbent"
     files = [

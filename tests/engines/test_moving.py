@@ -1,4 +1,4 @@
-"""The commands of docs/engines/moving.md move an application between engines."""
+"""The commands of docs/operations/recovery.md move an application between engines."""
 
 import asyncio
 import re
@@ -24,7 +24,7 @@ from tests.releases.trees import unpack
 from tests.servers.every import EVERY
 from tests.voter.cluster import cluster, until
 
-PAGE = ROOT / "docs/engines/moving.md"
+PAGE = ROOT / "docs/operations/recovery.md"
 
 
 async def move(old, new):

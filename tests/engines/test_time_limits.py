@@ -100,7 +100,9 @@ def test_under_gunicorn_a_dead_container_costs_one_ttl_or_nothing(environment, t
 @contextmanager
 def function(environment, ttl):
     """The manual's function. It only runs during an invocation, and is killed at its time limit."""
-    (source,) = [each for each in blocks(ROOT / "docs/deployment.md", "python") if "def handler" in each]
+    (source,) = [
+        each for each in blocks(ROOT / "docs/operations/deployment.md", "python") if "def handler" in each
+    ]
     command = ["-c", source.replace(f"ttl={TTL_S}", f"ttl={ttl}") + INVOCATIONS]
     with container(
         command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0

@@ -20,7 +20,7 @@ from tests.examples import ROOT, run, sections
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
 
-PAGE = ROOT / "docs/fencing.md"
+PAGE = ROOT / "docs/guides/fencing.md"
 SECTIONS = sections(PAGE)
 MODULES = sorted(path.stem for path in (ROOT / "src/incumbent/fencing").glob("[a-z]*.py"))
 TOKEN = 7

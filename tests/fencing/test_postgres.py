@@ -201,7 +201,7 @@ def test_racing_transactions_never_write_below_the_highest(
 
 
 def test_what_is_rolled_back_was_never_checked(connect: Connect, fence: Fence) -> None:
-    """As docs/fencing.md says: the raise is lost with the transaction, or with a savepoint from before it."""
+    """As docs/guides/fencing.md says: the raise is lost with the transaction, or with a savepoint from before it."""
     connection = connect()
     with connection.cursor() as cursor:
         fence.check(cursor, 8)

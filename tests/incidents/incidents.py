@@ -154,6 +154,6 @@ def record(incident: Incident, world: World, directory: Path, *, as_workers: boo
     scene.candidates.check()
     truth, rounds = scene.truth(), scene.observers.rounds
     comparison = Comparison(truth).add_samples(scene.observers.samples, incident.causes)
-    # A server counts a paused or dead worker as leading, as docs/monitoring.md says.
+    # A server counts a paused or dead worker as leading, as docs/operations/monitoring.md says.
     comparison.add_scrapes(scrape for scrapes in rounds for scrape in scrapes if scrape.exporter != WORKERS)
     return Recording(truth, comparison, rounds)

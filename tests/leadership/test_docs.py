@@ -15,8 +15,8 @@ import incumbent
 from tests.examples import ROOT, blocks, run, sections
 from tests.servers.packages import tool
 
-FAILOVER = sections(ROOT / "docs/failover.md")
-OPERATE = sections(ROOT / "docs/operate.md")
+FAILOVER = sections(ROOT / "docs/guides/failover.md")
+OPERATE = sections(ROOT / "docs/operations/commands.md")
 
 
 async def anything(*_: object, **__: object) -> bool:
@@ -104,7 +104,7 @@ async def test_a_host_is_taken_out_of_service_and_put_back(tmp_path: Path) -> No
     path = os.pathsep.join(
         [str(Path(sys.executable).parent), str(Path(tool("jq")).parent), os.environ["PATH"]]
     )
-    drain, undrain = blocks(ROOT / "docs/operate.md", "sh")
+    drain, undrain = blocks(ROOT / "docs/operations/commands.md", "sh")
 
     async def follow(script: str) -> None:
         environment = os.environ | {"INCUMBENT_URL": url, "PATH": path}

@@ -1,4 +1,4 @@
-"""The programs of docs/shutdown.md, stopped with SIGTERM."""
+"""The programs of docs/start/shutdown.md, stopped with SIGTERM."""
 
 import os
 import subprocess
@@ -10,7 +10,7 @@ import pytest
 import incumbent
 from tests.examples import ROOT, programs
 
-ASYNC, BLOCKING = programs(ROOT / "docs/shutdown.md")
+ASYNC, BLOCKING = programs(ROOT / "docs/start/shutdown.md")
 
 
 @pytest.mark.slow

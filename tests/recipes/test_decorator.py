@@ -123,7 +123,7 @@ def test_regular_functions_use_a_blocking_cluster(tmp_path):
 
 @pytest.mark.slow
 async def test_the_documented_examples(tmp_path):
-    (function,) = sections(ROOT / "docs/locks.md")["Locking a function"]
+    (function,) = sections(ROOT / "docs/guides/locks.md")["Locking a function"]
     (method,) = sections(ROOT / "docs/reference/locks.md")["The decorator"]
     calls = []
     names = await run(

@@ -19,7 +19,9 @@ from incumbent.recipes.standby.check import check_state_machine
 from tests.examples import ROOT, blocks, run, sections
 
 SECTIONS = {
-    title.split()[0].strip(":"): found for title, found in sections(ROOT / "docs/recipes.md").items() if found
+    title.split()[0].strip(":"): found
+    for title, found in sections(ROOT / "docs/guides/recipes.md").items()
+    if found
 }
 
 
@@ -85,7 +87,7 @@ async def test_the_first_program_of_the_schedules_page(tmp_path: Path) -> None:
         ("etcd://10.0.0.1", f"local://{tmp_path}/e"),
         ('cron="0 3 * * *", timezone="Europe/Berlin"', "every=0.5"),
     )
-    program = blocks(ROOT / "docs/schedules.md", "python")[0]
+    program = blocks(ROOT / "docs/guides/schedules.md", "python")[0]
     with pytest.raises(Enough):
         await run(program, *changes, ("asyncio.run(main())", "await main()"), send_report=send_report)
 
@@ -116,7 +118,7 @@ def test_the_state_machine_of_the_standby_passes_its_check(
     machine, _, _ = SECTIONS["Standby"][0].partition("await Standby(")
     (tmp_path / "counter_machine.py").write_text(machine)
     monkeypatch.syspath_prepend(tmp_path)
-    (call,) = re.findall(r"`(check_state_machine\(.*?\))`", (ROOT / "docs/recipes.md").read_text())
+    (call,) = re.findall(r"`(check_state_machine\(.*?\))`", (ROOT / "docs/guides/recipes.md").read_text())
     counter = import_module("counter_machine").Counter
     eval(call, {"Counter": counter, "check_state_machine": check_state_machine})
 

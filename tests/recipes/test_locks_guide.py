@@ -1,4 +1,4 @@
-"""The programs with locks in docs/locks.md and in the FastAPI guide run as pasted."""
+"""The programs with locks in docs/guides/locks.md and in the FastAPI guide run as pasted."""
 
 import asyncio
 import json
@@ -15,7 +15,7 @@ from incumbent.recipes import Lock
 from tests.examples import ROOT, programs, run, sections
 from tests.servers.postgres import postgres
 
-LOCKS = ROOT / "docs/locks.md"
+LOCKS = ROOT / "docs/guides/locks.md"
 REFERENCE = sections(ROOT / "docs/reference/locks.md")
 
 

@@ -1,4 +1,4 @@
-"""The code of docs/other-locks.md excludes other holders before, during and after a move."""
+"""The code of docs/guides/other-locks.md excludes other holders before, during and after a move."""
 
 import os
 import subprocess
@@ -13,7 +13,7 @@ from tests.surroundings.programs import installed
 
 pytestmark = pytest.mark.slow
 
-PAGE = ROOT / "docs/other-locks.md"
+PAGE = ROOT / "docs/guides/other-locks.md"
 CONNECT, BOTH = blocks(PAGE, "python")
 OTHER_LOCKS = ("django-redis==7.0.0", "tooz==9.2.0")
 SET_UP = {

@@ -37,7 +37,7 @@ def assert_rising(terms):
 
 async def lose_twice(url, lose):
     """The second loss also undoes the bump that followed the first."""
-    (step,) = re.findall(r"\$ incumbent (engine bump .*)", (ROOT / "docs/production.md").read_text())
+    (step,) = re.findall(r"\$ incumbent (engine bump .*)", (ROOT / "docs/start/production.md").read_text())
     terms = [await issue(url)]
     for _ in range(2):
         terms.append(await issue(url))
@@ -185,7 +185,7 @@ def test_a_blocking_sequence_uses_the_clock(tmp_path):
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize("engine", ENGINES)
 def test_workers_get_different_numbers_under_a_lock_whose_sequence_survives_the_cleanup(engine, tmp_path):
-    (example,) = sections(ROOT / "docs/recipes.md")["Numbers for a worker that doesn't lead"]
+    (example,) = sections(ROOT / "docs/guides/recipes.md")["Numbers for a worker that doesn't lead"]
 
     async def work(url):
         async with incumbent.connect(url, guardian=False) as cluster:

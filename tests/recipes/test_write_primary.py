@@ -19,7 +19,7 @@ from tests.examples import ROOT, programs, run, sections
 from tests.net.ports import free_port
 from tests.recipes.test_docs import Enough
 
-PAGE = ROOT / "docs/write-primary.md"
+PAGE = ROOT / "docs/guides/write-primary.md"
 
 
 @pytest.mark.slow

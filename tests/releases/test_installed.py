@@ -85,7 +85,7 @@ def test_an_installed_release_works(environment: Path, tmp_path: Path) -> None:
 def test_the_commands_of_the_installation_page(tool: str, source: str, tmp_path: Path) -> None:
     if not (ROOT / ".git").exists():
         pytest.skip("this is no clone")
-    pip_git, uv_git, build, pip_wheel, uv_wheel = blocks(ROOT / "docs/installation.md", "console")
+    pip_git, uv_git, build, pip_wheel, uv_wheel = blocks(ROOT / "docs/start/install.md", "console")
     if tool == "pip":
         script, python = pip_git if source == "git" else build + pip_wheel, "python"
     else:

@@ -1,4 +1,4 @@
-"""Three hosts fire the crontab line of docs/run.md on every engine, while hosts are killed.
+"""Three hosts fire the crontab line of docs/guides/cron.md on every engine, while hosts are killed.
 
 A period is a step of the hosts' wall clocks; only leases take real time. For a longer run:
 
@@ -40,7 +40,7 @@ class Fleet:
     def __init__(self, directory, url, crond):
         self.directory, self.url, self.crond = directory, url, crond
         line = re.search(
-            r"^0 3 \* \* \* +incumbent (.*) etcd://", (ROOT / "docs/run.md").read_text(), re.MULTILINE
+            r"^0 3 \* \* \* +incumbent (.*) etcd://", (ROOT / "docs/guides/cron.md").read_text(), re.MULTILINE
         )
         self.words = line[1].split()
         self.period_s = seconds("period", self.words[self.words.index("--once-per") + 1])

@@ -1,4 +1,4 @@
-"""The huey recipe in docs/run.md sends a minute's task once, even if the leader dies in that minute."""
+"""The huey recipe in docs/guides/cron.md sends a minute's task once, even if the leader dies in that minute."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def refuse(task):
 
 huey.enqueue = refuse
 """
-(RECIPE,) = (block for block in blocks(ROOT / "docs/run.md", "python") if "huey" in block)
+(RECIPE,) = (block for block in blocks(ROOT / "docs/guides/cron.md", "python") if "huey" in block)
 
 
 @pytest.mark.long

@@ -12,13 +12,15 @@ from incumbent.sim.command import main
 from incumbent.sim.run_config import RunConfig
 from incumbent.sim.sequence import MarkKind, diagram_of_run, lesson
 
-PICTURE = Path(__file__).parent.parent.parent / "docs" / "protocols.svg"
+PICTURE = Path(__file__).parent.parent.parent / "docs/cluster/protocols.svg"
 
 
 def test_the_picture_of_the_documentation_is_what_happens(tmp_path: Path) -> None:
     assert main(["--compare", str(tmp_path / "new.svg")]) == 0
     new = (tmp_path / "new.svg").read_text()
-    assert new == PICTURE.read_text(), "if this is right: incumbent simulate --compare docs/protocols.svg"
+    assert new == PICTURE.read_text(), (
+        "if this is right: incumbent simulate --compare docs/cluster/protocols.svg"
+    )
     assert [title for title in PROTOCOLS if f">{title}<" not in new] == []
 
 

@@ -20,7 +20,7 @@ from incumbent.cli.serve import OPTIONS
 from tests.examples import ROOT, blocks
 from tests.surroundings.programs import PACKAGES, SRC, installed
 
-PAGE = ROOT / "docs/deployment.md"
+PAGE = ROOT / "docs/operations/deployment.md"
 UNITS = [text for text in blocks(PAGE, "ini") if "[Service]" in text]
 
 
@@ -59,7 +59,7 @@ def test_the_manifest_selects_its_own_pods() -> None:
     ids=["gunicorn", "celery"],
 )
 def test_one_of_the_workers_leads(command: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    for text in blocks(ROOT / "docs/frameworks.md", "python"):
+    for text in blocks(ROOT / "docs/frameworks/README.md", "python"):
         (tmp_path / text.split()[1]).write_text(text)
     (tmp_path / "web.py").write_text("def app(environ, start_response): ...\n")
     environment = os.environ | {

@@ -29,7 +29,7 @@ from incumbent.testing.kubernetes import Fault, Harm
 from tests.closing import CloseLater
 from tests.engines.kubernetes.lab import KubernetesLab, claimed, joined, kubernetes_lab, leading
 
-PAGE = Path(__file__).parents[3] / "docs" / "deployment.md"
+PAGE = Path(__file__).parents[3] / "docs/operations/deployment.md"
 
 
 @pytest.fixture
