@@ -31,7 +31,7 @@ LAYERS: tuple[tuple[str, ...], ...] = (
     ("guardian",),
     ("leadership",),
     ("recipes",),
-    ("server",),
+    ("client", "server"),
     ("run",),
     ("sim", "testing"),
     ("contrib", "demo", "dashboard"),

@@ -1,13 +1,17 @@
 """Leader election and distributed locks for Python.
 
-At most one process leads at a time, and another takes over if it fails::
+At most one process leads or holds a lock at a time, and another takes over if it fails::
 
-    async with incumbent.connect("local:///var/lib/app", ttl=5.0) as cluster:
-        async with cluster.election("scheduler").campaign() as term:  # waits until elected
-            await work(fencing_token=term.token)  # cancelled before the lease can expire
+    client = incumbent.Client("postgresql://db/app")  # at import time
 
-See also `incumbent.blocking` (for threads), `incumbent.recipes` (locks, schedules and more),
-`incumbent.fencing`, `incumbent.errors` and `incumbent.testing`.
+    with client.lock("order-17") as term:  # or `async with`
+        ship(fencing_token=term.token)
+
+    client.election("mail").run(send_mail)  # or `await ….run_async(send_mail)`
+    client.schedule("report", every="1h").run(send_report)
+
+See also `incumbent.contrib` (FastAPI, Django, Celery and APScheduler), `incumbent.fencing`, `incumbent.recipes`,
+`incumbent.errors` and `incumbent.testing`.
 """
 
 from __future__ import annotations
@@ -27,6 +31,7 @@ from incumbent.errors import (
     NotAllowed,
     OutcomeUnknown,
     Overloaded,
+    RetryLater,
     SessionGone,
     StaleToken,
     Unsupported,
@@ -34,6 +39,7 @@ from incumbent.errors import (
 
 if TYPE_CHECKING:
     from incumbent import blocking
+    from incumbent.client import Client
     from incumbent.durations import Duration, TimeDelta
     from incumbent.leadership.campaign.preference import Preference
     from incumbent.leadership.connect import Cluster, connect
@@ -70,6 +76,7 @@ __all__ = [
     "UNKNOWN",
     "Campaign",
     "Candidate",
+    "Client",
     "Cluster",
     "Control",
     "Duration",
@@ -105,6 +112,7 @@ __all__ = [
     "Record",
     "Recorder",
     "ResultCode",
+    "RetryLater",
     "ScheduledJob",
     "SessionGone",
     "Sighting",
@@ -128,6 +136,7 @@ __all__ = [
 _HOMES = {
     "Campaign": "leadership.election",
     "Candidate": "leadership.reports.leader",
+    "Client": "client",
     "Cluster": "leadership.connect",
     "Control": "leadership.state.control",
     "Duration": "durations",
@@ -182,7 +191,9 @@ if not TYPE_CHECKING:  # type checkers would accept any misspelt name otherwise
 
     def __getattr__(name: str) -> Any:
         if name not in _HOMES and name != "blocking":
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+            is_method = name in ("Lock", "Semaphore", "Schedule", "lock", "locked")
+            hint = f"; use incumbent.Client(url).{name.lower()}(name)" if is_method else ""
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}{hint}")
         from importlib import import_module
 
         if name == "blocking":

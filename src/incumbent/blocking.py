@@ -1,12 +1,7 @@
-"""Leader election for code that doesn't use asyncio.
+"""The classes behind `incumbent.Client`, for threads, event loops and forked workers.
 
-The API is the same as that of `incumbent`. Leases are renewed by an event loop in a daemon thread::
-
-    with incumbent.blocking.connect("local:///var/lib/app", ttl=5.0) as cluster:
-        with cluster.election("scheduler").campaign() as term:  # waits until elected
-            while True:
-                term.check()  # raises LeadershipLost
-                work(fencing_token=term.token)
+Leases are renewed by an event loop in a daemon thread. New programs should create a `Client`, which has safer
+defaults than `connect`.
 """
 
 from __future__ import annotations

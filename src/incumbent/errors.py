@@ -7,6 +7,7 @@ They form this hierarchy::
     ├── Unsupported
     ├── EngineError
     │   ├── EngineUnavailable
+    │   │   └── RetryLater
     │   ├── Overloaded
     │   │   └── DiskFull
     │   ├── SessionGone
@@ -85,6 +86,20 @@ class EngineError(IncumbentError):
 
 class EngineUnavailable(EngineError):
     """The engine was unreachable or had no quorum. Nothing was done, so it is safe to retry."""
+
+
+class RetryLater(EngineUnavailable):
+    """A client's timeout expired while a holder that is probably dead, or a promotion, was in the way.
+
+    Nothing was done. The client keeps watching the holder, so a retry doesn't start that wait again.
+
+    Attributes:
+        retry_after: The seconds after which a retry can succeed.
+    """
+
+    def __init__(self, message: str, retry_after: float = 0.0) -> None:
+        super().__init__(message)
+        self.retry_after = retry_after
 
 
 class Overloaded(EngineError):
@@ -190,7 +205,7 @@ class LeaseTooShort(IncumbentError):
 class LockTaken(IncumbentError):
     """The lock `name` is taken.
 
-    Raised by ``hold(timeout=)``, ``@locked(if_taken="raise")`` and Django's ``lock_until_commit()``.
+    Raised by ``hold(timeout=)``, ``campaign(timeout=)``, ``@locked(if_taken="raise")`` and Django's ``lock_until_commit()``.
     """
 
     def __init__(self, name: str) -> None:

@@ -4,7 +4,8 @@ For example::
 
     async def clean_up(term): ...
 
-    app = FastAPI(lifespan=leader_lifespan("postgresql://db/app", "clean-up", clean_up))
+    client = incumbent.Client("postgresql://db/app")
+    app = FastAPI(lifespan=leader_lifespan(client, "clean-up", clean_up))
 
 Each worker process on each host is a candidate, and serves requests whether it leads or not.
 """
@@ -22,17 +23,20 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppres
 from datetime import tzinfo
 from typing import Any, Final, TypeAlias
 
+from incumbent.contrib.lifespan_task import LifespanTask
 from incumbent.durations import Duration
 from incumbent.engines.inputs import check_name
 from incumbent.engines.registry import check_url
 from incumbent.errors import InvalidInput, NotAllowed, Unsupported
+from incumbent.leadership.blocking.blocking import Cluster as SharedCluster
+from incumbent.leadership.blocking.blocking import connect_async
 from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, is_manager, is_manager_object
-from incumbent.leadership.connect import Cluster, connect
+from incumbent.leadership.connect import Cluster, checked_ttl, connect
 from incumbent.leadership.reports.instruments import declare_election
 from incumbent.leadership.term import Term
+from incumbent.recipes import blocking
 from incumbent.recipes.schedule import Schedule, policy_of, ticks_of
 from incumbent.recipes.ticks import Missed, Tick, Ticks
-from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
 __all__ = ["leader_lifespan", "schedule_lifespan"]
@@ -46,12 +50,19 @@ STARTUP_WAIT_S: Final = 3.0
 """How long start-up waits for the first connection, in order to report configuration errors."""
 
 
+class _DefaultTtl(float):
+    """Tells the default from a 5 that was passed, because a client has its own default."""
+
+
+URL_TTL_S: Final[float] = _DefaultTtl(5.0)
+
+
 def leader_lifespan(
-    url: str | os.PathLike[str],
+    url: SharedCluster | str | os.PathLike[str],
     election: str,
     work: AsyncWork[object],
     *,
-    ttl: Duration = 5.0,
+    ttl: Duration = URL_TTL_S,
     fenced: bool = False,
     exit_with_term: bool = False,
 ) -> Lifespan:
@@ -68,10 +79,11 @@ def leader_lifespan(
     first connection permanently, the lifespan raises `NotAllowed` or one of the errors below at start-up.
 
     Args:
-        url: The engine's URL.
+        url: The application's `incumbent.Client`, which is shared and stays open. With a URL, this lifespan opens
+            connections of its own.
         election: The election's name.
         work: An async function that takes the `Term`, or a context manager. See `Election.run`.
-        ttl: Passed to `incumbent.connect`.
+        ttl: The election's TTL. The default is the client's, or 5 seconds with a URL.
         fenced: Passed to `Cluster.election`.
         exit_with_term: For work that can't be stopped. The worker process exits when its term ends, so that
             the server replaces it. At shutdown, the leader exits when this lifespan ends.
@@ -86,8 +98,12 @@ def leader_lifespan(
     if callable(work) and not is_manager_object(work):
         _check_arguments(work, "term")
 
-    async def run(cluster: Cluster) -> None:
-        await cluster.election(election, fenced=fenced).run(leader_work, exit_with_term=exit_with_term)
+    async def run(cluster: Cluster | SharedCluster, _: LifespanTask) -> None:
+        if isinstance(cluster, SharedCluster):
+            lead = cluster.election(election, fenced=fenced, ttl=_own_ttl(ttl)).run_async
+        else:
+            lead = cluster.election(election, fenced=fenced).run
+        await lead(leader_work, exit_with_term=exit_with_term)
 
     lifespan = _lifespan(url, election, ttl, run)
 
@@ -107,7 +123,7 @@ def leader_lifespan(
 
 
 def schedule_lifespan(
-    url: str | os.PathLike[str],
+    url: SharedCluster | str | os.PathLike[str],
     name: str,
     work: Callable[[Tick, Term], Awaitable[object]],
     *,
@@ -120,13 +136,15 @@ def schedule_lifespan(
     missed_within: Duration = 3600.0,
     missed_max: int = 100,
     at_least_once: bool = False,
-    ttl: Duration = 5.0,
+    ttl: Duration = URL_TTL_S,
     fenced: bool = False,
 ) -> Lifespan:
     """Return a lifespan that awaits ``work(tick, term)`` on a schedule, on one worker at a time.
 
-    `url` and `ttl` are passed to `incumbent.connect`, and the other arguments to `incumbent.recipes.Schedule`.
-    Errors are handled as in `leader_lifespan`, so an exception from `work` is logged and the schedule continues.
+    `url`, `ttl` and errors are handled as in `leader_lifespan`, so an exception from `work` is logged and the schedule
+    continues. The other arguments are those of `incumbent.recipes.Schedule`.
+
+    At shutdown no further run starts. Running jobs get 8 seconds in all to finish, and are then cancelled.
 
     Raises:
         InvalidInput: An argument is invalid.
@@ -137,43 +155,59 @@ def schedule_lifespan(
     ticks = ticks_of(every, at, cron, timezone)
     policy_of(missed, on_time, missed_within, missed_max)
 
-    async def run(cluster: Cluster) -> None:
-        await Schedule(
-            cluster,
-            name,
-            at=ticks,
-            missed=missed,
-            on_time=on_time,
-            missed_within=missed_within,
-            missed_max=missed_max,
-            at_least_once=at_least_once,
-            fenced=fenced,
-        ).run(work)
+    options: dict[str, Any] = {
+        "at": ticks, "missed": missed, "on_time": on_time, "missed_within": missed_within, "missed_max": missed_max,
+        "at_least_once": at_least_once, "fenced": fenced, "ttl": _own_ttl(ttl),
+    }  # fmt: skip
 
-    return _lifespan(url, f"schedule/{check_name('name', name)}", ttl, run)
+    async def run(cluster: Cluster | SharedCluster, task: LifespanTask) -> None:
+        if isinstance(cluster, SharedCluster):
+            schedule = await blocking.Schedule(cluster, name, **options)._on_this_loop()  # noqa: SLF001
+        else:
+            schedule = Schedule(cluster, name, **options)
+        schedule._around_tick = task.working  # noqa: SLF001
+        await schedule.run(work)
+
+    return _lifespan(url, f"schedule/{check_name('name', name)}", ttl, run, has_jobs=True)
+
+
+def _own_ttl(ttl: Duration) -> float | None:
+    return None if ttl is URL_TTL_S else checked_ttl(ttl)
 
 
 def _lifespan(
-    url: str | os.PathLike[str], election: str, ttl: Duration, run: Callable[[Cluster], Awaitable[None]]
+    url: SharedCluster | str | os.PathLike[str],
+    election: str,
+    ttl: Duration,
+    run: Callable[[Cluster | SharedCluster, LifespanTask], Awaitable[None]],
+    *,
+    has_jobs: bool = False,
 ) -> Lifespan:
     """Return a lifespan that connects and awaits `run` in the background, and repeats that after any error."""
     check_name("election", election)
     if isinstance(url, str):
         check_url(url)  # unlike `connect`, this also raises for a missing driver
-    connect(url, ttl=ttl)  # validates the arguments without connecting
+    elif not isinstance(url, SharedCluster | os.PathLike | None):
+        raise InvalidInput("url", f"has type {type(url).__name__}", "pass an incumbent.Client, or a URL")
 
-    async def campaign(started: asyncio.Future[None]) -> None:
+    def opened() -> AbstractAsyncContextManager[Cluster | SharedCluster]:
+        return _left_open(url) if isinstance(url, SharedCluster) else connect(url, ttl=ttl)
+
+    opened()  # validates the arguments without connecting
+    _own_ttl(ttl)
+
+    async def campaign(started: asyncio.Future[None], own: LifespanTask) -> None:
         task = asyncio.current_task()
         assert task is not None
         while True:
             try:
-                async with connect(url, ttl=ttl) as cluster:
+                async with opened() as cluster:
                     if not started.done():
                         started.set_result(None)
-                    await run(cluster)
+                    await run(cluster, own)
             except (Exception, asyncio.CancelledError) as error:
                 # The work can raise CancelledError by itself, for example by awaiting a task that it has cancelled.
-                if task.cancelling():
+                if task.cancelling() or own.is_stopping:
                     if isinstance(error, Exception):
                         logger.exception("%s: the work failed while it was being stopped", election)
                     return
@@ -189,16 +223,23 @@ def _lifespan(
     async def lifespan(_app: object) -> AsyncIterator[None]:
         declare_election(election)
         started: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        task = start_task(campaign(started), name=f"incumbent-lifespan-{election}")
+        task = LifespanTask(functools.partial(campaign, started), f"incumbent-lifespan-{election}")
+        if has_jobs:
+            task.stop_with_siblings()
         try:
             with suppress(TimeoutError):
                 await asyncio.wait_for(started, STARTUP_WAIT_S)
             yield
         finally:
-            task.cancel()
-            await asyncio.wait({task})
+            await task.stop()
 
     return lifespan
+
+
+@asynccontextmanager
+async def _left_open(client: SharedCluster) -> AsyncIterator[SharedCluster]:
+    await connect_async(client)
+    yield client
 
 
 def _is_in_a_test() -> bool:

@@ -5,10 +5,10 @@ It works for both blocking and async code::
     from incumbent.contrib.pytest import election_engine  # in conftest.py
 
     def test_the_work_ends(election_engine):
-        with incumbent.blocking.connect(election_engine.url) as cluster, pytest.raises(incumbent.LeadershipLost):
-            with cluster.election("scheduler").campaign() as term:
-                election_engine.pass_time(10)  # as if the process had been paused for 10 s
-                work(term)  # must notice the loss
+        election_engine.redirect(client)  # the application's
+        with pytest.raises(incumbent.LeadershipLost), client.election("scheduler").campaign() as term:
+            election_engine.pass_time(60)  # as if the process had been paused for a minute
+            work(term)  # must notice the loss
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ __all__ = ["election_engine"]
 
 @pytest.fixture
 def election_engine(monkeypatch: pytest.MonkeyPatch) -> Iterator[memory.MemoryEngine]:
-    """Provide an engine for this test only. Connect to its `url` as you would to any other engine.
+    """Provide an engine for this test only. Pass it your client with ``redirect(client)``, or connect to its `url`.
 
     It can inject these faults:
 

@@ -64,9 +64,9 @@ def connect(
     engine: Engine | None = None,
     world: Environment | None = None,
 ) -> AbstractAsyncContextManager[Cluster]:
-    """Connect to an engine. Use the result as an async context manager, which provides a `Cluster`.
+    """Connect to an engine on this event loop. Use the result as an async context manager, which provides a `Cluster`.
 
-    For example::
+    Most programs should use `Client` instead. This is for the recipes that are async only::
 
         async with incumbent.connect("local:///var/lib/app") as cluster:
             ...
@@ -311,8 +311,8 @@ def context_of(cluster: object) -> ClientContext:
         raise InvalidInput(
             "cluster",
             f"has type {type(cluster).__module__}.{type(cluster).__name__}",
-            "pass the value of `async with incumbent.connect(url)`, or use incumbent.blocking.connect(url) "
-            "with the classes of incumbent.recipes.blocking",
+            "pass the value of `async with incumbent.connect(url)`; with a Client or incumbent.blocking.connect(url), "
+            "use client.schedule() or the classes of incumbent.recipes.blocking",
         )
     return cast(Cluster, cluster)._context  # noqa: SLF001  - one subject in two layers, and nothing for users
 
@@ -359,6 +359,7 @@ async def _connected(
     candidate: str | None = None,
     on_response: Callable[[], object] = bool,
     lease_ttl: float | None = None,
+    strict_timeouts: bool = False,
 ) -> AsyncIterator[Cluster]:
     require_asyncio()
     url = None if url is None else registry.resolve(url)  # a cluster that 0.4.0 pickled has the text
@@ -407,6 +408,7 @@ async def _connected(
             history_writer,
             shown,
             lease_ttl or ttl,
+            strict_timeouts,
         )
         if session_file is not None:
             tasks.spawn(session_file.end_former(engine, world), "incumbent-resume")

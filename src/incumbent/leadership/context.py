@@ -9,12 +9,14 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, TypeVar
 from weakref import WeakValueDictionary
 
+from incumbent.engines.api import Roster
 from incumbent.engines.known_wait import is_known_wait
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership.core.absence import AbsentWaiters
 from incumbent.leadership.core.context import CoreContext
 from incumbent.leadership.reports.history_writer import HistoryWriter
 from incumbent.leadership.state.election_state import ElectionState, read_election
+from incumbent.leadership.support.dead_holders import DeadHolders
 from incumbent.leadership.support.environment import (
     after_known_wait,
 )
@@ -35,6 +37,7 @@ class ClientContext(CoreContext):
     history_writer: HistoryWriter
     url: str  # without its secrets; "" if an engine object was given
     lease_ttl: float  # for elections without their own; `ttl` limits the waits for the engine
+    strict_timeouts: bool = False  # see `campaign.strict_limit`
     closed: bool = False
     closing: asyncio.Task[None] | None = None  # disconnects after work that has outlasted `close`
     _watchdog: asyncio.Task[WatchdogClient] | None = None
@@ -46,6 +49,9 @@ class ClientContext(CoreContext):
         self.election_turns = Turns(self.environment.clock, self.ttl)
         self.lock_turns = Turns(self.environment.clock, self.ttl)
         self.absent_waiters = AbsentWaiters(self)
+        self.dead_holders = DeadHolders(
+            self.tasks, lambda group: self.ask(lambda: self.engine.roster(group)), self.engine_status.now_s
+        )
         self.taken_s = Recent[str, float](TAKEN_MAX)  # when a member last gave up behind others, by election
         self._timers = dict[float, Timers]()
 
@@ -75,7 +81,12 @@ class ClientContext(CoreContext):
         self.check_loop()
         state = await read_election(self.engine, election, history=history)
         self.tokens.saw(election, state.roster)
+        self.saw_holder(election, state.roster)
         return state
+
+    def saw_holder(self, group: str, roster: Roster) -> None:
+        if self.strict_timeouts and not self.closed:
+            self.dead_holders.saw(group, roster)
 
     def queue_lock(self, election: str) -> QueueLock:
         """The lock that one candidate of this cluster object holds while it is in that election's queue."""

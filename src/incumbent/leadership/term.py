@@ -21,6 +21,7 @@ class Notice:
     def __init__(self) -> None:
         self.heard = False  # the work has checked at least once, so the handover waits for it
         self.given = asyncio.Event()
+        self.loop = asyncio.events._get_running_loop()  # noqa: SLF001  - the cluster's
 
 
 class Term:
@@ -136,9 +137,13 @@ class Term:
         return self._notice.given.is_set()
 
     async def wait_handover(self) -> None:
-        """Wait until `handover_requested` is True. Call this on the cluster object's event loop."""
-        self._notice.heard = True
-        await self._notice.given.wait()
+        """Wait until `handover_requested` is True."""
+        notice = self._notice
+        notice.heard = True
+        if notice.loop is None or notice.loop is asyncio.get_running_loop():
+            await notice.given.wait()
+        else:
+            await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(notice.given.wait(), notice.loop))
 
     @property
     def state(self) -> State:

@@ -1,12 +1,9 @@
-"""Thread-safe versions of the recipes, for use with `incumbent.blocking`.
+"""Thread-safe versions of the recipes, for use with an `incumbent.Client`.
 
-For example::
+The client's methods create the first three: locks, semaphores and schedules. Pass it to the others::
 
-    with incumbent.blocking.connect("local:///var/lib/app") as cluster:
-        with Lock(cluster, "backup").hold() as term:
-            for piece in pieces:
-                term.check()  # raises LeadershipLost
-                back_up(piece, fencing_token=term.token)
+    with Membership(client, "web").join("10.0.0.7:8000"):
+        serve()
 
 Arguments, results and errors are the same as for the async recipes. Because a thread can't be cancelled,
 there are two differences:
@@ -19,14 +16,17 @@ there are two differences:
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
+from copy import copy
 from datetime import tzinfo
+from functools import partial
 from typing import TypeAlias, TypeVar
 
 from incumbent.durations import Duration
 from incumbent.leadership import connect as asynchronous
-from incumbent.leadership.blocking.blocking import Cluster, connection_of
+from incumbent.leadership.blocking.blocking import Cluster, connection_of, reject_async
 from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
-from incumbent.leadership.election import Election
+from incumbent.leadership.blocking.shared_campaign import SharedCampaign
+from incumbent.leadership.election import Election, run_campaigns
 from incumbent.leadership.hosts.calling_thread import CallingThread
 from incumbent.leadership.hosts.hold import Hold, HoldRequest
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting, Unknown
@@ -137,6 +137,7 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         wall: Callable[[], float] = schedule.wall_s,
         candidate: str | None = None,
         fenced: bool = False,
+        ttl: Duration | None = None,
     ) -> None:
         super().__init__(
             cluster,
@@ -155,6 +156,7 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
                 wall=wall,
                 candidate=candidate,
                 fenced=fenced,
+                ttl=ttl,
             ),
         )
         self.name = name
@@ -165,6 +167,7 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         `work` must call ``term.check()``. Any exception from it ends the run, except `LeadershipLost` after
         the term has ended. Closing the cluster object from another thread also ends the run.
         """
+        reject_async(work)
 
         async def run(inner: schedule.Schedule, here: CallingThread) -> None:
             async def work_there(tick: Tick, term: Term) -> None:
@@ -173,6 +176,22 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
             await inner.run(work_there)
 
         self._remote.run(run)
+
+    async def run_async(self, work: schedule.Work) -> None:
+        """`run` for an async function. It runs in this task, and is cancelled before the lease can expire."""
+        await (await self._on_this_loop()).run(work)
+
+    async def _on_this_loop(self) -> schedule.Schedule:
+        """Return a copy of the async schedule that only sends its requests through the portal."""
+        inner = await self._remote.connected()
+        here, election = copy(inner), inner._election  # noqa: SLF001
+        here._ask = lambda act: self._remote.call_async(lambda there: there._ask(act))  # noqa: SLF001
+        here._lead = partial(run_campaigns, election, partial(SharedCampaign, self._remote, election.name))  # noqa: SLF001
+        return here
+
+    async def last_async(self) -> Mark | None:
+        """`last` for async code."""
+        return await self._remote.call_async(schedule.Schedule.last)
 
     def last(self) -> Mark | None:
         """Return the last recorded tick, or None if there has never been a leader.

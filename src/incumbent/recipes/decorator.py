@@ -111,19 +111,20 @@ def locked(
 
     For example::
 
-        @locked(cluster, "order-{order_id}")
+        @client.locked("order-{order_id}")
         async def ship(order_id):
             await mark_shipped(order_id, fencing_token=held_term().token)
 
-    `cluster` and `name` can also be functions, such as ``lambda self: self.cluster``. On each call, they
-    receive the arguments that match their parameter names.
+    `incumbent.recipes.locked` takes the cluster as its first argument. That and `name` can also be functions, such as
+    ``lambda self: self.client``. On each call, they receive the arguments that match their parameter names.
 
     Args:
-        cluster: From `incumbent.blocking.connect`. An async function can also use one from `incumbent.connect`.
+        cluster: A `Client`, or another cluster object. One from `incumbent.connect` only serves async functions.
         name: The lock's name, as a format string over the function's parameters.
         if_taken: What to do if the lock is taken: ``"wait"`` for it, ``"skip"`` the call and return None, or
             ``"raise"`` `LockTaken`. The last two raise `EngineUnavailable` during an outage.
-        timeout: How long to wait before skipping or raising. The default is 0.
+        timeout: How long to wait before skipping or raising. The default is 0, but a skip without a timeout also waits
+            for a dead holder to expire, so that no run is lost.
         holder: Passed to `Lock`.
         fenced: Passed to `Lock`.
         history: Passed to `Lock`.
@@ -145,6 +146,8 @@ def locked(
     }  # fmt: skip
 
     def hold(lock: Lock) -> Hold[Term | None]:
+        if if_taken == "skip" and timeout is None:
+            return lock._hold_unless_taken()  # noqa: SLF001
         return lock.hold() if if_taken == "wait" else lock.try_hold(timeout_s, raise_on_outage=True)
 
     def taken(lock: Lock) -> None:

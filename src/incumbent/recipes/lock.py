@@ -61,7 +61,21 @@ class BaseLock(Lockable[Term]):
             raise Unsupported(
                 f"{self.name}: on a cluster from incumbent.connect(), use `await lock.holder()`"
             )
-        if (holder := self._home.read(Election.leader, UNKNOWN)) is UNKNOWN:
+        return self._is_held(self._home.read(Election.leader, UNKNOWN))
+
+    async def locked_async(self) -> bool:
+        """`locked` for async code, on either kind of cluster."""
+        return self._is_held(await self.holder_async())
+
+    async def holder_async(self) -> Sighting:
+        """Return the current holder as a `Leader`, None if the lock is free, or `UNKNOWN`.
+
+        Use the result for display only, because it can change at any time.
+        """
+        return await self._home.read_async(Election.leader, UNKNOWN)
+
+    def _is_held(self, holder: Sighting) -> bool:
+        if holder is UNKNOWN:
             raise EngineUnavailable(f"{self.name}: cannot tell whether it is free: no response in time")
         return holder is not None
 
@@ -71,7 +85,7 @@ class Lock(BaseLock):
 
     For example::
 
-        with Lock(cluster, "backup", ttl=30) as term:
+        with client.lock("backup") as term:
             back_up(fencing_token=term.token)
 
     A lock is the election ``lock/NAME``, with the same queue, lease and token. It is held for one piece of
@@ -82,8 +96,8 @@ class Lock(BaseLock):
     that checks the fencing token can reject its late writes.
 
     Args:
-        cluster: The cluster object from `incumbent.connect`, or from `incumbent.blocking.connect`. With the
-            second, the lock works in ``with`` blocks too, on any thread and any event loop.
+        cluster: A `Client` or another cluster object. With one from `incumbent.connect`, the lock only works in
+            ``async with`` blocks on that event loop.
         name: The lock's name.
         holder: The name that other processes see. The default is unique for each start of a process.
         fenced: Pass True if every resource checks fencing tokens. This removes the one-second release delay
@@ -99,11 +113,8 @@ class Lock(BaseLock):
     """
 
     async def holder(self) -> Sighting:
-        """Return the current holder as a `Leader`, None if the lock is free, or `UNKNOWN`.
-
-        Use the result for display only, because it can change at any time.
-        """
-        return await self._home.read_async(Election.leader, UNKNOWN)
+        """The same as `holder_async`."""
+        return await self.holder_async()
 
 
 def _election(

@@ -13,8 +13,8 @@ import os
 import threading
 import weakref
 from asyncio import events
-from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from collections.abc import Callable, Coroutine, Generator
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NoReturn, TypeVar, cast
 
@@ -23,6 +23,7 @@ from incumbent.errors import LeadershipLost, LockTaken, Unsupported
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.blocking.blocking import connection_of
 from incumbent.leadership.blocking.remote import Remote, TryBlock
+from incumbent.leadership.campaign.enter_within import or_taken
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.homes import home_of
 from incumbent.leadership.hosts.body import body_in
@@ -86,17 +87,18 @@ class Lockable(Generic[T]):
 
         Args:
             timeout: How long to wait for other holders. The default is to wait forever, also during an outage.
-                A dead holder can extend the wait: see `incumbent.Election.try_campaign`.
+                Except on a `Client`, a dead holder can extend the wait: see `incumbent.Election.try_campaign`.
 
         Raises:
             LockTaken: It was still taken after `timeout`. The block didn't run.
             EngineUnavailable: There is a `timeout` and the engine is unreachable, or the cluster was closed.
+            RetryLater: On a `Client`, a holder that is probably dead or a promotion was in the way after `timeout`.
             LeadershipLost: It was lost before the block ended.
             InvalidInput: The caller would wait for itself, or the semaphore has another number of slots.
         """
         if timeout is None:
             return self._home.hold(self._request, self._block)
-        request, block = self._request._replace(waits=False), partial(_or_taken, self.name, self._try_block)
+        request, block = self._request._replace(waits=False), partial(or_taken, self.name, self._try_block)
         return cast("Hold[T]", self._home.try_hold(request, block, timeout, raise_on_outage=True))
 
     def try_hold(self, timeout: Duration, *, raise_on_outage: bool = False) -> Hold[T | None]:
@@ -112,6 +114,11 @@ class Lockable(Generic[T]):
         """
         request = self._request._replace(waits=False)
         return self._home.try_hold(request, self._try_block, timeout, raise_on_outage=raise_on_outage)
+
+    def _hold_unless_taken(self) -> Hold[T | None]:
+        """Like ``try_hold(0)``, but even a `Client` waits for a dead holder, because the caller would not retry."""
+        request = self._request._replace(waits=False, outlasts_dead=True)
+        return self._home.try_hold(request, self._try_block, 0, raise_on_outage=True)
 
     def acquire(self, blocking: bool = True, timeout: Duration | None = -1) -> bool:
         """Acquire it as with `threading.Lock`, and hold it until `release` is called or the process ends.
@@ -312,16 +319,6 @@ def _is_valid(hold: Hold[Any]) -> bool:
 
 def _caller() -> object:
     return current_task() or threading.current_thread()
-
-
-@asynccontextmanager
-async def _or_taken(
-    name: str, block: TryBlock[Any, T], inner: Any, timeout: Duration, *, raise_on_outage: bool
-) -> AsyncGenerator[T, None]:
-    async with block(inner, timeout, raise_on_outage=raise_on_outage) as value:
-        if value is None:
-            raise LockTaken(name)
-        yield value
 
 
 class MustBeAwaited(Coroutine[Any, Any, bool]):

@@ -14,9 +14,9 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from datetime import UTC, datetime, tzinfo
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias, cast
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Cell, CellWrite
@@ -77,13 +77,13 @@ class Schedule:
 
     Pass exactly one of `every`, `cron` and `at`, and use the same arguments in every process::
 
-        await Schedule(cluster, "report", cron="0 3 * * *").run(send_report)
+        client.schedule("report", cron="0 3 * * *").run(send_report)
 
     Each scheduled time is a tick. By default a tick is recorded before its work, so it starts at most once,
     and the work stays unfinished if the leader dies.
 
     Args:
-        cluster: The cluster object from `incumbent.connect`.
+        cluster: The cluster object from `incumbent.connect`. With a client, call `Client.schedule`.
         name: The schedule's name. It uses the election ``schedule/NAME``.
         every: An interval. Ticks fall on its multiples since 1970.
         at: A function that returns the first tick after a Unix time, or infinity if there is none. Its result
@@ -101,6 +101,7 @@ class Schedule:
             no tick is repeated. If it is ahead, ticks start early and are recorded as done.
         candidate: This process's name in the election. The default is unique for each start of a process.
         fenced: Pass True if every resource checks fencing tokens. This removes the release delay.
+        ttl: The TTL of its election, instead of the cluster's. An outage that outlasts it interrupts a run.
 
     Raises:
         InvalidInput: An argument is invalid.
@@ -124,6 +125,7 @@ class Schedule:
         wall: Callable[[], float] = wall_s,
         candidate: str | None = None,
         fenced: bool = False,
+        ttl: Duration | None = None,
     ) -> None:
         self.name = name
         self._ticks = ticks_of(every, at, cron, timezone)
@@ -132,7 +134,13 @@ class Schedule:
         self._at_least_once = at_least_once
         self._wall: Callable[[], float] = lambda: callbacks.call("wall", wall)
         self._context = context_of(cluster)
-        self._election = cluster.election(f"schedule/{name}", candidate=candidate, fenced=fenced)
+        self._election = cluster.election(f"schedule/{name}", candidate=candidate, fenced=fenced, ttl=ttl)
+        # `run_async` replaces the first two, and a lifespan the third.
+        self._ask: Callable[[Callable[[], Awaitable[Any]]], Awaitable[Any]] = lambda act: self._context.ask(
+            act
+        )  # noqa: PLW0108  - not before connecting
+        self._lead: Callable[[LeaderWork], Awaitable[Any]] = self._election.run
+        self._around_tick: Callable[[], AbstractAsyncContextManager[object]] = nullcontext
 
     async def run(self, work: Work) -> None:
         """Campaign until cancelled and, while leading, await ``work(tick, term)`` for each tick in turn.
@@ -155,7 +163,7 @@ class Schedule:
                 await self._step(term, cancellable)
 
         while True:  # after a hand-over, campaign again
-            await self._election.run(LeaderWork(lead, name="the scheduled work"))
+            await self._lead(LeaderWork(lead, name="the scheduled work"))
 
     async def last(self) -> Mark | None:
         """Return the last recorded tick, or None if there has never been a leader.
@@ -195,14 +203,15 @@ class Schedule:
                     async with asyncio.timeout(min(max(left_s, LOOK_S_MIN), LOOK_S_MAX)):
                         await term.wait_handover()
                 continue
-            if self._at_least_once:
-                await self._run_tick(work, tick, term)
-            marked = await self._write(term, version, tick.at)
+            async with self._around_tick():
+                if self._at_least_once:
+                    await self._run_tick(work, tick, term)
+                marked = await self._write(term, version, tick.at)
+                if marked is not None and not self._at_least_once:
+                    await self._run_tick(work, tick, term)
             if marked is None:
                 await asyncio.sleep(RETRY_S)
                 return
-            if not self._at_least_once:
-                await self._run_tick(work, tick, term)
             last, version = tick.at, marked
 
     async def _run_tick(self, work: Work, tick: Tick, term: Term) -> None:
@@ -249,7 +258,7 @@ class Schedule:
             )
 
     async def _read(self) -> Cell:
-        return await self._context.ask(lambda: self._context.engine.read_cell(self._election.name, CELL))
+        return cast(Cell, await self._ask(lambda: self._context.engine.read_cell(self._election.name, CELL)))
 
     async def _write(self, term: Term, version: int, at: float, *, ran: bool = True) -> int | None:
         """Record the tick over that version. Returns the new version, or None if the record was not written: then read it again."""
@@ -259,7 +268,8 @@ class Schedule:
         )
         write = CellWrite(CELL, value, version)
         try:
-            (cell,) = await self._context.ask(
+            cell: Cell
+            (cell,) = await self._ask(
                 lambda: self._context.engine.write_cells(self._election.name, [write], term.claimed)
             )
         except VersionConflict:

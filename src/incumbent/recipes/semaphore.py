@@ -103,6 +103,13 @@ class BaseSemaphore(Lockable[Slot]):
         """The caller's latest slot from `acquire` or ``with semaphore:``. See `Lock.term`."""
         return self._current()
 
+    async def holders_async(self) -> tuple[Sighting, ...]:
+        """Return the holder of each slot as a `Leader`, None if the slot is free, or `UNKNOWN`.
+
+        Use the result for display only, because the slots are not read atomically.
+        """
+        return await self._home.read_async(SlotElections.holders, (UNKNOWN,) * self._request.slots)
+
 
 class Semaphore(BaseSemaphore):
     """A distributed semaphore, which allows at most `slots` holders at a time across all processes.
@@ -128,11 +135,8 @@ class Semaphore(BaseSemaphore):
     """
 
     async def holders(self) -> tuple[Sighting, ...]:
-        """Return the holder of each slot as a `Leader`, None if the slot is free, or `UNKNOWN`.
-
-        Use the result for display only, because the slots are not read atomically.
-        """
-        return await self._home.read_async(SlotElections.holders, (UNKNOWN,) * self._request.slots)
+        """The same as `holders_async`."""
+        return await self.holders_async()
 
 
 class SlotElections:
@@ -373,7 +377,10 @@ class SlotElections:
 
         async def read() -> list[Roster]:
             batch = self._slots[len(rosters) : max(wanted, BATCH_GROWTH * len(rosters))]
-            return await asyncio.gather(*(engine.roster(slot.name) for slot in batch))
+            found = await asyncio.gather(*(engine.roster(slot.name) for slot in batch))
+            for slot, roster in zip(batch, found, strict=True):
+                self._context.saw_holder(slot.name, roster)
+            return found
 
         while len(rosters) < len(self._slots) and sum(not each.members for each in rosters[start:]) < wanted:
             rosters += await self._ask(read)

@@ -99,6 +99,15 @@ class Portal:
             with suppress(EngineUnavailable, Unsupported):
                 self.call(_close(items))
 
+    async def each_async(self, items: AsyncGenerator[T, None]) -> AsyncGenerator[T, None]:
+        """Like `each`, from any asyncio event loop."""
+        try:
+            while (item := await self.call_async(_next(items))) is not None:
+                yield item[0]
+        finally:
+            with suppress(Unsupported):
+                self.begin(_close(items))
+
     def begin(self, work: Coroutine[Any, Any, T]) -> Job[T]:
         job = Job(self, work)
         job.start()
@@ -148,7 +157,8 @@ async def _next(items: AsyncGenerator[T, None]) -> tuple[T] | None:
 
 
 async def _close(items: AsyncGenerator[Any, None]) -> None:
-    await items.aclose()
+    if not items.ag_running:  # type: ignore[attr-defined]  # otherwise a cancellation is ending it
+        await items.aclose()
 
 
 class Job(Generic[T]):

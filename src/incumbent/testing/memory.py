@@ -10,10 +10,11 @@ import asyncio
 import secrets
 import threading
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from typing import Final
 
+from incumbent.client import Client, redirected
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Guarantees
 from incumbent.engines.cluster.engine import ClusterEngine
@@ -49,6 +50,7 @@ class MemoryEngine:
         self._machine = Machine()
         self._lock = threading.RLock()  # clients of several event loops share the machine
         self._links = list[_MemoryLink]()
+        self._redirects = ExitStack()
         self._alarms = list[Deadlines]()
         self._ends_ns = dict[LeaseId, int]()
         self._alarm = self.deadlines()
@@ -78,7 +80,14 @@ class MemoryEngine:
         for lease in list(self._ends_ns):
             self._expire(lease)
 
+    def redirect(self, client: Client) -> None:
+        """Make a client, and the locks and elections that it has created, use this engine until the test ends."""
+        if not isinstance(client, Client):
+            raise InvalidInput("client", f"has type {type(client).__name__}", "pass an incumbent.Client")
+        self._redirects.enter_context(redirected(client, self.url))
+
     def close(self) -> None:
+        self._redirects.close()
         del _running[self.url]
         self._alarm.close()
 

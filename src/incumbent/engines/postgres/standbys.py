@@ -100,12 +100,13 @@ class Standbys:
         if self._waits_since_ns is None:
             return
         wait_ns = max(self._own_ns, self._others_ns)
-        if self._clock.now_ns() < self._waits_since_ns + wait_ns:
+        if (left_ns := self._waits_since_ns + wait_ns - self._clock.now_ns()) > 0:
             raise known_wait(
                 IncarnationChanged(
                     f"a standby was promoted, and may lack the last writes. No term starts for {wait_ns / 1e9:g} s, until "
                     f"earlier leases have expired. If no earlier holder is still working, incumbent engine bump '{self._settings.shown}' ends the wait"
-                )
+                ),
+                left_ns / 1e9,
             )
         self._waits_since_ns = None
 

@@ -352,12 +352,17 @@ class VerifiedStore:
             self.host.clock.now_ns() >= self._latest_since_ns + wait_ns
         )
         # Without the wall clock, every new process would have to wait.
-        if not has_waited and (self.host.wall_ms() - view.meta.promoted_ms) * 1e6 < 2 * wait_ns:
+        left_ns = 2 * wait_ns - (self.host.wall_ms() - view.meta.promoted_ms) * 1e6
+        if not has_waited and left_ns > 0:
+            since_ns = (
+                self.host.clock.now_ns() - self._latest_since_ns if view.place == self.latest.place else 0
+            )
             raise known_wait(
                 EngineUnavailable(
                     f"a replica was promoted, or the server has lost writes. No term starts for {wait_ns / 1e9:g} s, until "
                     "earlier leases have expired"
-                )
+                ),
+                min(left_ns, wait_ns - since_ns) / 1e9,
             )
 
     async def _take_over(self, view: StoreView) -> None:
@@ -405,7 +410,8 @@ class VerifiedStore:
         self.raw.reconnect()  # the address may lead to the owner too
         self.check(view)
         raise known_wait(
-            EngineUnavailable(f"{view.server} takes over unless {view.meta.server} is still in use")
+            EngineUnavailable(f"{view.server} takes over unless {view.meta.server} is still in use"),
+            (self._watch.until_ns - now_ns) / 1e9,
         )
 
     def _elapsed_ms(self) -> int:

@@ -450,7 +450,8 @@ class RedisEngine:
             EngineUnavailable(
                 f"{self._settings.shown}: Redis has failed over, and may have lost leases. "
                 f"New terms start in {math.ceil(left_ms / 1000)} s, when those have expired"
-            )
+            ),
+            left_ms / 1000,
         )
 
 

@@ -104,7 +104,8 @@ class Recovery:
                 IncarnationChanged(
                     f"{self.loss.reason}. This process waits {self.loss.wait_s:g} s from then for earlier leases to expire. "
                     f"If no earlier holder is still working, incumbent engine bump '{self._shown_url}' ends the wait"
-                )
+                ),
+                (self.loss.until_ns - self._now_ns()) / 1e9,
             )
 
     def check_token(self, token: int) -> None:

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import inspect
 import os
 import threading
-from collections.abc import Awaitable, Callable, Generator, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable
 from functools import partial
 from typing import Final, Literal, Self, TypeVar, cast
 
@@ -22,14 +23,16 @@ from incumbent.leadership import election as elections
 from incumbent.leadership import operations as operate
 from incumbent.leadership.blocking.connection import Connection, Connections, Opener, open_connections
 from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
+from incumbent.leadership.blocking.shared_campaign import SharedCampaign
+from incumbent.leadership.campaign.enter_within import or_taken
 from incumbent.leadership.campaign.preference import Preference
-from incumbent.leadership.campaign.work import BlockingWork, LeaderWork
+from incumbent.leadership.campaign.work import AsyncWork, BlockingWork, LeaderWork
 from incumbent.leadership.events import Listener
 from incumbent.leadership.hosts.block import Block
 from incumbent.leadership.hosts.calling_thread import CallingThread, run_until_cancelled
 from incumbent.leadership.hosts.hold import Hold, HoldRequest
 from incumbent.leadership.hosts.options import Healthy
-from incumbent.leadership.hosts.shared_hold import acquisitions_of
+from incumbent.leadership.hosts.shared_hold import SharedAcquisition, acquisitions_of
 from incumbent.leadership.hosts.sigterm import end_on_sigterm
 from incumbent.leadership.reports.leader import UNKNOWN, Candidate, Sighting
 from incumbent.leadership.reports.summary import ElectionSummary
@@ -37,6 +40,7 @@ from incumbent.leadership.results import Handover
 from incumbent.leadership.support.environment import Environment, log
 from incumbent.leadership.term import Term
 from incumbent.system.portal import Portal
+from incumbent.system.threads import in_thread
 
 AT_EXIT_S_MAX: Final = 2.0
 """How long the end of the program waits for blocks in daemon threads, and for the engine."""
@@ -54,9 +58,9 @@ def connect(
     engine: Engine | None = None,
     world: Environment | None = None,
 ) -> Cluster:
-    """Return a cluster for blocking code, or for a whole application. The arguments are those of `incumbent.connect`.
+    """Return a cluster like `incumbent.Client`, but with a TTL of 5 seconds, and timeouts that a dead holder can extend.
 
-    You can create it at import time. It connects on first use, again in each forked child, and is closed by
+    The arguments are those of `incumbent.connect`. You can create it at import time. It connects on first use, again in each forked child, and is closed by
     `Cluster.close` or when the program exits. In a ``with`` statement it connects immediately, and raises the
     same errors as `incumbent.connect`.
     """
@@ -69,7 +73,7 @@ def connect(
 
 
 class Cluster:
-    """An application's connection to an engine. Create it with `connect`.
+    """An application's connection to an engine. Create it with `incumbent.Client` or `connect`.
 
     Any thread can use it, and its locks, semaphores and campaigns also work with ``async with`` on any event
     loop. A forked child makes its own connection, and holds nothing that its parent holds.
@@ -100,6 +104,14 @@ class Cluster:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    async def __aenter__(self) -> Self:
+        self._stop_sharing()
+        await connect_async(self)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close_async()
+
     def close(self) -> None:
         """End this process's terms, wait up to 30 seconds for other threads' blocks to finish, and disconnect.
 
@@ -111,6 +123,14 @@ class Cluster:
         """
         self._stop_sharing()
         _close(self._connection(), None)
+        self._connections.closed = True
+
+    async def close_async(self) -> None:
+        """`close` for async code. Other tasks' blocks are cancelled, and this task's ``acquire_async()`` is released."""
+        self._stop_sharing()
+        connection, task = self._connection(), asyncio.current_task()
+        _mark_closing(connection, [each for each in _blocks_here(connection) if each[1].task is task], None)
+        await in_thread(connection.close)
         self._connections.closed = True
 
     @property
@@ -128,6 +148,11 @@ class Cluster:
         """Return a summary of each election whose name starts with `prefix`; see `incumbent.Cluster.elections`."""
         portal, cluster = portal_of(self)
         return portal.call(cluster.elections(prefix))
+
+    async def elections_async(self, prefix: str = "") -> tuple[ElectionSummary, ...]:
+        """`elections` for async code."""
+        portal, cluster = await connect_async(self)
+        return await portal.call_async(cluster.elections(prefix))
 
     def election(
         self,
@@ -175,7 +200,9 @@ def connection_of(cluster: object) -> Callable[[], Connection]:
     if not hasattr(cluster, "_connection"):  # a proxy or a mock will do
         kind = f"{type(cluster).__module__}.{type(cluster).__name__}"
         raise InvalidInput(
-            "cluster", f"has type {kind}", "pass the result of incumbent.blocking.connect(url)"
+            "cluster",
+            f"has type {kind}",
+            "pass an incumbent.Client, or the result of incumbent.blocking.connect(url)",
         )
     return cast(Cluster, cluster)._connection  # noqa: SLF001  - one subject in two layers, and nothing for users
 
@@ -186,19 +213,36 @@ def portal_of(cluster: Cluster) -> tuple[Portal, asynchronous.Cluster]:
     return connection.portal, connection.cluster or connection.portal.call(connection.attempt())
 
 
-def _close(connection: Connection, within_s: float | None) -> None:
-    here = [
+async def connect_async(cluster: Cluster) -> tuple[Portal, asynchronous.Cluster]:
+    """`portal_of` for async code."""
+    connection = connection_of(cluster)()
+    return connection.portal, await connection.portal.call_async(connection.attempt())
+
+
+def _blocks_here(connection: Connection) -> list[tuple[SharedAcquisition, Block]]:
+    return [
         (held, block)
         for held in (acquisitions_of(connection.portal) if connection.is_started else [])
         if held.entered
         for block in held.workers.unfinished(Block)
         if block.is_in_this_thread and not block.has_left
     ]
+
+
+def _close(connection: Connection, within_s: float | None) -> None:
+    here = _blocks_here(connection)
     if any((task := block.task) and _is_suspended(task) for _, block in here):
         raise Unsupported(
             "close() would block the event loop, on which a task still holds a lock; "
-            "use `await asyncio.to_thread(cluster.close)`"
+            "use `await cluster.close_async()` or `await asyncio.to_thread(cluster.close)`"
         )
+    _mark_closing(connection, here, within_s)
+    connection.close(within_s)
+
+
+def _mark_closing(
+    connection: Connection, here: list[tuple[SharedAcquisition, Block]], within_s: float | None
+) -> None:
     connection.closed_in += here
     for held, block in connection.closed_in:
         if block.is_in_this_thread:  # it can't end while this thread waits
@@ -210,7 +254,14 @@ def _close(connection: Connection, within_s: float | None) -> None:
                 log.warning(
                     "%s: the cluster is closed, but this stays held until its block is left", held.name
                 )
-    connection.close(within_s)
+
+
+def reject_async(work: object) -> None:
+    """Raise before campaigning, which would block the caller's event loop."""
+    if inspect.iscoroutinefunction(work):
+        raise InvalidInput(
+            "work", "is an `async def` function", "use `await ….run_async(work)`, or a regular function"
+        )
 
 
 def _is_suspended(task: asyncio.Task[object]) -> bool:
@@ -237,7 +288,7 @@ class Election:
         """This candidate's name. The default is different in a forked child."""
         return self._remote.inner.candidate
 
-    def campaign(self, value: bytes | str = b"") -> Hold[Term]:
+    def campaign(self, value: bytes | str = b"", *, timeout: Duration | None = None) -> Hold[Term]:
         """Wait until elected, and then run the block as the leader: ``with election.campaign() as term:``.
 
         The block is not cancelled if leadership is lost, so call ``term.check()`` before each action. The
@@ -245,10 +296,19 @@ class Election:
 
         With ``async with``, it behaves like `incumbent.Election.campaign`, on any event loop.
 
+        Args:
+            value: A value that observers see, such as this process's address.
+            timeout: How long to wait, with the rules and errors of `incumbent.recipes.Lock.hold`.
+
         Raises:
+            LockTaken: This candidate was not elected within `timeout`. The block didn't run.
             LeadershipLost: The term has ended. Raised by ``term.check()``, or otherwise at the end of the
                 block.
         """
+        if timeout is not None:
+            block = partial(or_taken, self.name, partial(elections.try_run, value=value))
+            request = HoldRequest(self.name, waits=False)
+            return cast("Hold[Term]", self._remote.try_hold(request, block, timeout, raise_on_outage=True))
         return self._remote.hold(HoldRequest(self.name), lambda election: elections.new_run(election, value))
 
     def try_campaign(
@@ -288,6 +348,7 @@ class Election:
         Returns:
             The result of `work`.
         """
+        reject_async(work)
 
         async def run(election: elections.Election, here: CallingThread) -> T:
             lead: Callable[[Term], Awaitable[T]] = LeaderWork(work, in_thread=here.do)
@@ -296,6 +357,22 @@ class Election:
             return await election.run(lead, value=value, standby=wait, exit_with_term=exit_with_term)
 
         return self._remote.run(run)
+
+    async def run_async(
+        self,
+        work: AsyncWork[T],
+        *,
+        value: bytes | str = b"",
+        standby: Callable[[], Awaitable[object]] | None = None,
+        exit_with_term: bool = False,
+    ) -> T:
+        """Await ``work(term)`` in this task as the leader, and campaign again whenever leadership is lost.
+
+        It takes the arguments of `incumbent.Election.run`, and `work` is cancelled in the same way. The lease is renewed
+        by another thread, so pass `progress_timeout` to the election if a blocked event loop should end the term.
+        """
+        election, shared = await self._remote.connected(), partial(SharedCampaign, self._remote, self.name)
+        return await elections.run_campaigns(election, shared, work, value, standby, exits=exit_with_term)
 
     def observe(self) -> Generator[Sighting, None, None]:
         """Yield the current leader, and then each change: a `Leader`, None or `UNKNOWN`. Rapid changes are
@@ -338,6 +415,33 @@ class Election:
         ``term.handover_requested`` and ``term.check()``, and leadership moves when it has ended.
         """
         return self._remote.call(lambda election: election.handover(to, warm_s=warm_s, drain_s=drain_s))
+
+    def observe_async(self) -> AsyncGenerator[Sighting, None]:
+        """`observe` for async code."""
+        connection = self._remote.connection()
+        return connection.portal.each_async(self._remote.follow(connection, elections.Election.observe))
+
+    async def leader_async(self) -> Sighting:
+        """`leader` for async code."""
+        return await self._remote.read_async(elections.Election.leader, UNKNOWN)
+
+    async def resign_async(self) -> bool:
+        """`resign` for async code. Inside the campaign's block it doesn't return, because the block is cancelled."""
+        return await self._remote.call_async(elections.Election.resign)
+
+    async def proclaim_async(self, value: bytes | str) -> bool:
+        """`proclaim` for async code."""
+        return await self._remote.call_async(lambda election: election.proclaim(value))
+
+    async def candidates_async(self) -> tuple[Candidate, ...]:
+        """`candidates` for async code."""
+        return await self._remote.call_async(elections.Election.candidates)
+
+    async def handover_async(
+        self, to: str | None = None, *, warm_s: Duration = 10.0, drain_s: Duration = 5.0
+    ) -> Handover:
+        """`handover` for async code."""
+        return await self._remote.call_async(lambda each: each.handover(to, warm_s=warm_s, drain_s=drain_s))
 
     @property
     def operations(self) -> Operations:

@@ -7,12 +7,14 @@ import math
 import os
 import weakref
 from collections import deque
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractAsyncContextManager, contextmanager
 from contextvars import Context
+from functools import partial
 from random import Random
 from typing import Any, Final, Protocol, Self
 
+from incumbent.engines.api import TTL_MAX_S
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership.campaign.wait_limit import POSTPONE_S_MIN, WaitLimit
 from incumbent.leadership.connect import Cluster, is_in_use, is_working, unconnected, unfinished_close
@@ -78,6 +80,16 @@ class Connections:
     def on_forked(self) -> None:
         self._by_pid.clear()
 
+    @contextmanager
+    def replaced_by(self, other: Connections) -> Iterator[None]:
+        """For tests: connect as the other does during the block, and leave the present connection as it is."""
+        before = self.arguments, self._by_pid, self.closed
+        self.arguments, self._by_pid, self.closed = other.arguments, {}, False
+        try:
+            yield
+        finally:
+            self.arguments, self._by_pid, self.closed = before
+
     def here(self) -> Connection:
         pid = os.getpid()
         if pid not in self._by_pid:
@@ -109,7 +121,9 @@ class Connection:
         self.ttl = ttl
         self.cluster: Cluster | None = None
         self.status = EngineStatus(BoottimeClock())
-        self.placeholder, self._candidate = unconnected(ttl)
+        # If the opener only reads its TTL on connecting, the limits that depend on it are checked then.
+        lease_ttl = opener.keywords.get("lease_ttl", ttl) if isinstance(opener, partial) else TTL_MAX_S
+        self.placeholder, self._candidate = unconnected(lease_ttl)
         self.closed = False
         self.closed_in: list[tuple[SharedAcquisition, Block]] = []  # the blocks that called `close`
         self._opener = opener

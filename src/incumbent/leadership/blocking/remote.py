@@ -13,7 +13,8 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeAlias, Ty
 from incumbent.durations import Duration, seconds
 from incumbent.leadership.blocking.connection import Connection
 from incumbent.leadership.campaign.enter_within import no_answer
-from incumbent.leadership.connect import Cluster
+from incumbent.leadership.campaign.strict_limit import enter_strictly
+from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.hosts.calling_thread import CallingThread
 from incumbent.leadership.hosts.hold import HoldRequest
 from incumbent.leadership.hosts.shared_hold import SharedHold
@@ -81,11 +82,19 @@ class Remote(Generic[R]):
     def call(self, method: Callable[[R], Awaitable[T]]) -> T:
         """Call a method that raises during an outage."""
         connection = self.connection()
+        return connection.portal.call(partial(self._call, connection, method))
 
-        async def there() -> T:
-            return await method(self.on(await connection.attempt()))
+    async def call_async(self, method: Callable[[R], Awaitable[T]]) -> T:
+        connection = self.connection()
+        return await connection.portal.call_async(self._call(connection, method))
 
-        return connection.portal.call(there)
+    async def _call(self, connection: Connection, method: Callable[[R], Awaitable[T]]) -> T:
+        return await method(self.on(await connection.attempt()))
+
+    async def connected(self) -> R:
+        """On the application's event loop: wait during an outage, and return the object."""
+        connection = self.connection()
+        return self.on(await connection.portal.call_async(connection.wait()))
 
     def run(self, method: Callable[[R, CallingThread], Awaitable[T]]) -> T:
         """Call a method that waits during an outage, and that may run functions in this thread."""
@@ -126,12 +135,17 @@ class Remote(Generic[R]):
     ) -> Generator[T | Unknown, None, None]:
         """Yield from a method that yields UNKNOWN after a TTL without a response."""
         connection = self.connection()
-        if (
-            connection.cluster is None
-            and connection.portal.call(connection.wait_for(connection.ttl, "connect")) is None
-        ):
+        yield from connection.portal.each(self.follow(connection, follow))
+
+    async def follow(
+        self, connection: Connection, follow: Callable[[R], AsyncGenerator[T, None]]
+    ) -> AsyncGenerator[T | Unknown, None]:
+        """The same, on the portal's event loop."""
+        if connection.cluster is None and await connection.wait_for(connection.ttl, "connect") is None:
             yield UNKNOWN
-        yield from self.each(follow)
+        async with aclosing(follow(self.on(await connection.wait()))) as items:
+            async for item in items:
+                yield item
 
     def hold(
         self, request: HoldRequest, block: Callable[[R], AbstractAsyncContextManager[T]]
@@ -154,6 +168,14 @@ class Remote(Generic[R]):
     ) -> SharedHold[T | None]:
         """Return the context manager for a block with the rules of `Election.try_campaign`."""
 
+        def limited(
+            cluster: Cluster, timeout_s: float, used_s: float
+        ) -> AbstractAsyncContextManager[T | None]:
+            manager = block(self.on(cluster), max(0.0, timeout_s - used_s), raise_on_outage=raise_on_outage)
+            if request.outlasts_dead or not (context := context_of(cluster)).strict_timeouts:
+                return manager
+            return enter_strictly(context, request.name, manager, timeout_s, used_s)
+
         async def after_connecting(connection: Connection) -> AsyncGenerator[T | None, None]:
             timeout_s = seconds("timeout", timeout, least=0)
             raises = raise_on_outage or not timeout_s
@@ -163,14 +185,13 @@ class Remote(Generic[R]):
             if waited_s is None or (waited_s >= timeout_s and not raises):
                 yield None
                 return
-            inner = self.on(await connection.wait())
-            async with block(inner, max(0.0, timeout_s - waited_s), raise_on_outage=raise_on_outage) as value:
+            async with limited(await connection.wait(), timeout_s, waited_s) as value:
                 yield value
 
         def make(connection: Connection) -> AbstractAsyncContextManager[T | None]:
             if connection.cluster is None:
                 return asynccontextmanager(after_connecting)(connection)
-            return block(self.on(connection.cluster), timeout, raise_on_outage=raise_on_outage)
+            return limited(connection.cluster, seconds("timeout", timeout, least=0), 0.0)
 
         return self._shared(request, make)
 

@@ -8,7 +8,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from typing import Final, TypeVar
 
 from incumbent.durations import Duration, seconds
-from incumbent.errors import EngineUnavailable, IncumbentError
+from incumbent.errors import EngineUnavailable, IncumbentError, LockTaken
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.campaign.election_wait import BehindAnother
 from incumbent.leadership.campaign.giving_up import is_taken
@@ -27,7 +27,11 @@ BRIEFLY_S: Final = 0.5
 
 @asynccontextmanager
 async def enter_within(
-    block: AbstractAsyncContextManager[T], timeout_s: float, more_s: Callable[[], float] | None = None
+    block: AbstractAsyncContextManager[T],
+    timeout_s: float,
+    more_s: Callable[[], float] | None = None,
+    *,
+    strict: bool = False,
 ) -> AsyncGenerator[T | None, None]:
     """Enter `block` and give its value, or None if it was not entered in time. See `WaitLimit`."""
 
@@ -35,7 +39,7 @@ async def enter_within(
         limit = asyncio.timeout(None)
         try:
             async with limit:
-                with WaitLimit(timeout_s, lambda: limit.reschedule(0), more_s):
+                with WaitLimit(timeout_s, lambda: limit.reschedule(0), more_s, strict=strict):
                     return await stack.enter_async_context(block)
         except TimeoutError:
             if not limit.expired():
@@ -68,6 +72,20 @@ async def try_enter(
                 yield value
                 return
     async with at_once() as value:
+        yield value
+
+
+@asynccontextmanager
+async def or_taken(
+    name: str,
+    block: Callable[..., AbstractAsyncContextManager[T | None]],
+    *args: object,
+    raise_on_outage: bool,
+) -> AsyncGenerator[T, None]:
+    """Raise LockTaken instead of giving None."""
+    async with block(*args, raise_on_outage=raise_on_outage) as value:
+        if value is None:
+            raise LockTaken(name)
         yield value
 
 

@@ -21,21 +21,26 @@ _limits: ContextVar[tuple[WaitLimit, ...]] = ContextVar("incumbent_wait_limits",
 class WaitLimit:
     """Calls `on_expired` once after `seconds`, unless the ``with`` block has ended.
 
-    Campaigns in the block, or in tasks created there, can postpone the call with `extend_waits`. So can `more_s`,
-    which is called whenever the time is up, by returning a positive number of seconds.
+    Campaigns in the block, or in tasks created there, can postpone the call with `extend_waits`, unless it is `strict`.
+    So can `more_s`, which is called whenever the time is up, by returning a positive number of seconds.
     """
 
     def __init__(
-        self, seconds: float, on_expired: Callable[[], object], more_s: Callable[[], float] | None = None
+        self,
+        seconds: float,
+        on_expired: Callable[[], object],
+        more_s: Callable[[], float] | None = None,
+        *,
+        strict: bool = False,
     ) -> None:
-        self._more_s = more_s
+        self._more_s, self._strict = more_s, strict
         self._loop = asyncio.get_running_loop()
         self._deadline = self._latest = self._when = self._loop.time() + seconds
         self._on_expired = on_expired
         self._timer: asyncio.TimerHandle | None = None
 
     def __enter__(self) -> None:
-        self._token = _limits.set((*_limits.get(), self))
+        self._token = _limits.set(_limits.get() if self._strict else (*_limits.get(), self))
         self._set_timer(self._deadline)
 
     def __exit__(self, *_: object) -> None:

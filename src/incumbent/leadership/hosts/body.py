@@ -74,6 +74,7 @@ class Body:
     error: str | None = None  # how the work failed
     finished = False  # whether it returned by itself, rather than failing or being stopped
     before_close: Callable[[], Awaitable[None]] | None = None  # runs in the task that closes the cluster
+    host: tuple[Cancellation, native.ThreadOrGreenlet] | None = None  # if it runs on another event loop
     _has_outcome = _is_raising = _was_raised = False
 
     def __init__(
@@ -139,17 +140,18 @@ class Body:
             def __init__(self) -> None:
                 super().__init__(reason, "raised because the work did not stop in time")
 
-        loop, task = self.cancellation.loop, self.cancellation.task()
+        cancellation, loop_thread = self.host or (self.cancellation, loop_thread)
+        loop, task = cancellation.loop, cancellation.task()
         if marked := self.marked():
             for block in marked:
                 if (thread := block.thread) is not None:
                     thread.interrupt(Forced, partial(getattr, block, "is_marked"))
         # In the event loop's thread only while the block itself runs there: anywhere else, it would end the event loop.
         elif task is not None and asyncio.current_task(loop) is task:
-            if not self.cancellation.is_withdrawn:
+            if not cancellation.is_withdrawn:
                 loop_thread.interrupt(Forced, lambda: asyncio.current_task(loop) is task)
-        elif task is not None:
-            loop.call_soon_threadsafe(lambda: self.cancellation.is_withdrawn or task.cancel())
+        elif task is not None and not loop.is_closed():
+            loop.call_soon_threadsafe(lambda: cancellation.is_withdrawn or task.cancel())
 
 
 def body_in(value: object) -> Body | None:

@@ -58,13 +58,13 @@ class HoldRequest(NamedTuple):
     waits: bool = True  # without a time limit
     slots: int = 1
     reentrant: bool = False
+    outlasts_dead: bool = False  # whether a dead holder extends its timeout even on a `Client`
 
 
 class Hold(Generic[T_co]):
     """The context manager of a lock or a semaphore. It can be entered once.
 
-    It works with ``async with``. If its cluster is from `incumbent.blocking.connect`, it also works with
-    ``with``.
+    It works with ``async with``. Unless its cluster is from `incumbent.connect`, it also works with ``with``.
     """
 
     # Not the thread, because a pool's thread can enter a block in a generator and then serve somebody else.

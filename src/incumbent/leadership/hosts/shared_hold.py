@@ -181,7 +181,14 @@ class SharedHold(Hold[T_co]):
             held.outlasted.on_cancelled = interrupt = partial(_interrupt, cancellation)
             if held.outlasted.cancelled:
                 interrupt()
+            if self._marks_thread and (body := body_in(value)) is not None:
+                body.host = cancellation, native.ThreadOrGreenlet()
         return value
+
+    @property
+    def was_cancelled(self) -> bool:
+        """Whether its running async block has been cancelled because the term has ended."""
+        return self._held is not None and self._held.cancellation is not None and self._held.cancellation.sent
 
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None

@@ -15,7 +15,7 @@ from contextvars import Token
 from dataclasses import dataclass
 from typing import Any, Final, Self
 
-from incumbent.engines.known_wait import is_known_wait
+from incumbent.engines.known_wait import is_known_wait, known_wait_left_s
 from incumbent.errors import EngineUnavailable, IncumbentError, NotAllowed
 from incumbent.ports import Clock, retry_listener
 from incumbent.system.backoff import BACKOFF_MAX_S
@@ -69,6 +69,7 @@ class EngineStatus:
         self._doubted_s = -math.inf
         self.disturbed_s = -math.inf  # when a request last failed, or a waiter lost its watch
         self._wait_first_s = self._wait_last_s = -math.inf  # when the engine reported its latest known wait
+        self._wait_left_s = 0.0  # at the last report
 
     @property
     def last_error(self) -> BaseException | None:
@@ -86,10 +87,15 @@ class EngineStatus:
         error = self.last_error
         return "" if error is None else f"; last error: {in_words(error)}"
 
-    def saw_known_wait(self) -> None:
+    def saw_known_wait(self, left_s: float) -> None:
         if not self.known_wait_s():
             self._wait_first_s = self.now_s()
-        self._wait_last_s = self.now_s()
+        self._wait_last_s, self._wait_left_s = self.now_s(), left_s
+
+    def known_wait_left_s(self, since_s: float) -> float | None:
+        """Return the rest of a known wait that the engine has reported since that time, or None if there is none."""
+        left_s = self._wait_last_s + self._wait_left_s - self.now_s()
+        return left_s if self._wait_last_s >= since_s and left_s > -BACKOFF_MAX_S else None
 
     def waited_s(self) -> float:
         """Return how long a known wait has lasted, if it has only just ended."""
@@ -227,7 +233,7 @@ class RetryReport:
         if self.error is None or not isinstance(error, TimeoutError):
             self.error = error
         if self._engine_status is not None and is_known_wait(error):
-            self._engine_status.saw_known_wait()
+            self._engine_status.saw_known_wait(known_wait_left_s(error))
         # Listed only once it has something to report: thousands of campaigns may be waiting for a turn.
         if self._entered and self._engine_status is not None:
             self._is_listed = True

@@ -1,0 +1,149 @@
+"""The one object that an application needs: the blocking cluster, with safe defaults and the common recipes."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from datetime import tzinfo
+from functools import partial
+from typing import Final, Self
+
+from incumbent.durations import Duration
+from incumbent.leadership.blocking.blocking import Cluster
+from incumbent.leadership.blocking.connection import Opener
+from incumbent.leadership.connect import checked_opener, checked_ttl
+from incumbent.leadership.hosts.sigterm import end_on_sigterm
+from incumbent.recipes import decorator
+from incumbent.recipes.blocking import Lock, Schedule, Semaphore
+from incumbent.recipes.ticks import Missed, Ticks
+
+TTL_S: Final = 30.0
+OUTAGE_S: Final = 5.0
+"""How long a call waits for an unreachable engine before it reports that, whatever the TTL."""
+
+
+class Client(Cluster):
+    """An application's connection to an engine. Create one, at import time::
+
+        client = incumbent.Client("postgresql://db/app")
+
+        with client.lock("order-17") as term:  # or `async with`
+            ship(fencing_token=term.token)
+
+    It connects on first use, and again in each forked child. Any thread and any event loop can use it: a plain
+    method blocks, and ``_async`` marks its async form. It is closed when the program exits. In a ``with`` or
+    ``async with`` statement, it connects immediately and is closed at the end.
+
+    A ``timeout`` that you pass to a lock, a semaphore or a campaign is a limit, apart from the 5 seconds that it takes
+    to report an outage. If the holder is probably dead but hasn't expired yet, the call raises `RetryLater`.
+
+    Args:
+        url: The engine's URL. A `Path` is treated as a directory for the processes of one machine.
+        ttl: How long locks and terms outlast their last renewal. A longer one survives longer outages, and delays
+            the failover after a lost host. A killed process is replaced in about a second with any TTL.
+        require: The names of `Guarantees` fields that the engine must provide, such as ``["survives_failover"]``.
+        guardian: Whether to start the helper process that reports a crash. By default it starts when it is needed.
+        resume: A private file with which a restarted process ends its dead predecessor's sessions.
+        password: A function that returns the current password, instead of the one in the URL.
+
+    Raises:
+        InvalidInput: An argument, the URL's scheme or a URL option is invalid.
+    """
+
+    def __init__(
+        self,
+        url: str | os.PathLike[str],
+        *,
+        ttl: Duration = TTL_S,
+        require: Iterable[str] = (),
+        guardian: bool | None = None,
+        resume: str | os.PathLike[str] | None = None,
+        password: Callable[[], str] | None = None,
+    ) -> None:
+        opener = checked_opener(
+            url, ttl=OUTAGE_S, require=require, guardian=guardian, resume=resume, password=password
+        )
+        end_on_sigterm()
+        super().__init__(partial(opener, lease_ttl=checked_ttl(ttl) or TTL_S, strict_timeouts=True), OUTAGE_S)
+
+    @classmethod
+    def _from_opener(cls, opener: Opener) -> Self:
+        """For an integration that only knows the URL later. Its opener passes the same keywords as above."""
+        client = cls.__new__(cls)
+        Cluster.__init__(client, opener, OUTAGE_S)
+        return client
+
+    def lock(
+        self,
+        name: str,
+        *,
+        holder: str | None = None,
+        fenced: bool = False,
+        history: bool = False,
+        reentrant: bool = False,
+        max_hold: Duration | None = None,
+        ttl: Duration | None = None,
+    ) -> Lock:
+        """Return the lock called `name`, for ``with`` or ``async with``. See `incumbent.recipes.Lock` for the arguments.
+
+        ``with client.lock(name).hold(timeout=5):`` limits the wait.
+        """
+        return Lock(
+            self, name, holder=holder, fenced=fenced, history=history, reentrant=reentrant, max_hold=max_hold,
+            ttl=ttl,
+        )  # fmt: skip
+
+    def semaphore(
+        self,
+        name: str,
+        slots: int,
+        *,
+        holder: str | None = None,
+        fenced: bool = False,
+        history: bool = False,
+        ttl: Duration | None = None,
+    ) -> Semaphore:
+        """Return a lock that allows `slots` holders. See `incumbent.recipes.Semaphore` for the arguments."""
+        return Semaphore(self, name, slots, holder=holder, fenced=fenced, history=history, ttl=ttl)
+
+    def schedule(
+        self,
+        name: str,
+        *,
+        every: Duration | None = None,
+        at: Ticks | None = None,
+        cron: str | None = None,
+        timezone: str | tzinfo | None = None,
+        missed: Missed = Missed.RUN_ONCE,
+        on_time: Duration = 1.0,
+        missed_within: Duration = 3600.0,
+        missed_max: int = 100,
+        at_least_once: bool = False,
+        candidate: str | None = None,
+        fenced: bool = False,
+        ttl: Duration | None = None,
+    ) -> Schedule:
+        """Return a schedule whose ``run(job)`` calls ``job(tick, term)`` in one process at each scheduled time.
+
+        Pass one of `every`, `cron` and `at`. See `incumbent.recipes.Schedule` for the arguments.
+        """
+        return Schedule(
+            self, name, every=every, at=at, cron=cron, timezone=timezone, missed=missed, on_time=on_time,
+            missed_within=missed_within, missed_max=missed_max, at_least_once=at_least_once,
+            candidate=candidate, fenced=fenced, ttl=ttl,
+        )  # fmt: skip
+
+    locked = decorator.locked
+
+
+@contextmanager
+def redirected(client: Client, url: str) -> Iterator[None]:
+    """For tests: give the client another engine during the block. It keeps its TTL."""
+    connections = client._connections  # noqa: SLF001
+    ttl = getattr(connections.arguments[0], "keywords", {}).get("lease_ttl", TTL_S)
+    with connections.replaced_by(Client(url, ttl=ttl)._connections):  # noqa: SLF001
+        try:
+            yield
+        finally:
+            client.close()

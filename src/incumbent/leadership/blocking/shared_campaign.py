@@ -1,0 +1,62 @@
+"""Lets `campaign.run` work on the application's event loop, with campaigns that live on the portal's."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from incumbent.errors import EngineUnavailable
+from incumbent.leadership.blocking.remote import Remote
+from incumbent.leadership.campaign.campaign import CampaignRun
+from incumbent.leadership.hosts.hold import HoldRequest
+from incumbent.leadership.term import Term, was_told
+
+LEAVE_S_MAX: Final = 1.0
+"""How long a cancelled candidate waits until it has left the queue, because its process may end next."""
+
+
+class SharedCampaign:
+    """Stands in for the `CampaignRun` that `make` returns. The attributes that it passes on are thread-safe."""
+
+    _run: CampaignRun | None = None
+
+    def __init__(self, remote: Remote[Any], name: str, make: Callable[[], CampaignRun]) -> None:
+        self._remote, self._name, self._make = remote, name, make
+        self._portal = remote.connection().portal
+
+    def __getattr__(self, name: str) -> Any:
+        return None if self._run is None else getattr(self._run, name)
+
+    async def __aenter__(self) -> Term:
+        def make(_: object) -> CampaignRun:
+            self._run = self._make()
+            self._run.kept_task = self.kept_task
+            return self._run
+
+        self._hold = self._remote.hold(HoldRequest(self._name), make)
+        try:
+            self._term = await self._hold.__aenter__()
+        except asyncio.CancelledError:
+            if self._run is not None:
+                with suppress(TimeoutError, EngineUnavailable):
+                    await asyncio.wait_for(self._portal.call_async(self._run.wait_gone()), LEAVE_S_MAX)
+            raise
+        return self._term
+
+    async def __aexit__(self, *exception: Any) -> None:
+        await self._hold.__aexit__(*exception)
+
+    @property
+    def body_was_told(self) -> bool:
+        return self._hold.was_cancelled or was_told(self._term)
+
+    async def record_before_exit(self) -> None:
+        assert self._run is not None
+        await self._portal.call_async(self._run.record_before_exit())
+
+    async def wait_lease_gone(self, interval_s: float) -> None:
+        assert self._run is not None
+        with suppress(EngineUnavailable):  # the client is closed
+            await self._portal.call_async(self._run.wait_lease_gone(interval_s))
