@@ -199,20 +199,46 @@ def test_importing_one_recipe_loads_no_other() -> None:
                 "try_campaign",
             ],
         ),
-        (incumbent.blocking.Cluster, ["close", "election", "elections", "guarantees", "last_error"]),
+        (
+            incumbent.blocking.Cluster,
+            ["close", "close_async", "election", "elections", "elections_async", "guarantees", "last_error"],
+        ),
+        (
+            incumbent.Client,
+            [
+                "close",
+                "close_async",
+                "election",
+                "elections",
+                "elections_async",
+                "guarantees",
+                "last_error",
+                "lock",
+                "locked",
+                "schedule",
+                "semaphore",
+            ],
+        ),
         (
             incumbent.blocking.Election,
             [
                 "campaign",
                 "candidate",
                 "candidates",
+                "candidates_async",
                 "handover",
+                "handover_async",
                 "leader",
+                "leader_async",
                 "observe",
+                "observe_async",
                 "operations",
                 "proclaim",
+                "proclaim_async",
                 "resign",
+                "resign_async",
                 "run",
+                "run_async",
                 "try_campaign",
             ],
         ),
@@ -327,6 +353,16 @@ def test_type_checkers_see_what_the_reference_says() -> None:
     command = [sys.executable, "-m", "mypy", "--no-error-summary", "tests/typed_use.py"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (0, "")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_pyright_agrees_with_mypy() -> None:
+    """It brings its own Node.js, which is too large for the development environment."""
+    pyright = [sys.executable, "-m", "uv", "tool", "run", "--from", "pyright[nodejs]==1.1.414", "pyright"]
+    command = [*pyright, "--pythonpath", sys.executable, "tests/typed_use.py"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Never run: mypy checks here what users' type checkers will see."""
+"""Never run: mypy and pyright check here what users' type checkers will see."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from contextlib import AbstractAsyncContextManager
 from typing import assert_type
 
 import incumbent
-from incumbent.recipes import Lock, Semaphore, Slot, blocking, held_term, locked
+from incumbent.contrib.fastapi import leader_lifespan, schedule_lifespan
+from incumbent.recipes import Lock, Semaphore, Slot, Tick, blocking, held_term, locked
 
 
 def _types(cluster: incumbent.Cluster) -> None:
@@ -69,3 +70,35 @@ async def _decorated(cluster: incumbent.Cluster, for_threads: incumbent.blocking
     assert_type(skips(number=1), int | None)
     assert_type(await Shop().skips(1), int | None)
     skips("one")  # type: ignore[arg-type]
+
+
+async def _client(client: incumbent.Client) -> None:
+    async def work(term: incumbent.Term) -> int:
+        return term.token
+
+    async def job(tick: Tick, term: incumbent.Term) -> None: ...
+
+    @client.locked("{number}")
+    def waits(number: int) -> int:
+        return number
+
+    @client.locked("{number}", if_taken="skip")
+    async def skips(number: int) -> int:
+        return number
+
+    with client.lock("l") as term:
+        assert_type(term, incumbent.Term)
+    async with client as same, client.semaphore("s", 2).hold(timeout="5s") as slot:
+        assert_type(same, incumbent.Client)
+        assert_type(slot, Slot)
+    async with client.election("e").campaign(timeout=5) as term:
+        assert_type(term, incumbent.Term)
+    assert_type(await client.election("e").run_async(work), int)
+    assert_type(await client.lock("l").holder_async(), incumbent.Sighting)
+    assert_type(client.lock("l").holder(), incumbent.Sighting)
+    assert_type(waits(1), int)
+    assert_type(await skips(1), int | None)
+    await client.schedule("s", every="1h", ttl=60).run_async(job)
+    leader_lifespan(client, "e", work)
+    schedule_lifespan(client, "s", job, cron="0 3 * * *")
+    client.lock("l", tll=5)  # type: ignore[call-arg]

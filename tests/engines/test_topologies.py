@@ -25,15 +25,22 @@ def source_of(release):
     return {"PYTHONPATH": str(released_tree(release) / "src")}
 
 
-def cases(field):
+def cases(field, only=None):
     named = {f"{t.name}-{name}": (t, name) for t in TOPOLOGIES for name in getattr(t, field)}
-    found = [pytest.param(*case, id=name) for name, case in named.items()]
+    found = [pytest.param(*case, id=name) for name, case in named.items() if only is None or case[1] in only]
     return pytest.mark.parametrize(("topology", "scenario"), found)
 
 
 @cases("scenarios")
 def test_the_declared_guarantees_hold(topology, scenario, tmp_path):
     play(topology, scenario, tmp_path)
+
+
+@pytest.mark.timeout(720)
+@cases("scenarios", only=("switchover", "restart", "lost-write"))
+def test_the_application_works_on_a_client_without_options(topology, scenario, tmp_path):
+    """Every wait lasts for its TTL of 30 s, so this has only the most common faults."""
+    play(topology, scenario, tmp_path, on_a_client=True)
 
 
 @cases("fails_on_0_3_0")

@@ -15,8 +15,8 @@ from incumbent.errors import EngineUnavailable
 from incumbent.leadership.core.absence import AbsentWaiters
 from incumbent.leadership.core.context import CoreContext
 from incumbent.leadership.reports.history_writer import HistoryWriter
+from incumbent.leadership.state.dead_holders import DeadHolders
 from incumbent.leadership.state.election_state import ElectionState, read_election
-from incumbent.leadership.support.dead_holders import DeadHolders
 from incumbent.leadership.support.environment import (
     after_known_wait,
 )

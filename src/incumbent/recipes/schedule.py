@@ -138,7 +138,7 @@ class Schedule:
         # `run_async` replaces the first two, and a lifespan the third.
         self._ask: Callable[[Callable[[], Awaitable[Any]]], Awaitable[Any]] = lambda act: self._context.ask(
             act
-        )  # noqa: PLW0108  - not before connecting
+        )
         self._lead: Callable[[LeaderWork], Awaitable[Any]] = self._election.run
         self._around_tick: Callable[[], AbstractAsyncContextManager[object]] = nullcontext
 

@@ -75,7 +75,7 @@ class Register:
         self.highest = max(self.highest, revision)
 
 
-class Client:
+class SimulatedClient:
     """Sends one request after another, to any voter."""
 
     def __init__(self, number: int, kernel: Kernel, ask: Ask, register: Register) -> None:

@@ -17,7 +17,7 @@ from incumbent.kv.api import LEVEL
 from incumbent.node.api import Applied, RequestResult
 from incumbent.node.limits import Limits
 from incumbent.node.node import Node
-from incumbent.sim.clients import Client, ClientCall, PendingRequests, Register, Retrier
+from incumbent.sim.clients import ClientCall, PendingRequests, Register, Retrier, SimulatedClient
 from incumbent.sim.common_predicates import WorldPredicates
 from incumbent.sim.earlier_release import as_before
 from incumbent.sim.kernel import Kernel
@@ -112,7 +112,7 @@ class SimWorld:
         for voter in self.voters.values():
             voter.start()
         self.clients = [
-            Client(number, self.kernel, self.ask, self.register) for number in range(setting.clients)
+            SimulatedClient(number, self.kernel, self.ask, self.register) for number in range(setting.clients)
         ]
         self.retriers = [Retrier(number, self.kernel, self.ask) for number in range(setting.retriers)]
         drift_ppm = setting.client_drift_ppm
@@ -308,7 +308,7 @@ class SimWorld:
     # --- at the end ----------------------------------------------------------------------------------------------
 
     def stop_clients(self) -> None:
-        asking: Sequence[Client | Retrier | LeaseCandidate] = (
+        asking: Sequence[SimulatedClient | Retrier | LeaseCandidate] = (
             *self.clients,
             *self.retriers,
             *self.candidates,

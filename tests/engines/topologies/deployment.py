@@ -34,6 +34,8 @@ def own_url(url):
 
 class Deployment:
     def __init__(self, directory, servers, long_ttl_s, environment):
+        argument = str(long_ttl_s)
+        long_ttl_s = application.CLIENT_TTL_S if long_ttl_s == application.CLIENT else long_ttl_s
         self.urls = {OLD: own_url(servers.old_url), NEW: own_url(servers.new_url)}
         self.log, self._record = directory / "application.log", directory / "work.log"
         self.excuses = []
@@ -43,7 +45,7 @@ class Deployment:
         self._bound_s = progress_bound_ns(long_ttl_s, RELEASE_DELAY_S) / 1e9
         self._routine = [(LEADER, None), *product(SHORT_LOCKS, PROCESSES)]
         self._routine += product([WRITE], PROCESSES) if has_data(servers.new_url) else []
-        command = (application.__name__, str(self._record), str(long_ttl_s))
+        command = (application.__name__, str(self._record), argument)
         self._programs = Programs(command, self.log, environment)
 
     def start(self):

@@ -25,7 +25,7 @@ from incumbent.check.progress import progress_bound_ns
 from incumbent.demo.election.recorder import CLOCK
 from tests.engines.candidate_process import ELECTION
 from tests.engines.candidates import candidates
-from tests.engines.topologies.application import NEW, OLD, SHORT_TTL_S
+from tests.engines.topologies.application import CLIENT, NEW, OLD, SHORT_TTL_S
 from tests.engines.topologies.deployment import Deployment
 from tests.engines.topologies.programs import Programs
 from tests.engines.topologies.topology import CRASH, DROPPED, EMPTIED, NEW_IDENTITY, SLOW, SWITCHOVER
@@ -460,11 +460,11 @@ def _running(topology, directory, long_ttl_s, environment):
         yield Run(topology, servers, standing, application, environment)
 
 
-def play(topology, scenario, directory, environment=None, *, with_application=True):
+def play(topology, scenario, directory, environment=None, *, with_application=True, on_a_client=False):
     """Raises ScenarioFailed. `environment` is for the candidates and the application."""
     steps, guarantee = SCENARIOS[scenario]
     long_ttl_s = LONG_TTL_WITH_DELAY_S if scenario in SLOW else LONG_TTL_S
-    with _running(topology, directory, long_ttl_s, environment) as run:
+    with _running(topology, directory, CLIENT if on_a_client else long_ttl_s, environment) as run:
         if with_application:
             problems = run.application.start()
             run.expect(not problems, f"the application did not start: {problems}")

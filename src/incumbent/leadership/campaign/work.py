@@ -181,7 +181,8 @@ class LeaderWork:
                     result = await callbacks.awaited(await _awaitable(result))
         finally:
             shuts_down = cancellation.is_requested and campaign.ended_for in (None, Reason.CLOSED)
-            if leftovers is not None and not shuts_down:
+            # The garbage collector closes this coroutine if its event loop was closed first.
+            if leftovers is not None and not shuts_down and not isinstance(sys.exception(), GeneratorExit):
                 self._warn_about(leftovers.running(), term)
         if stays:
             await cancellation.wait()

@@ -1,0 +1,226 @@
+"""Lifespans share the application's client, and a shutdown lets their scheduled jobs finish."""
+
+import asyncio
+import os
+import subprocess
+import sys
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+import incumbent
+from incumbent import Client
+from incumbent.contrib import lifespan_task
+from incumbent.contrib.fastapi import leader_lifespan, schedule_lifespan
+from incumbent.recipes import Missed
+from tests.servers.postgres import postgres
+from tests.servers.redis import redis
+
+pytestmark = pytest.mark.timeout(90)
+
+
+@pytest.fixture
+def client(tmp_path):
+    with Client(tmp_path) as client:
+        yield client
+
+
+@pytest.fixture(params=["client", "url"])
+def where(request, client, tmp_path):
+    return client if request.param == "client" else tmp_path
+
+
+async def forever(*_):
+    await asyncio.Event().wait()
+
+
+@pytest.mark.parametrize(("options", "least", "most"), [({}, 20, 30), ({"ttl": 5.0}, 0, 5)])
+async def test_lifespans_have_the_clients_ttl_or_their_own_and_leave_it_open(client, options, least, most):
+    leases = asyncio.Queue()
+
+    async def work(*arguments):
+        leases.put_nowait(arguments[-1].remaining())
+
+    async with leader_lifespan(client, "e", work, **options)(None):
+        assert least < await leases.get() <= most
+    async with schedule_lifespan(client, "s", work, every=0.05, **options)(None):
+        assert least < await leases.get() <= most
+    assert await client.election("e").leader_async() is None
+
+
+async def test_a_context_manager_is_exited_at_shutdown(client):
+    events, began = [], asyncio.Event()
+
+    @asynccontextmanager
+    async def work(_):
+        began.set()
+        yield
+        events.append(bool(await client.election("e").candidates_async()))
+
+    async with leader_lifespan(client, "e", work)(None):
+        await began.wait()
+    assert events == [True]
+
+
+async def test_an_async_cluster_is_rejected_with_the_right_form(tmp_path):
+    async with incumbent.connect(tmp_path) as cluster:
+        with pytest.raises(incumbent.InvalidInput, match=r"incumbent\.Client"):
+            leader_lifespan(cluster, "e", forever)
+
+
+@pytest.mark.parametrize("at_least_once", [False, True])
+async def test_shutdown_finishes_the_running_job_and_starts_no_other(where, client, at_least_once):
+    events, began = [], asyncio.Event()
+
+    async def job(tick, _):
+        began.set()
+        events.append(tick.at)
+        await asyncio.sleep(0.3)
+        events.append("finished")
+
+    options = {"every": 0.05, "missed": Missed.RUN_ALL, "at_least_once": at_least_once}
+    async with schedule_lifespan(where, "s", job, **options)(None):
+        await began.wait()
+    assert events == [(await client.schedule("s", every=0.05).last_async()).at, "finished"]
+
+
+async def test_a_job_that_fails_during_the_shutdown_is_logged_and_ends_it(where, caplog):
+    calls = asyncio.Queue()
+
+    async def job(*_):
+        calls.put_nowait(None)
+        await asyncio.sleep(0.2)
+        raise KeyError
+
+    async with schedule_lifespan(where, "s", job, every=0.05)(None):
+        await calls.get()
+    assert calls.empty()
+    assert "KeyError" in caplog.text
+
+
+async def test_nested_schedules_share_one_limit_and_start_no_further_job(where, monkeypatch):
+    monkeypatch.setattr(lifespan_task, "STOP_GRACE_S", 0.5)
+    loop, cancelled_s, quick, hanging = asyncio.get_running_loop(), [], [], asyncio.Barrier(3)
+
+    async def hang(*_):
+        await hanging.wait()
+        try:
+            await forever()
+        finally:
+            cancelled_s.append(loop.time())
+            await asyncio.sleep(0.1)  # not interrupted by the next lifespan's stop
+            cancelled_s.append(None)
+
+    async def count(*_):
+        quick.append(loop.time())
+
+    async with AsyncExitStack() as stack:
+        for name, job in (("quick", count), ("a", hang), ("b", hang)):
+            await stack.enter_async_context(schedule_lifespan(where, name, job, every=0.05)(None))
+        await hanging.wait()
+        before = len(quick)
+    assert [each is None for each in cancelled_s] == [False, False, True, True]
+    assert len(quick) <= before + 1  # its tick may have been recorded already
+
+
+async def test_a_schedule_in_another_task_continues_when_one_ends(client):
+    ticks = asyncio.Queue()
+
+    async def job(*_):
+        ticks.put_nowait(None)
+
+    async def tenant():
+        async with schedule_lifespan(client, "tenant", forever, every="1h")(None):
+            pass
+
+    async with asyncio.timeout(10), schedule_lifespan(client, "s", job, every=0.05)(None):
+        await asyncio.create_task(tenant())
+        for _ in range(ticks.qsize() + 2):
+            await ticks.get()
+
+
+async def test_an_outer_schedule_resumes_if_the_application_does_not_shut_down(client, monkeypatch):
+    monkeypatch.setattr(lifespan_task, "SHUTDOWN_S_MAX", 0.3)
+    ticks = asyncio.Queue()
+
+    async def job(*_):
+        ticks.put_nowait(None)
+
+    async with asyncio.timeout(20), schedule_lifespan(client, "s", job, every=0.05)(None):
+        async with schedule_lifespan(client, "inner", forever, every="1h")(None):
+            await ticks.get()
+        for _ in range(ticks.qsize() + 2):
+            await ticks.get()
+
+
+APP = """
+import asyncio, pathlib
+import incumbent
+from fastapi import FastAPI
+from incumbent.contrib.fastapi import schedule_lifespan
+
+async def job(tick, term):
+    print("began", flush=True)
+    await asyncio.sleep(2)
+    print("finished", flush=True)
+
+app = FastAPI(lifespan=schedule_lifespan(incumbent.Client(pathlib.Path("engine")), "invoices", job, every=1))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_sigterm_lets_uvicorn_finish_the_running_job(tmp_path):
+    (tmp_path / "shop.py").write_text(APP)
+    command = [sys.executable, "-m", "uvicorn", "--port", "0", "--log-level", "warning", "shop:app"]
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE) as server:
+        try:
+            assert server.stdout.readline() == b"began\n"
+        finally:
+            server.terminate()
+        assert server.stdout.read() == b"finished\n"
+
+
+def guardians():
+    found = 0
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            is_child = f"PPid:\t{os.getpid()}\n" in (process / "status").read_text()
+            found += is_child and b"guardian" in (process / "cmdline").read_bytes()
+    return found
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+async def test_jobs_and_locks_cost_three_connections_and_one_guardian():
+    ran, before = set(), guardians()
+
+    async def work(*arguments):
+        ran.add(arguments[-1].election)
+
+    with postgres() as server:
+        async with Client(server.url()) as client, AsyncExitStack() as stack:
+            for number in range(3):
+                await stack.enter_async_context(leader_lifespan(client, f"e{number}", work)(None))
+                await stack.enter_async_context(schedule_lifespan(client, f"s{number}", work, every=3)(None))
+                await stack.enter_async_context(client.lock(f"l{number}"))
+            query = "select count(*) from pg_stat_activity where application_name = 'incumbent'"
+            async with asyncio.timeout(45):  # a burst can open more for a while
+                while len(ran) < 6 or server.ask(query)[0][0] > 3:
+                    await asyncio.sleep(0.5)
+            assert guardians() - before == 1
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+async def test_a_wrong_password_fails_the_start_up_but_an_outage_does_not(tmp_path):
+    with redis(tmp_path) as server:
+        client = Client(server.url().replace("://", "://nobody:wrong@"))
+        with pytest.raises(incumbent.NotAllowed):
+            async with leader_lifespan(client, "e", forever)(None):
+                pytest.fail("started")
+        server.kill()
+        async with schedule_lifespan(client, "s", forever, every=1)(None):
+            pass
+        await client.close_async()
