@@ -35,7 +35,6 @@ def enters(hold):
 CALLS = {
     "hold": lambda client, name: enters(client.lock(name).hold(timeout=1)),
     "at-once": lambda client, name: enters(client.lock(name).hold(timeout=0)),
-    "try-hold": lambda client, name: enters(client.lock(name).try_hold(1)),
     "acquire": lambda client, name: (lock := client.lock(name)).acquire(timeout=1) and not lock.release(),
     "skip": lambda client, name: client.locked(name, if_taken="skip", timeout=1)(lambda: True)(),
     "raise": lambda client, name: client.locked(name, if_taken="raise")(lambda: True)(),
@@ -87,6 +86,8 @@ def test_a_dead_holder_raises_retry_later_and_is_gone_at_that_time(engine, tmp_p
         # Callers behind each other, in one process and in two, must not see each other as the holder.
         for crowd in [pool.submit(retry_after, each, "hold") for each in (client, other) * 3]:
             crowd.result()
+        with pytest.raises(RetryLater):
+            enters(client.lock("hold").try_hold(0.1))
         for first in firsts:
             error, has_entered = first.result()
             assert "probably dead" in str(error)
@@ -125,6 +126,6 @@ def test_an_outage_is_reported_while_a_lease_still_holds(tmp_path):
         lock = client.lock("held")
         lock.acquire()
         server.kill()
-        calls = [pool.submit(CALLS[call], client, call) for call in CALLS if call != "try-hold"]
+        calls = [pool.submit(CALLS[call], client, call) for call in CALLS]
         assert {type(call.exception()) for call in calls} == {EngineUnavailable}
         assert lock.term.is_valid

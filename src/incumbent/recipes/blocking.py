@@ -185,7 +185,7 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         """Return a copy of the async schedule that only sends its requests through the portal."""
         inner = await self._remote.connected()
         here, election = copy(inner), inner._election  # noqa: SLF001
-        here._ask = lambda act: self._remote.call_async(lambda there: there._ask(act))  # noqa: SLF001
+        here._ask = lambda act: self._remote.call_async(lambda there: there._ask(act))  # type: ignore[method-assign]  # noqa: SLF001
         here._lead = partial(run_campaigns, election, partial(SharedCampaign, self._remote, election.name))  # noqa: SLF001
         return here
 

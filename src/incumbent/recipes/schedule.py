@@ -16,7 +16,7 @@ import math
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from datetime import UTC, datetime, tzinfo
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, TypeAlias, TypeVar
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Cell, CellWrite
@@ -51,6 +51,7 @@ from incumbent.system.clock import wall_ms
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
+T = TypeVar("T")
 
 CELL: Final = SCHEDULE_CELL
 LOOK_S_MAX: Final = 1.0
@@ -135,10 +136,7 @@ class Schedule:
         self._wall: Callable[[], float] = lambda: callbacks.call("wall", wall)
         self._context = context_of(cluster)
         self._election = cluster.election(f"schedule/{name}", candidate=candidate, fenced=fenced, ttl=ttl)
-        # `run_async` replaces the first two, and a lifespan the third.
-        self._ask: Callable[[Callable[[], Awaitable[Any]]], Awaitable[Any]] = lambda act: self._context.ask(
-            act
-        )
+        # `run_async` replaces `_lead` and `_ask`, and a lifespan `_around_tick`.
         self._lead: Callable[[LeaderWork], Awaitable[Any]] = self._election.run
         self._around_tick: Callable[[], AbstractAsyncContextManager[object]] = nullcontext
 
@@ -257,8 +255,11 @@ class Schedule:
                 self._policy.missed_within,
             )
 
+    def _ask(self, act: Callable[[], Awaitable[T]]) -> Awaitable[T]:
+        return self._context.ask(act)
+
     async def _read(self) -> Cell:
-        return cast(Cell, await self._ask(lambda: self._context.engine.read_cell(self._election.name, CELL)))
+        return await self._ask(lambda: self._context.engine.read_cell(self._election.name, CELL))
 
     async def _write(self, term: Term, version: int, at: float, *, ran: bool = True) -> int | None:
         """Record the tick over that version. Returns the new version, or None if the record was not written: then read it again."""
@@ -268,7 +269,6 @@ class Schedule:
         )
         write = CellWrite(CELL, value, version)
         try:
-            cell: Cell
             (cell,) = await self._ask(
                 lambda: self._context.engine.write_cells(self._election.name, [write], term.claimed)
             )

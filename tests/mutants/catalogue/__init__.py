@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.mutants.catalogue.blocks import BLOCKS
 from tests.mutants.catalogue.celery import CELERY
+from tests.mutants.catalogue.clients import CLIENTS
 from tests.mutants.catalogue.disks import DISKS
 from tests.mutants.catalogue.django import DJANGO
 from tests.mutants.catalogue.elections import ELECTIONS
@@ -59,6 +60,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *RELEASES,
     *WAITERS,
     *OUTLASTING,
+    *CLIENTS,
     *OVERDUE,
     *DJANGO,
     *PROGRAMS,

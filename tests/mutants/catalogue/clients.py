@@ -1,0 +1,58 @@
+"""Faults in what `Client` adds to the blocking cluster."""
+
+from tests.mutants.mutant import Mutant, suite
+
+CLIENT = "tests/test_client.py"
+RUN = "tests/leadership/blocking/test_run_async.py"
+LIFESPANS = (
+    "tests/contrib/test_lifespan_client.py::test_shutdown_finishes_the_running_job_and_starts_no_other"
+)
+DEAD = "tests/engines/test_client_timeouts.py::test_a_dead_holder_"
+RAISES = f"{DEAD}raises_retry_later_and_is_gone_at_that_time[postgresql]"
+
+
+def mutant(name, file, text, instead, test):
+    return Mutant(f"client: {name}", f"{file}.py", text, instead, (suite(test),))
+
+
+CLIENTS = (
+    mutant("its lease is short", "client", "TTL_S: Final = 30.0", "TTL_S: Final = 5.0", CLIENT),
+    mutant(
+        "closing releases another task's lock",
+        "leadership/blocking/blocking",
+        " if each[1].task is task]",
+        "]",
+        CLIENT,
+    ),
+    mutant(
+        "finished work runs again after a loss",
+        "leadership/blocking/shared_campaign",
+        "return self._hold.was_cancelled or was_told(self._term)",
+        "return self._run.body_was_told",
+        RUN,
+    ),
+    mutant(
+        "on_stuck misses the application's loop",
+        "leadership/hosts/body",
+        "self.host or (self.cancellation, loop_thread)",
+        "(self.cancellation, loop_thread)",
+        RUN,
+    ),
+    mutant(
+        "a shutdown cancels a job", "contrib/lifespan_task", "if not self._is_working:", "if True:", LIFESPANS
+    ),
+    mutant(
+        "a skip without a timeout loses its run",
+        "recipes/lockable",
+        "outlasts_dead=True",
+        "outlasts_dead=False",
+        RAISES,
+    ),
+    mutant(
+        "a dead holder is not watched",
+        "leadership/state/dead_holders",
+        "self.saw(group, await self._read(group))",
+        "pass",
+        f"{DEAD}expires_without_a_second_call",
+    ),
+)
