@@ -76,7 +76,7 @@ class InvalidInput(IncumbentError):
 
 
 class Unsupported(IncumbentError):
-    """The engine or platform doesn't support the operation. Nothing was done."""
+    """The engine or platform doesn't support the operation. Drop the requirement, or use another engine."""
 
 
 class EngineError(IncumbentError):
@@ -84,7 +84,7 @@ class EngineError(IncumbentError):
 
 
 class EngineUnavailable(EngineError):
-    """The engine was unreachable or had no quorum. Nothing was done, so it is safe to retry."""
+    """The engine was unreachable or had no quorum. Nothing was done, so it is safe to retry, with backoff."""
 
 
 class Overloaded(EngineError):
@@ -92,19 +92,19 @@ class Overloaded(EngineError):
 
 
 class DiskFull(Overloaded):
-    """A partition's replicas are nearly out of disk space, so the records were not appended."""
+    """A partition's disks are nearly full, so the records were not appended. Set retention or add space."""
 
 
 class SessionGone(EngineError):
-    """The session has ended, and everything that it held has been released."""
+    """The session has ended, and everything that it held has been released. Campaign again, as `run` does."""
 
 
 class MemberGone(EngineError):
-    """The member left, was removed, or its session ended."""
+    """The member left, was removed, or its session ended. Join again."""
 
 
 class NotFirst(EngineError):
-    """A guarded write was rejected, because the writer is not the first member of its group."""
+    """A guarded write was rejected, because the writer is not first in the queue. Stop acting as the leader."""
 
 
 class VersionConflict(EngineError):
@@ -114,13 +114,16 @@ class VersionConflict(EngineError):
 
 
 class IncarnationChanged(EngineError):
-    """The engine was restored from a backup or replaced. All earlier terms have ended."""
+    """The engine was restored, was replaced or lost data. All earlier terms have ended.
+
+    Redis and MySQL usually recover by themselves. Otherwise, follow the manual's steps for recovery.
+    """
 
 
 class NotAllowed(EngineError):
     """This client lacks permission to use the election or to operate the cluster.
 
-    Nothing was done, and retrying won't help until the access rules change.
+    Nothing was done, and retrying won't help until the credentials or the access rules change.
     """
 
 
@@ -133,27 +136,30 @@ class Compacted(EngineError):
 
 
 class IdentityMismatch(EngineError):
-    """The peer or the data directory belongs to another cluster, node or disk."""
+    """The peer or the data directory belongs to another cluster, node or disk.
+
+    Use the right directory, or replace a node whose disk was wiped.
+    """
 
 
 class ProtocolViolation(EngineError):
-    """A peer sent a frame that is unknown, malformed or too large."""
+    """A peer sent a frame that is unknown, malformed or too large. Find out which program connects to this port."""
 
 
 class StorageFailed(EngineError):
-    """A write or fsync failed. The contents of the disk are now unknown, so the process must stop."""
+    """A write or fsync failed with an unknown outcome, so the process stops. Check the disk, then restart."""
 
 
 class StorageCorrupt(EngineError):
-    """Acknowledged data is damaged: a corrupt record is followed by intact ones. The node must not vote."""
+    """Acknowledged data is damaged, so the node doesn't start. Move its directory away, and replace the node."""
 
 
 class StateDiverged(EngineError):
     """The nodes of a cluster have different states.
 
-    A node raises this and stops when its state differs from the majority's. Clients receive it when no state
-    has a majority. In that case nothing was done, and nothing is acknowledged until an operator restores a
-    backup.
+    A node raises this and stops when its state differs from the majority's, so replace that node. Clients
+    receive it when no state has a majority. In that case nothing was done, and nothing is acknowledged until an
+    operator restores a backup.
     """
 
 
@@ -204,7 +210,8 @@ class LockTaken(IncumbentError):
 class StaleToken(IncumbentError):
     """A resource rejected a write, because the writer is no longer the leader.
 
-    The resource has seen a higher fencing token, or the same token from another holder.
+    The resource has seen a higher fencing token, or the same token from another holder, so stop. If every leader
+    gets this error, see "Moving to another engine" in the manual.
 
     Attributes:
         name: The name of the fence.
@@ -231,7 +238,7 @@ class StaleToken(IncumbentError):
 
 
 class NotOwner(IncumbentError):
-    """This node doesn't currently serve the key or partition.
+    """This node doesn't currently serve the key or partition. Use the node in `address`, or retry later.
 
     Attributes:
         address: The owner's address as far as this node knows, or an empty string.
@@ -263,7 +270,7 @@ class OutcomeUnknown(IncumbentError):
 
 
 class InvariantViolated(IncumbentError):
-    """A bug in incumbent was detected. The node stops rather than continue with a wrong state."""
+    """A bug in incumbent was detected. The node stops rather than continue. Report it with the node's log."""
 
 
 def invariant(condition: object, what: str, **facts: object) -> None:

@@ -101,7 +101,7 @@ def _as_utf8(argument: str) -> str:
 
 
 def build_parser() -> argparse.ArgumentParser:
-    """Every command and option; docs/reference/cli.md is checked against it."""
+    """Every command and option; docs/reference/cli.md is generated from it."""
     parser = argparse.ArgumentParser(
         prog="incumbent",
         usage="incumbent COMMAND …",

@@ -102,7 +102,7 @@ def add_cluster_name(parser: argparse.ArgumentParser) -> None:
         action=_StoreClusterName,
         default=os.environ.get(f"{ENVIRONMENT_PREFIX}CLUSTER", DEFAULT_CLUSTER),
         metavar="NAME",
-        help=f"the cluster's name (default: {DEFAULT_CLUSTER})",
+        help=f"the cluster's name (default: ${ENVIRONMENT_PREFIX}CLUSTER, or else {DEFAULT_CLUSTER})",
     )
 
 

@@ -24,7 +24,7 @@ class Severity(StrEnum):
 @dataclass(frozen=True, slots=True)
 class Finding:
     severity: Severity
-    code: str  # stable, lower case with dashes: scripts rely on it, and the engine's page in docs/engines explains it
+    code: str  # stable, lower case with dashes: scripts rely on it, and docs/reference/doctor.md lists it
     words: str  # one sentence, with the fix if there is one
 
 

@@ -22,29 +22,29 @@ class State(StrEnum):
 
 
 class Reason(StrEnum):
-    """Why a term ended. The values are stable, and the API overview explains each one."""
+    """Why a term ended. The values are stable."""
 
-    RESIGNED = "resigned"  # the program or an operator asked the leader to stop
-    BODY_ENDED = "body_ended"  # the leader's work returned, or raised
-    CLOSED = "closed"  # the cluster object was closed
-    HANDED_OVER = "handed_over"  # leadership was handed over to a named successor
-    PREEMPTED = "preempted"  # a candidate with a higher priority took over
-    DRAINED = "drained"  # an operator drained this candidate
-    EXPIRED = "expired"  # this process did not run until the deadline had passed
-    RENEW_TIMEOUT = "renew_timeout"  # renewals were sent, and the engine confirmed none in time
-    LOOP_STALL = "loop_stall"  # the event loop was blocked, so no renewal could be sent or received
-    SESSION_GONE = "session_gone"  # the engine says that the session is over
-    EVICTED = "evicted"  # the member is gone from the queue: an operator removed it, or its session ended
-    MAINTENANCE = "maintenance"  # an operator removed this candidate, to work on its host
-    FAULTY = "faulty"  # an operator removed this candidate, because its work went wrong
-    SUPERSEDED = "superseded"  # the engine says that another member is first
-    ENGINE_RESET = "engine_reset"  # the engine was restored or replaced
-    REFUSED = "refused"  # the engine does not confirm the leadership any more, or its answers cannot be read
-    UNHEALTHY = "unhealthy"  # the program's `healthy` function failed or did not answer in time
-    STUCK = "stuck"  # the body did not call `Term.beat()` in time, or held a lock beyond `max_hold`
-    BODY_DIED = "body_died"  # the program dropped the block without leaving it
-    FORKED = "forked"  # this is a forked child process; the parent leads
-    RENEWER_DIED = "renewer_died"  # a bug in incumbent ended the renewals
+    RESIGNED = "resigned"  #: The program or an operator asked the leader to resign.
+    BODY_ENDED = "body_ended"  #: The block returned or raised. The history's `error` says which.
+    CLOSED = "closed"  #: The client or cluster object was closed.
+    HANDED_OVER = "handed_over"  #: Leadership was handed over, or an operator chose another candidate.
+    PREEMPTED = "preempted"  #: A candidate with a higher priority was waiting.
+    DRAINED = "drained"  #: An operator drained this candidate.
+    EXPIRED = "expired"  #: The process was paused, suspended or starved of CPU until after the deadline.
+    RENEW_TIMEOUT = "renew_timeout"  #: No renewal was confirmed in time.
+    LOOP_STALL = "loop_stall"  #: The event loop was blocked, so renewals could not be sent.
+    SESSION_GONE = "session_gone"  #: The engine ended the session.
+    EVICTED = "evicted"  #: An operator removed this candidate, or its session ended.
+    MAINTENANCE = "maintenance"  #: An operator removed this candidate to work on its host.
+    FAULTY = "faulty"  #: An operator removed this candidate because its work went wrong.
+    SUPERSEDED = "superseded"  #: The engine reports that another member is first.
+    ENGINE_RESET = "engine_reset"  #: The engine was restored or replaced, or it lost data.
+    REFUSED = "refused"  #: The engine's responses no longer confirm the leadership.
+    UNHEALTHY = "unhealthy"  #: `healthy` failed or timed out.
+    STUCK = "stuck"  #: No progress was reported, or a lock was held beyond `max_hold`.
+    BODY_DIED = "body_died"  #: The program dropped the block without leaving it.
+    FORKED = "forked"  #: This is a forked child process, and its parent leads.
+    RENEWER_DIED = "renewer_died"  #: A bug in incumbent stopped the renewals.
 
 
 YIELDED: Final = frozenset({Reason.HANDED_OVER, Reason.PREEMPTED, Reason.DRAINED})

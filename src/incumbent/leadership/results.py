@@ -7,20 +7,20 @@ from enum import StrEnum
 
 
 class ResultCode(StrEnum):
-    """The `code` of an `Outcome` or `Handover`. The values are stable, and the API overview explains each one."""
+    """The `code` of an `Outcome` or `Handover`. The values are stable."""
 
-    DONE = "done"
-    ALREADY = "already"  # it was so before
-    NO_LEADER = "no_leader"
-    NO_CANDIDATE = "no_candidate"  # there is no candidate of that name, or none that could lead
-    UNABLE = "unable"  # the candidate is drained or not eligible
-    FOREIGN = "foreign"  # another library's candidate is in front and cannot be asked to make room
-    PAUSED = "paused"  # the election is paused, so no candidate could follow
-    NOT_READY = "not_ready"  # the successor did not warm up in time, or other candidates did not make room
-    GONE = "gone"  # the successor left the queue
-    BUSY = "busy"  # another hand-over is in progress
-    TERM_OVER = "term_over"  # the leader's term was over before it could be handed over
-    NOT_YET = "not_yet"  # the leader was asked and has not obeyed in time; it still may
+    DONE = "done"  #: The change was made.
+    ALREADY = "already"  #: The election was already in the requested state.
+    NO_LEADER = "no_leader"  #: There is no leader.
+    NO_CANDIDATE = "no_candidate"  #: No candidate has that name, or none can lead.
+    UNABLE = "unable"  #: The candidate is drained or not eligible.
+    FOREIGN = "foreign"  #: Another library's candidate is in front, and can't be asked to yield.
+    PAUSED = "paused"  #: The election is paused. An `anoint` takes effect when it is resumed.
+    NOT_READY = "not_ready"  #: The successor didn't warm up in time, or other candidates didn't yield.
+    GONE = "gone"  #: The successor left the queue.
+    BUSY = "busy"  #: Another handover is in progress.
+    TERM_OVER = "term_over"  #: The leader's term ended before it could be handed over.
+    NOT_YET = "not_yet"  #: The change was not confirmed in time, but may still happen.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -31,12 +31,12 @@ Durations are in seconds, unless they have a unit: 500ms, 5m, 1h, 1d.
 
 examples (use the same line on every host):
   a service   incumbent run --restart etcd://10.0.0.1 scheduler -- python scheduler.py
-  a cron job  0 3 * * *  incumbent run --once-per 1d --quiet etcd://10.0.0.1 backup -- ./backup.sh
+  a cron job  0 3 * * *  incumbent run --once-per 1d --ttl 30 --quiet etcd://10.0.0.1 backup -- ./backup.sh
 
 COMMAND is stopped with SIGTERM, followed by SIGKILL:
   when leadership is lost  after --grace, before the lease expires
   on SIGTERM               after --stop-grace; the lease is renewed until COMMAND has exited
-  at --time-limit          the same as on SIGTERM
+  at --time-limit          the same as on SIGTERM; with --restart, it then starts again
 Other signals are forwarded to COMMAND.
 
 exit codes: COMMAND's own, 128 + N if signal N killed it, or
@@ -77,7 +77,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="S",
         help="time for COMMAND to exit when leadership is lost (default: TTL/6; at most TTL/4)",
     )
-    add("--stop-grace", metavar="S", help=f"time for COMMAND to exit on SIGTERM (default: {STOP_GRACE_S:g})")
+    add(
+        "--stop-grace",
+        metavar="S",
+        help=f"time for COMMAND to exit on SIGTERM, or to step down (default: {STOP_GRACE_S:g})",
+    )
     add(
         "--fenced",
         action="store_true",
@@ -86,10 +90,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--restart",
         action="store_true",
-        help="restart COMMAND when it exits, and campaign again when leadership is lost",
+        help="restart COMMAND 1 to 30 s after it exits, and campaign again when leadership is lost",
     )
     add("--standby", metavar="COMMAND", help="shell command to run while this host is not the leader")
-    add("--health", metavar="COMMAND", help="shell command to run every TTL/3; resign if it fails")
+    add("--health", metavar="COMMAND", help="shell command run every TTL/3; resign if it fails or overruns")
     add(
         "--health-start",
         metavar="S",
@@ -105,9 +109,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--http",
         metavar="[HOST:]PORT",
-        help="serve /leader, /ready, /livez and /metrics (default host: 127.0.0.1)",
+        help="serve /leader, /livez, /metrics and /ready, which also succeeds while waiting (default host: 127.0.0.1)",
     )
-    add("--isolate", action="store_true", help="run COMMAND in a PID namespace; requires root")
+    add("--isolate", action="store_true", help="use a PID namespace that dies with incumbent; requires root")
     add(
         "--config",
         metavar="FILE",

@@ -7,7 +7,7 @@ from typing import Final
 from incumbent.net.tls import first_expiry_s
 
 NAME: Final = "incumbent_certificate_expiry_time_seconds"
-HELP: Final = "when the first certificate of this process expires, since 1970"
+HELP: Final = "when this process's first certificate or its CA expires, as a Unix time"
 
 
 def exposition() -> list[str]:

@@ -26,14 +26,14 @@ from incumbent.server.http import JSON, TEXT, PageAnswer, Pages
 from incumbent.system.clock import wall_ms
 
 METRICS: Final = {
-    "incumbent_leads": ("gauge", "1 while this candidate leads, by the clock"),
+    "incumbent_leads": ("gauge", "1 while this candidate leads"),
     "incumbent_jeopardy": ("gauge", "1 while this candidate leads and a renewal is overdue"),
-    "incumbent_lease_remaining_seconds": ("gauge", "until the term ends without another renewal"),
+    "incumbent_lease_remaining_seconds": ("gauge", "time until the term ends, unless it is renewed"),
     "incumbent_terms_total": ("counter", "terms begun"),
     "incumbent_renewals_total": ("counter", "renewals confirmed during terms"),
     "incumbent_terms_ended_total": ("counter", "terms ended, by reason"),
-    "incumbent_terms_failed_total": ("counter", "terms whose work failed"),
-    "incumbent_start_time_seconds": ("gauge", "when these metrics began to count, since 1970"),
+    "incumbent_terms_failed_total": ("counter", "terms whose work raised, or whose command failed"),
+    "incumbent_start_time_seconds": ("gauge", "when these metrics began to count, as a Unix time"),
 }
 
 

@@ -83,7 +83,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--no-shrink", action="store_true", help="do not reduce a failing run to fewer faults and events"
     )
     parser.add_argument(
-        "--cover", action="store_true", help="fail if some kind of fault or protocol event never occurred"
+        "--cover", action="store_true", help="exit with 3 if some kind of fault or event never occurred"
     )
 
 

@@ -36,7 +36,7 @@ def _days(text: str) -> int:
 
 CERTIFICATES: Final = CliCommand(
     "certificates",
-    "create or renew certificates for voters and clients",
+    "create or renew certificates for voters and clients; requires openssl",
     "incumbent certificates tls --voter a --voter b --voter c --client app",
     "incumbent.cli.certificates.command:certificates",
     _certificates,

@@ -14,6 +14,7 @@ CLUSTER_TIMEOUT_S: Final = 30.0
 
 
 def _cluster(parser: argparse.ArgumentParser) -> None:
+    parser.description = "Form, inspect and change a cluster. Every verb is safe to retry."
     verbs = parser.add_subparsers(title="verbs", required=True, metavar="VERB")
     init = _cluster_verb(verbs, "init", "form a new cluster from empty, running nodes", endpoints=False)
     init.add_argument("nodes", nargs="+", metavar="NAME=HOST:PORT", help="the name and address of each voter")
@@ -31,11 +32,13 @@ def _cluster(parser: argparse.ArgumentParser) -> None:
             "node", metavar="NAME=HOST:PORT", help="the new node, which must already be running"
         )
         if name == "add":
-            verb.add_argument("--witness", action="store_true", help="the node will vote and store no data")
+            verb.add_argument(
+                "--witness", action="store_true", help="once promoted, it votes but stores no data"
+            )
     for name, text in (
         ("promote", "make a learner a voter, once it has caught up"),
         ("demote", "make a voter a learner"),
-        ("remove", "remove a node"),
+        ("remove", "remove a node; stop it afterwards"),
         ("transfer", "hand the cluster's leadership over to a node"),
     ):
         _cluster_verb(verbs, name, text).add_argument("node", metavar="NAME", help="the node's name")
@@ -46,7 +49,7 @@ def _cluster(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="NAME",
-        help="check this election instead of those in the cluster; can be repeated",
+        help="check this election without contacting the cluster; can be repeated",
     )
     snapshot = _cluster_verb(verbs, "snapshot", "write a backup of all acknowledged writes")
     snapshot.add_argument("file", metavar="FILE", help="the backup file to create")

@@ -11,7 +11,10 @@ from incumbent.cli.options import CliCommand, add_url
 def _dashboard(parser: argparse.ArgumentParser) -> None:
     add_url(parser)
     parser.add_argument(
-        "--listen", default="7480", metavar="[HOST:]PORT", help="where to listen (default: 127.0.0.1:7480)"
+        "--listen",
+        default="7480",
+        metavar="[HOST:]PORT",
+        help="where to listen; port 0 picks a free one (default: 127.0.0.1:7480)",
     )
     parser.add_argument("--prefix", default="", help="show only elections whose names start with this")
     parser.add_argument(
@@ -20,14 +23,14 @@ def _dashboard(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--allow-changes",
         action="store_true",
-        help="let users pause, resume, drain, hand over and force out a stuck leader",
+        help="let users pause, resume, drain, hand over and force out a stuck leader; requires credentials",
     )
     parser.add_argument(
         "--allow-host",
         action="append",
         default=[],
         metavar="NAME",
-        help="a host name that browsers use for the dashboard; can be repeated",
+        help="a host name that browsers use for the dashboard; can be repeated, and requires credentials",
     )
     parser.add_argument("--tls-certificate", metavar="FILE", help="serve HTTPS with this PEM certificate")
     parser.add_argument("--tls-key", metavar="FILE", help="PEM file: the certificate's key")

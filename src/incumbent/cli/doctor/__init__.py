@@ -20,10 +20,11 @@ def _doctor(parser: argparse.ArgumentParser) -> None:
 
 def _engine(parser: argparse.ArgumentParser) -> None:
     verbs = parser.add_subparsers(title="verbs", required=True, metavar="VERB")
-    text = "raise the incarnation after a restore from a backup, or a move from another engine"
+    text = "end all terms and raise all future tokens, after a restore or a move from another engine"
     verb = verbs.add_parser("bump", help=text, description=text)
     add_url(verb)
-    verb.add_argument("--above", metavar="TOKEN", help="a recent token from before the restore or the move")
+    above = "a recent token from before the restore or the move, to exceed; required on local://"
+    verb.add_argument("--above", metavar="TOKEN", help=above)
     add_json(verb)
     verb.set_defaults(verb="bump")
 

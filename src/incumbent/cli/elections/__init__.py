@@ -22,14 +22,14 @@ def _with_wait(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--wait",
         metavar="S",
-        help="wait this long for a drained leader's work to stop, and fail if it has not",
+        help="wait this long for a drained leader's work to stop, and exit with 2 if it has not",
     )
 
 
 def _with_force(parser: argparse.ArgumentParser) -> None:
     _with_candidate(parser)
     parser.add_argument(
-        "--force", action="store_true", help="remove the candidate immediately, even if it leads"
+        "--force", action="store_true", help="remove even a leader immediately, which can give two leaders"
     )
     parser.add_argument(
         "--reason",
@@ -101,7 +101,7 @@ LOOK: Final = (
     _verb("status", "show the leader, the candidates and the operator settings", _with_values),
     _verb("leader", "show the leader"),
     _verb("candidates", "list the candidates in queue order"),
-    _verb("history", "list recent leaders, and why each stopped leading"),
+    _verb("history", "list the last 64 terms, and why each ended"),
     _verb("why", "explain why there is no leader, or why this one leads"),
 )
 CHANGE: Final = (
@@ -116,7 +116,9 @@ CHANGE: Final = (
     _verb("undrain", "allow a drained candidate or host to lead again", _with_candidate, "host-1"),
     _verb("remove", "remove a stopped partition node or standby replica", _with_candidate, "host-1"),
     _verb("anoint", "make a candidate the leader now", _with_candidate, "host-2"),
-    _verb("evict", "remove a candidate", _with_force, "host-1 --reason maintenance"),
+    _verb(
+        "evict", "remove a candidate; a leader is asked to stop", _with_force, "host-1 --reason maintenance"
+    ),
     _verb("resign", "ask the leader to step down"),
     _verb("handover", "let a successor warm up, then make it the leader", _with_successor, "--to host-2"),
 )

@@ -86,8 +86,8 @@ TLS_OPTIONS: Final = (
 )
 OPTIONS: Final = (
     Option("cluster", f"the cluster's name (default: {DEFAULT_CLUSTER})"),
-    Option("node", "this node's name"),
-    Option("data-dir", "the directory for this node's log; created if it does not exist"),
+    Option("node", "this node's name (required)"),
+    Option("data-dir", "the directory for this node's log; created if it does not exist (required)"),
     Option("listen", "host:port to listen on, for both voters and clients", _address),
     Option(
         "advertise", "host:port that other nodes and clients use (default: the --listen address)", _address
@@ -113,7 +113,7 @@ OPTIONS: Final = (
     ),
     Option(
         "protocol",
-        f"the consensus protocol, the same on every node (default: {DEFAULT_PROTOCOL})",
+        f"raft, paxos or zab: the same on every node, and fixed for a data directory (default: {DEFAULT_PROTOCOL})",
     ),
     Option("priority", "the up-to-date voter with the highest priority leads (default: 0)", _count),
     Option("snapshot-entries", "maximum number of commands between snapshots (default: 100000)", _count),
@@ -134,9 +134,11 @@ OPTIONS: Final = (
 
 
 def _serve(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "--config", metavar="FILE", help="a TOML file; flags and INCUMBENT_… variables override it"
+    parser.description = (
+        "Run one voter of a cluster. An option such as --data-dir overrides the variable INCUMBENT_DATA_DIR, "
+        "which overrides data_dir in the configuration file. For mutual TLS, pass all three files."
     )
+    parser.add_argument("--config", metavar="FILE", help="a TOML file with options and [[allow]] rules")
     for option in OPTIONS:
         if option.flag:
             parser.add_argument(f"--{option.name}", action="store_true", default=None, help=option.help)

@@ -54,30 +54,30 @@ ENDINGS: Final[Mapping[str, str]] = {
 
 
 class StatementCode(StrEnum):
-    """The `code` of a `Statement`. The values are stable, and the API overview explains each one."""
+    """The `code` of a `Statement`. The values are stable."""
 
-    LEADS = "leads"  # there is a leader
-    STARTING = "starting"  # a candidate is first and has not written yet that it leads
-    NO_CANDIDATES = "no_candidates"  # the queue is empty
-    NOBODY_MAY = "nobody_may"  # all candidates are drained or not eligible
-    PAUSED = "paused"
-    NO_PROOF = "no_proof"  # the engine gives the first candidate no token: it does not lead yet, or the engine was restored
-    DRAINED = "drained"  # a candidate is drained
-    INELIGIBLE = "ineligible"  # a candidate is not eligible
-    FOREIGN = "foreign"  # another library's candidate, which obeys no request
-    NAMED = "named"  # the candidate that was named to lead next
-    NEXT = "next"  # the candidate that would lead next
-    ENGINE = "engine"  # what the engine reports of itself
-    BLOCKED = "blocked"  # the replicas that this election coordinates accept no writes
-    SILENT = "silent"  # the leader has stopped renewing, and its session has not been ended yet
-    OVERDUE = "overdue"  # scheduled work has not run although it was due
-    LAST = "last"  # how the last leadership ended
-    STOPPING = "stopping"  # a term has just ended, and its work is still cleaning up
-    STUCK = "stuck"  # a term has ended, and nobody can lead because its work doesn't stop
-    FAILED = "failed"  # a job's last run failed, or the last leader's work did and there is no candidate
-    FAILING = "failing"  # terms keep ending in failures
-    IDLE = "idle"  # there are no candidates, and none is expected now
-    DEGRADED = "degraded"  # one more failed replica would block writes
+    LEADS = "leads"  #: There is a leader.
+    STARTING = "starting"  #: A candidate is first, but has not yet recorded that it leads.
+    NO_CANDIDATES = "no_candidates"  #: The queue is empty.
+    NOBODY_MAY = "nobody_may"  #: All candidates are drained or not eligible.
+    PAUSED = "paused"  #: The election is paused.
+    NO_PROOF = "no_proof"  #: The first candidate has no token. It is about to lead, or there was a restore.
+    DRAINED = "drained"  #: A candidate or a host is drained.
+    INELIGIBLE = "ineligible"  #: A candidate is not eligible.
+    FOREIGN = "foreign"  #: A candidate belongs to another library, and ignores operators' requests.
+    NAMED = "named"  #: This candidate was chosen to lead next.
+    NEXT = "next"  #: This candidate would lead next.
+    ENGINE = "engine"  #: The engine's own status (command line only).
+    BLOCKED = "blocked"  #: Partitions or a standby can't accept writes (command line only).
+    SILENT = "silent"  #: The leader has stopped renewing, but its session has not ended yet (listings only).
+    OVERDUE = "overdue"  #: A scheduled job has not run although it was due.
+    LAST = "last"  #: How the last term ended.
+    STOPPING = "stopping"  #: A term has just ended, and its work is still cleaning up.
+    STUCK = "stuck"  #: A term has ended, but its work doesn't stop, so nobody can lead.
+    FAILED = "failed"  #: A job's last run failed, or the last leader's work did and there is no candidate.
+    FAILING = "failing"  #: Terms keep ending in failures.
+    IDLE = "idle"  #: There are no candidates, and that is normal.
+    DEGRADED = "degraded"  #: One more failed replica would block writes (command line and dashboard only).
 
 
 class Statement(NamedTuple):

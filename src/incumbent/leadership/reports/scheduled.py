@@ -39,7 +39,7 @@ class ScheduledJob:
     """The candidate that started the last run."""
     next_run_ms: int | None
     """When the next run is due."""
-    overdue: bool | None
+    overdue: bool | None  #: Whether the job has not run although it was due.
     error: str | None = None
     """How the last run failed: the exception's type, ``"exit code N"``, or why its term ended."""
 

@@ -61,7 +61,7 @@ class ElectionSummary:
 
     name: str
     """The full name. For example, the lock ``a`` is ``lock/a``."""
-    kind: ElectionKind
+    kind: ElectionKind  #: What the election is used for.
     leader: str | None
     """The leader's name, or None. A membership never has a leader."""
     token: int | None
@@ -74,9 +74,9 @@ class ElectionSummary:
     """
     candidates: tuple[str, ...]
     """The candidates' names in queue order, including the leader."""
-    paused: Paused | None
-    problem: Statement | None
-    jobs: tuple[ScheduledJob, ...] = ()
+    paused: Paused | None  #: An operator's pause, or None.
+    problem: Statement | None  #: What is wrong, or None.
+    jobs: tuple[ScheduledJob, ...] = ()  #: A `ScheduledJob` for each scheduled job.
 
 
 def kind_of(name: str, cells: Collection[str]) -> ElectionKind:
