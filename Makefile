@@ -138,7 +138,7 @@ fix: $(VENV)/.test  ## format the code, and fix what the linter can
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-bench: servers  ## run every benchmark of docs/reference/performance.md; resumes: ARGS="--only throughput"
+bench: servers  ## run every benchmark of docs/reference/performance.md and bench/RESULTS.md; resumes: ARGS="--only throughput"
 	$(BIN)/python -m bench $(ARGS)
 
 mutants: servers  ## plant every fault of the catalogue in a copy, and check that a test finds it; resumes: ARGS="--only etcd"

@@ -1,4 +1,4 @@
-"""``make bench``: run every benchmark command that docs/reference/performance.md quotes, one after another.
+"""``make bench``: run every benchmark command that docs/reference/performance.md and RESULTS.md quote, in turn.
 
 Each result is saved under ``.cache/bench/COMMIT``. A second run on the same commit only runs what is missing.
 """
@@ -15,7 +15,12 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).parents[1]
-PAGE: Final = ROOT / "docs/reference/performance.md"
+PAGES: Final = (ROOT / "docs/reference/performance.md", ROOT / "bench/RESULTS.md")
+
+
+def published() -> str:
+    """Return the text of all pages with results."""
+    return "\n".join(page.read_text() for page in PAGES)
 
 
 def commands(page: str) -> list[str]:
@@ -45,9 +50,9 @@ def main() -> str | None:
     parser.add_argument("--only", default="", metavar="TEXT", help="run the commands that contain this text")
     parser.add_argument("--again", action="store_true", help="discard the saved results of this commit")
     options = parser.parse_args()
-    chosen = [command for command in commands(PAGE.read_text()) if options.only in command]
+    chosen = [command for command in commands(published()) if options.only in command]
     if not chosen:
-        parser.error(f"--only: no command in {PAGE.name} contains {options.only!r}")
+        parser.error(f"--only: no published command contains {options.only!r}")
     describe = ["git", "describe", "--always", "--dirty"]
     commit = subprocess.run(describe, cwd=ROOT, capture_output=True, text=True, check=False).stdout.strip()
     results = ROOT / ".cache" / "bench" / (commit or "unknown")

@@ -1,8 +1,8 @@
 """Measures the README's blocking lock on default servers, with and without contention, beside each engine's usual lock.
 
-It prints the tables of docs/reference/performance.md, which explains them. Every client is a process of its own. Ours and the
-baseline alternate, so that other load slows both alike. A ratio is our figure divided by the baseline's, and the median
-of neighbouring rounds. The run fails if two clients hold a lock at the same time.
+It prints the tables of docs/reference/performance.md and RESULTS.md, which explain them. Every client is a process of its own.
+Ours and the baseline alternate, so that other load slows both alike. A ratio is our figure divided by the baseline's,
+and the median of neighbouring rounds. The run fails if two clients hold a lock at the same time.
 """
 
 from __future__ import annotations

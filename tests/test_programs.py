@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from bench.__main__ import commands
+from bench.__main__ import commands, published
 
 from tests.examples import EXAMPLE_PAGES, PAGES, ROOT, Program, example_files, programs
 
@@ -73,9 +73,7 @@ def test_every_target_of_make_and_every_benchmark_exists() -> None:
     makefile = (ROOT / "Makefile").read_text()
     targets = re.findall(r"(?:`|\$ )make ([a-z]+)", text)
     assert [target for target in targets if f"\n{target}:" not in makefile] == []
-    benchmarks = [
-        command.split() for command in commands((ROOT / "docs/reference/performance.md").read_text())
-    ]
+    benchmarks = [command.split() for command in commands(published())]
     assert len(benchmarks) > 8
     for script, *words in benchmarks:
         source = (ROOT / script).read_text()

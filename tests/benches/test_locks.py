@@ -5,7 +5,7 @@ import sys
 
 import pytest
 from bench import locks
-from bench.__main__ import PAGE, ROOT
+from bench.__main__ import ROOT, published
 from bench.lock_client import Turn
 from bench.report import markdown
 
@@ -15,7 +15,7 @@ from tests.benches.scripts import printed
 
 def labels_on_page(table):
     """The first cell of each row of this table."""
-    _, found, rest = PAGE.read_text().partition(markdown(locks.TABLES[table], []) + "\n")
+    _, found, rest = published().partition(markdown(locks.TABLES[table], []) + "\n")
     assert found, f"the page has no table with the columns of {table!r}"
     return [line.split(" | ")[0].removeprefix("| ") for line in rest.partition("\n\n")[0].splitlines()]
 

@@ -1,4 +1,4 @@
-"""`make bench` runs the commands of the performance page, and resumes."""
+"""`make bench` runs the commands of the performance page and of RESULTS.md, and resumes."""
 
 import re
 
@@ -6,9 +6,10 @@ from bench import __main__ as runner
 
 
 def test_every_benchmark_that_the_page_names_is_run():
-    page = runner.PAGE.read_text()
+    page = runner.published()
     scripts = {command.split()[0].removeprefix("bench/") for command in runner.commands(page)}
     assert scripts == set(re.findall(r"\w+\.py\b", page))
+    assert {"defaults.py", "standby.py"} <= scripts  # one from each page
 
 
 def test_a_result_is_kept_and_a_failure_is_not(tmp_path, monkeypatch, capsys):
