@@ -282,11 +282,29 @@ def test_undocumented_name_and_broken_link_fail_the_manual(tmp_path: Path) -> No
     assert "sample.described" not in done.stderr
 
 
+@pytest.mark.slow
+def test_the_site_redirects_an_old_address_and_reports_a_redirect_to_nowhere(tmp_path: Path) -> None:
+    (guides := tmp_path / "docs/guides").mkdir(parents=True)
+    (guides / "new.md").write_text("# New\n")
+    (tmp_path / "navigation.md").write_text("## Pages\n\n- docs/guides/new\n")
+    (tmp_path / "README.md").write_text("# Sample\n")
+    (tmp_path / "conf.py").write_text(
+        f"import runpy\nsettings = runpy.run_path({str(ROOT / 'docs' / 'site' / 'conf.py')!r})\n"
+        "globals().update({name: value for name, value in settings.items() if name[0] != '_'})\n"
+        "include_patterns = ['README.md', 'docs/**']\n"
+        "redirects = {'tutorials/old': 'guides/new', 'lost': 'missing'}\n"
+    )
+    command = [sys.executable, "-m", "sphinx", "--quiet", "--fail-on-warning", ".", "out"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert 'href="../guides/new.html"' in (tmp_path / "out/docs/tutorials/old.html").read_text()
+    assert "the redirect from lost to missing" in done.stderr
+    assert done.returncode == 1
+
+
 def test_every_code_is_documented() -> None:
-    page = (ROOT / "docs" / "reference" / "api.md").read_text()
-    codes = [*incumbent.Reason, *incumbent.ResultCode, *incumbent.StatementCode]
+    page = (ROOT / "docs" / "reference" / "codes.md").read_text()
+    codes = [*incumbent.State, *incumbent.Reason, *incumbent.ResultCode, *incumbent.StatementCode]
     assert [code for code in codes if f"| `{code}` |" not in page] == []
-    assert [state.name for state in incumbent.State if f"`{state.name}`" not in page] == []
 
 
 def test_importing_brings_neither_a_codec_nor_an_engine_nor_asyncio() -> None:

@@ -16,6 +16,7 @@ TOPS = (ROOT / "docs", ROOT / "examples")
 PAGES = [
     ROOT / "README.md",
     ROOT / "CONTRIBUTING.md",
+    ROOT / "bench" / "RESULTS.md",
     *(page for top in TOPS for page in sorted(top.rglob("*.md"))),
 ]
 

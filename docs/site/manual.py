@@ -1,4 +1,4 @@
-"""A Sphinx extension: adds the navigation, and warns about public names that have no docstring."""
+"""A Sphinx extension: adds the navigation and redirects, and warns about public names that have no docstring."""
 
 import re
 import shutil
@@ -18,6 +18,9 @@ incumbent.set_public_module = _public.set_public_module = lambda *_: None
 
 NEED_DOCSTRING = {"class", "exception", "function", "method", "property", "data"}
 REEXPORTED = {"incumbent.testing": "incumbent.engines.conformance"}
+REDIRECT = """<!DOCTYPE html><title>Moved</title><script>location.replace("{0}" + location.hash)</script>
+<noscript><meta http-equiv="refresh" content="0; url={0}"></noscript><a href="{0}">This page has moved.</a>
+"""
 
 
 def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
@@ -60,9 +63,26 @@ def copy_front_page(app: Sphinx, error: Exception | None) -> None:
         shutil.copy(app.outdir / f"{app.config.root_doc}.html", app.outdir / "index.html")
 
 
+def write_redirects(app: Sphinx, error: Exception | None) -> None:
+    for old, new in app.config.redirects.items() if error is None and app.builder.format == "html" else ():
+        target, page = (
+            app.builder.get_relative_uri(f"docs/{old}", f"docs/{new}"),
+            app.outdir / f"docs/{old}.html",
+        )
+        if f"docs/{new}" not in app.env.found_docs or f"docs/{old}" in app.env.found_docs:
+            getLogger(__name__).warning(
+                "the redirect from %s to %s must lead from no page to a page", old, new
+            )
+        else:
+            page.parent.mkdir(parents=True, exist_ok=True)
+            page.write_text(REDIRECT.format(target))
+
+
 def setup(app: Sphinx) -> dict[str, bool]:
     app.connect("source-read", add_navigation)
     app.connect("autodoc-process-docstring", find_docstring, priority=100)
     app.connect("object-description-transform", check_docstring)
     app.connect("build-finished", copy_front_page)
+    app.add_config_value("redirects", {}, "")
+    app.connect("build-finished", write_redirects)
     return {"parallel_read_safe": True}

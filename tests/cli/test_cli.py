@@ -68,14 +68,10 @@ def test_every_command_and_option_is_documented_and_has_help() -> None:
 
 
 def section_about(command: str, page: str) -> str:
-    """The section with this command in its heading, else the one with a table row for it, as "## Elections" may have;
-    and the section "Common options", which counts for every command."""
-    sections = ["## " + text for text in page.split("\n## ")[1:]]
-    headed = [text for text in sections if text.startswith(f"## incumbent {command}\n")]
-    shared = [text for text in sections if not text.startswith("## incumbent ")]
-    listed = [text for text in shared if re.search(rf"^\| `(incumbent )?{command}[ `]", text, re.MULTILINE)]
-    common = [text for text in sections if text.startswith("## Common options\n")]
-    return "\n".join([*(headed or listed)[:1], *common]) if headed or listed else ""
+    """The command's own section, and "Common arguments", which counts for every command."""
+    sections = dict(text.split("\n", 1) for text in re.split(r"\n##+ ", page)[1:])
+    own = sections.get(f"incumbent {command}")
+    return own + sections["Common arguments"] if own else ""
 
 
 def undocumented(parser: argparse.ArgumentParser, section: str) -> list[str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -261,18 +260,3 @@ def test_cluster_without_a_majority_is_reported_as_stopped() -> None:
     *unreachable, fault = texts(a=node | {"leader": None}, b="timed out", c={"formed": False})
     assert unreachable == ["b does not respond", "c has not joined the cluster"]
     assert fault.startswith("elections have stopped")
-
-
-def test_every_code_is_documented() -> None:
-    pages = [*ROOT.glob("docs/engines/*.md"), *ROOT.glob("docs/cluster/*.md")]
-    page = "".join(page.read_text() for page in pages)
-    source = ROOT / "src" / "incumbent"
-    files = [
-        source / "leadership" / "reports" / "doctor.py",
-        *(source / "engines" / e / "doctor.py" for e in ("cluster", "local", "kubernetes")),
-    ]
-    codes = {code for file in files for code in re.findall(r'"([a-z]+(?:-[a-z]+)+)"', file.read_text())}
-    codes |= {"splits"}
-    codes -= {"incumbent-doctor"}
-    assert len(codes) >= 15
-    assert sorted(code for code in codes if f"`{code}`" not in page) == []

@@ -8,7 +8,6 @@ tests/interop/results.md by `make interop ARGS=--write`.
 
 from __future__ import annotations
 
-import re
 from dataclasses import fields
 from importlib import import_module
 from pathlib import Path
@@ -80,16 +79,6 @@ def test_what_the_servers_are_held_to_is_there() -> None:
 
 def test_everything_that_can_be_required_is_explained() -> None:
     assert [each.name for each in fields(Guarantees) if each.type == "bool"] == list(MEANINGS)
-
-
-def test_every_option_is_documented() -> None:
-    missing = [
-        (scheme, option)
-        for scheme, package in BUILT_IN.items()
-        for option in import_module(package).OPTIONS
-        if not re.search(rf"^\| [^|]*`{option}`[^|]* \|", (PAGES / f"{scheme}.md").read_text(), re.MULTILINE)
-    ]
-    assert missing == []
 
 
 if __name__ == "__main__":

@@ -124,7 +124,6 @@ def test_regular_functions_use_a_blocking_cluster(tmp_path):
 @pytest.mark.slow
 async def test_the_documented_examples(tmp_path):
     (function,) = sections(ROOT / "docs/guides/locks.md")["Locking a function"]
-    (method,) = sections(ROOT / "docs/reference/locks.md")["The decorator"]
     calls = []
     names = await run(
         function,
@@ -133,10 +132,7 @@ async def test_the_documented_examples(tmp_path):
     )
     with names["cluster"]:
         names["ship"](7)
-    names = await run(method, send_welcome=lambda *args: asyncio.sleep(0, calls.append(args)))
-    async with incumbent.connect(tmp_path / "locks", ttl=60) as cluster:
-        await names["Shop"](cluster).welcome("Ann@example.com")
-    assert calls == [True, ("Ann@example.com", "en")]
+    assert calls == [True]
 
 
 def plain(order): ...

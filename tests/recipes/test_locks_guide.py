@@ -4,7 +4,6 @@ import asyncio
 import json
 import subprocess
 import sys
-from contextlib import nullcontext
 
 import psycopg
 import pytest
@@ -16,7 +15,6 @@ from tests.examples import ROOT, programs, run, sections
 from tests.servers.postgres import postgres
 
 LOCKS = ROOT / "docs/guides/locks.md"
-REFERENCE = sections(ROOT / "docs/reference/locks.md")
 
 
 @pytest.mark.slow
@@ -43,62 +41,6 @@ async def test_an_example_of_the_guide_works_under_its_lock_and_releases_it(tmp_
         await asyncio.to_thread(exec, block, names | {"back_up": work, "send": work, "outbox": [1]})
         work()
     assert held == [True, False]
-
-
-async def test_the_example_of_try_hold(tmp_path):
-    tokens = []
-
-    async def back_up(fencing_token):
-        tokens.append(fencing_token)
-
-    with incumbent.blocking.connect(tmp_path) as cluster:
-        await run(REFERENCE["Busy, or unreachable?"][0], Lock=Lock, cluster=cluster, back_up=back_up)
-    assert len(tokens) == 1
-
-
-async def test_the_example_of_max_hold(tmp_path):
-    (block,) = REFERENCE["A limit for hung holders"]
-    calls = []
-    with incumbent.blocking.connect(tmp_path) as cluster:
-        await run(block, Lock=Lock, cluster=cluster, export=lambda **given: calls.append(given))
-    assert len(calls) == 1
-
-
-@pytest.mark.parametrize("end", ["disconnect", "loss"])
-async def test_the_locked_stream_is_closed_before_its_lock_is_released(tmp_path, end):
-    (block,) = REFERENCE["Streams"]
-    response, sent, holders = (await run(block))["LockedStream"], asyncio.Event(), []
-
-    async def rows():
-        try:
-            yield "row"
-        finally:
-            holders.extend(each.candidate for each in election.candidates())
-
-    async def send(message):
-        if message.get("body"):
-            sent.set()
-            await asyncio.Event().wait()  # a slow client, so the generator is suspended
-
-    async def receive():
-        await sent.wait()
-        if end == "loss":
-            await asyncio.to_thread(election.operations.evict, "a")
-        return {"type": "http.disconnect"}
-
-    with incumbent.blocking.connect(tmp_path, ttl=30) as cluster:
-        election = cluster.election("lock/export")
-        with pytest.raises(incumbent.LeadershipLost) if end == "loss" else nullcontext():
-            await response(Lock(cluster, "export", holder="a"), rows())({"type": "http"}, receive, send)
-        assert holders == ["a"]
-        async with Lock(cluster, "export").try_hold(10) as term:
-            assert term is not None
-            impatient, messages = (
-                (await run(block, ("try_hold(5)", "try_hold(0)")))["LockedStream"],
-                asyncio.Queue(),
-            )
-            await impatient(Lock(cluster, "export"), rows())({"type": "http"}, receive, messages.put)
-            assert messages.get_nowait()["status"] == 503
 
 
 async def deposit(app):

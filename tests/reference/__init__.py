@@ -1,0 +1,1 @@
+"""Generates the lists in docs/reference from the code: `python -m tests.reference`."""
