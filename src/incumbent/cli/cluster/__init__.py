@@ -56,7 +56,11 @@ def _cluster(parser: argparse.ArgumentParser) -> None:
     restored = _cluster_verb(
         verbs, "restore", "create a new one-node cluster's data directory from a backup", endpoints=False
     )
-    restored.add_argument("file", metavar="FILE", help="a snapshot, or a stopped voter's data directory")
+    restored.add_argument(
+        "file",
+        metavar="FILE",
+        help="a snapshot, or a stopped voter's data directory; keep FILE.restores and restored.incarnation next to it",
+    )
     restored.add_argument(
         "--node", required=True, metavar="NAME", help="the name of the new cluster's first node"
     )
