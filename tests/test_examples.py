@@ -80,9 +80,9 @@ def test_the_first_program_of_each_engine_leads(engine: str, tmp_path: Path) -> 
     """On a directory instead of its own URL. tests/cli/test_certificates.py runs the built-in cluster's commands."""
     program, *_ = blocks(ROOT / f"docs/engines/{engine}.md", "python")
     work = Mock(spec=print, return_value=None)
-    names: dict[str, Any] = {"incumbent": incumbent, "work": work, "write": work}
+    names: dict[str, Any] = {"incumbent": incumbent, "work": work}
     exec(URL.sub(f"local://{tmp_path}/e", program), names)
-    names["cluster"].close()
+    names["client"].close()
     work.assert_called_once()
 
 

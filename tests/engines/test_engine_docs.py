@@ -1,4 +1,4 @@
-"""docs/engines/README.md says what the engines declare. To bring it up to date:
+"""docs/engines/README.md shows what the engines declare, and docs/reference/engines.md what is tested. To update both:
 
 .venv/bin/python -m tests.engines.test_engine_docs
 
@@ -20,7 +20,6 @@ from tests.interop.versions import EVERY
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = DOCS / "engines"
-PAGE = PAGES / "README.md"
 MEANINGS = {
     "linearizable": "all observers see claims and guarded writes in one order",
     "fenced": "tokens only rise, over crashes, restarts and failover of the server",
@@ -48,23 +47,27 @@ def table(engines: dict[str, Guarantees]) -> str:
         return ", ".join(missing) or "none"
 
     rows = [f"| `{name}` | {meaning} | {lacking(name)} |\n" for name, meaning in MEANINGS.items()]
-    return "".join(["| guarantee | meaning | missing on |\n|---|---|---|\n", *rows])
+    return "".join(["| Guarantee | Meaning | Missing on |\n|---|---|---|\n", *rows])
 
 
-def with_tables(text: str) -> str:
-    for name, rows in (
-        ("declared", table(declared())),
-        ("tested", page.summary()),
-        ("libraries", libraries.table()),
-    ):
+def tables() -> dict[Path, dict[str, str]]:
+    return {
+        PAGES / "README.md": {"declared": table(declared())},
+        DOCS / "reference" / "engines.md": {"tested": page.summary(), "libraries": libraries.table()},
+    }
+
+
+def with_tables(text: str, named: dict[str, str]) -> str:
+    for name, rows in named.items():
         begin, end = (f"<!-- {name}: {edge} -->\n" for edge in ("begin", "end"))
         before, _, rest = text.partition(begin)
         text = before + begin + rows + end + rest.partition(end)[2]
     return text
 
 
-def test_the_page_shows_what_the_engines_declare_and_what_they_were_tested_with() -> None:
-    assert PAGE.read_text() == with_tables(PAGE.read_text())
+def test_the_pages_show_what_the_engines_declare_and_what_they_were_tested_with() -> None:
+    for path, named in tables().items():
+        assert path.read_text() == with_tables(path.read_text(), named)
 
 
 def test_the_page_names_servers_that_the_tests_know() -> None:
@@ -93,4 +96,5 @@ def test_every_option_is_documented() -> None:
 
 
 if __name__ == "__main__":
-    PAGE.write_text(with_tables(PAGE.read_text()))
+    for path, named in tables().items():
+        path.write_text(with_tables(path.read_text(), named))

@@ -1,4 +1,4 @@
-"""The table of tests/interop/results.md that says what the engines were held to, and its summary for docs/engines/README.md."""
+"""The table of tests/interop/results.md that says what the engines were held to, and its summary for docs/reference/engines.md."""
 
 from __future__ import annotations
 

@@ -93,8 +93,10 @@ async def test_a_preference(tmp_path: Path) -> None:
 
 async def test_a_guarantee_that_is_required(tmp_path: Path) -> None:
     (block,) = sections(ROOT / "docs/engines/README.md")["What each engine declares"]
-    with pytest.raises(incumbent.Unsupported, match="survives_failover"):
-        await run(block, incumbent=incumbent, url=f"local://{tmp_path}/e")
+    names = await run(block, incumbent=incumbent, url=f"local://{tmp_path}/e")
+    async with names["client"] as client:
+        with pytest.raises(incumbent.Unsupported, match="survives_failover"):
+            await client.election("orders").leader_async()
 
 
 @pytest.mark.slow

@@ -337,6 +337,8 @@ class Engine(Protocol):
             VersionConflict: A cell doesn't have the expected version.
             NotFirst: The member is not first, or is gone.
             InvalidInput: A write is too large, or a name appears twice.
+            IncarnationChanged: The server has lost data since the claim. Nothing was written.
+            OutcomeUnknown: The response was lost, or on Redis, an accepted write revealed a loss of data.
         """
         ...
 

@@ -1,7 +1,10 @@
 """A strict fake of the Kubernetes Lease API over real HTTP, for testing the engine and your own candidates.
 
+It needs the `kubernetes` and `testing` extras.
+
 - `fake.faults` drops responses, and delays or rejects requests.
-- `fake.store` holds the Leases.
+- `fake.forbidden` lists the verbs that the client may not use.
+- `fake.store` holds the Leases. It can also simulate a missing namespace, a lagging cache and a restored etcd.
 - `fake.compact()` ends watches with 410 Gone.
 - Changing `fake.token` expires the old credentials.
 - `await fake.stop()` and `await fake.start()` stop and restart the API server.
