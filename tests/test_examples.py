@@ -86,6 +86,15 @@ def test_the_first_program_of_each_engine_leads(engine: str, tmp_path: Path) -> 
     work.assert_called_once()
 
 
+def test_the_first_program_about_engines_holds_its_lock(tmp_path: Path) -> None:
+    program, *_ = blocks(ROOT / "docs/engines/README.md", "python")
+    printed = Mock(spec=print)
+    names: dict[str, Any] = {"print": printed}
+    exec(URL.sub(f"local://{tmp_path}/e", program), names)
+    names["client"].close()
+    printed.assert_called_once_with("holding the lock with token", names["term"].token)
+
+
 def test_a_wrong_example_is_noticed(tmp_path: Path) -> None:
     page = tmp_path / "page.md"
     page.write_text("```sh\nincumbent leader --nonsense local:///x e   # no such option\n```\n")

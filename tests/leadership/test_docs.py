@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -94,9 +95,8 @@ async def test_a_preference(tmp_path: Path) -> None:
 async def test_a_guarantee_that_is_required(tmp_path: Path) -> None:
     (block,) = sections(ROOT / "docs/engines/README.md")["What each engine declares"]
     names = await run(block, incumbent=incumbent, url=f"local://{tmp_path}/e")
-    async with names["client"] as client:
-        with pytest.raises(incumbent.Unsupported, match="survives_failover"):
-            await client.election("orders").leader_async()
+    with closing(names["client"]) as client, pytest.raises(incumbent.Unsupported, match="survives_failover"):
+        await client.election("orders").leader_async()
 
 
 @pytest.mark.slow
