@@ -16,7 +16,7 @@ from tests.engines.etcd.service import EtcdService, serving
 from tests.engines.etcd.test_lost_answers import answering, reply
 from tests.servers.etcd import VERSIONS
 
-PAGE = Path(__file__).parents[3] / "docs" / "engines" / "etcd.md"
+PAGE = Path(__file__).parents[3] / "docs" / "reference" / "doctor.md"
 
 
 def codes(examination: Examination) -> set[str]:
