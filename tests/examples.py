@@ -17,10 +17,12 @@ PAGES: Final = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 EXAMPLE_PAGES: Final = sorted(
     [
         *ROOT.glob("docs/frameworks/[a-z]*.md"),
-        *(ROOT / f"docs/data/{name}.md" for name in ("cache", "matching_engine", "message_log")),
+        *(ROOT / f"docs/data/{name}.md" for name in ("cache", "log", "matching_engine")),
     ]
 )
 """The programs of these pages are also files in `examples/`."""
+FOLDERS: Final = {"log": "message_log"}
+"""The folders in `examples/` that are not named after their pages."""
 
 
 class Program(NamedTuple):
@@ -43,7 +45,7 @@ def programs(page: Path) -> Iterator[Program]:
 def example_files() -> dict[Path, str]:
     """The last version of each program on its page. The Django project is maintained by hand."""
     return {
-        ROOT / "examples" / page.stem / program.name: program.text
+        ROOT / "examples" / FOLDERS.get(page.stem, page.stem) / program.name: program.text
         for page in EXAMPLE_PAGES
         for program in programs(page)
         if page.stem != "django"

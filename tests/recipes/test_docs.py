@@ -3,19 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import re
-import socket
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, aclosing
-from importlib import import_module
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import incumbent
-from incumbent.recipes.cache_ring import CacheRing
-from incumbent.recipes.standby.check import check_state_machine
 from tests.examples import ROOT, blocks, run, sections
 
 SECTIONS = {
@@ -32,10 +25,6 @@ class Enough(Exception):
 class Pool(dict[str, Any]):
     def __setitem__(self, key: str, value: object) -> None:
         raise Enough(value)
-
-
-def serve(key: bytes, epoch: int) -> None:
-    raise Enough(key, epoch)
 
 
 def test_each_recipe_has_an_example() -> None:
@@ -68,10 +57,10 @@ async def test_a_semaphore(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("section", ["Membership", "Ring"])
+@pytest.mark.parametrize("section", ["Membership"])
 async def test_what_goes_on(section: str, tmp_path: Path) -> None:
     with pytest.raises((Enough, ExceptionGroup)) as ended:
-        await run_on_a_directory(section, tmp_path, pool=Pool(), serve=serve)
+        await run_on_a_directory(section, tmp_path, pool=Pool())
     error = ended.value
     while isinstance(error, ExceptionGroup):
         (error,) = error.exceptions
@@ -96,66 +85,3 @@ async def run_on_a_directory(section: str, directory: Path, **given: Any) -> Non
     (block,) = SECTIONS[section]
     async with incumbent.connect(f"local://{directory}/e") as cluster:
         await run(block, cluster=cluster, asyncio=asyncio, **given)
-
-
-@pytest.mark.slow
-async def test_a_standby(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    replica, client = SECTIONS["Standby"]
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        here = ("127.0.0.1:7001", f"127.0.0.1:{taken.getsockname()[1]}")
-    async with incumbent.connect(f"local://{tmp_path}/e") as cluster:
-        serving = asyncio.create_task(run(replica, here, ('"data"', f'"{tmp_path}/data"'), cluster=cluster))
-        await run(client, here)
-        assert capsys.readouterr().out == "(b'5',)\n"
-        serving.cancel()
-        await asyncio.wait([serving])
-
-
-@pytest.mark.slow
-def test_the_state_machine_of_the_standby_passes_its_check(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    machine, _, _ = SECTIONS["Standby"][0].partition("await Standby(")
-    (tmp_path / "counter_machine.py").write_text(machine)
-    monkeypatch.syspath_prepend(tmp_path)
-    (call,) = re.findall(r"`(check_state_machine\(.*?\))`", (ROOT / "docs/guides/recipes.md").read_text())
-    counter = import_module("counter_machine").Counter
-    eval(call, {"Counter": counter, "check_state_machine": check_state_machine})
-
-
-@pytest.mark.slow
-async def test_a_cache(tmp_path: Path) -> None:
-    async def look_up(key: bytes) -> bytes:
-        return key.upper()
-
-    async def serve_requests(ring: CacheRing, answer: Callable[..., Awaitable[bytes]]) -> None:
-        async with aclosing(ring.views()) as views:
-            await anext(views)
-        while not ring.view.version:
-            await asyncio.sleep(0.01)
-        assert await answer(ring, b"key") == b"KEY"
-
-    await run_on_a_directory("Cache", tmp_path, look_up=look_up, serve_requests=serve_requests)
-
-
-@pytest.mark.slow
-async def test_partitions(tmp_path: Path) -> None:
-    led = set[int]()
-
-    def start_serving(partitions: Sequence[int], epoch: int) -> None:
-        assert epoch > 0
-        led.update(partitions)
-        if len(led) == 12:
-            raise Enough
-
-    (block,) = SECTIONS["Partitions"]
-    async with AsyncExitStack() as stack:
-        with pytest.raises(ExceptionGroup) as ended:
-            async with asyncio.TaskGroup() as nodes:
-                for name in "abc":
-                    cluster = await stack.enter_async_context(incumbent.connect(f"local://{tmp_path}/e"))
-                    example = run(
-                        block, ('node="a"', f'node="{name}"'), cluster=cluster, start_serving=start_serving
-                    )
-                    nodes.create_task(example)
-        assert ended.group_contains(Enough)

@@ -12,7 +12,7 @@ import pytest
 from tests.examples import ROOT, blocks, programs
 from tests.recipes.partition_logs.nodes import free_port
 
-PAGE = ROOT / "docs/data/message_log.md"
+PAGE = ROOT / "docs/data/log.md"
 
 
 class Shell:

@@ -1,4 +1,9 @@
-"""Compares a replica's checksums with the leader's, whichever arrives first. PURE."""
+"""Compares a replica's checksums with the leader's, whichever arrives first. PURE.
+
+The leader logs a checksum of its outputs each second, and whenever a snapshot is due. A replica that differs stops, unless
+commits need it or fewer than two of three agree. It then keeps storing records, and a command that raises blocks writes.
+A dump that differs only stops a follower if `minimum` replicas agree with the leader, so an irreproducible dump causes no outage.
+"""
 
 from __future__ import annotations
 
