@@ -18,6 +18,8 @@ PAGES = [
     ROOT / "CONTRIBUTING.md",
     *(page for top in TOPS for page in sorted(top.rglob("*.md"))),
 ]
+GUIDE_WORDS_MAX = 50_000
+"""Of all pages outside `docs/reference/`, counted as by `wc -w`."""
 
 
 def error_names() -> list[str]:
@@ -97,6 +99,13 @@ def test_only_the_upgrade_notes_mention_earlier_releases() -> None:
     mention = re.compile(rf"(?<![\d.])({releases})(?!\.?\d)")
     assert mention.search((ROOT / "docs/operations/upgrading.md").read_text())
     assert [page.name for page in pages if mention.search(page.read_text())] == []
+
+
+def test_the_pages_outside_the_reference_stay_within_their_word_limit() -> None:
+    """If this fails, cut a topic: CONTRIBUTING.md says what belongs in a guide."""
+    docs = ROOT / "docs"
+    pages = [page for page in docs.rglob("*.md") if not page.is_relative_to(docs / "reference")]
+    assert 0 < sum(len(page.read_text().split()) for page in pages) <= GUIDE_WORDS_MAX
 
 
 def test_the_installation_page_lists_every_extra_with_its_libraries() -> None:

@@ -1,8 +1,8 @@
-"""A cluster of replicas in one process, written from docs/internals/consensus.md and `consensus.api` alone.
+"""A cluster of replicas in one process, written from the docstrings of `consensus.api` alone.
 
 It checks that they are enough: a driver that knows nothing else must be able to keep every duty. Time is virtual, messages
 travel as encoded bytes, a disk keeps a record whole or not at all, and every run is the same. The state machine is the
-plainest one that can be compared: the list of what was applied. The cluster itself watches what the page promises.
+plainest one that can be compared: the list of what was applied. The cluster itself watches what they promise.
 """
 
 import heapq

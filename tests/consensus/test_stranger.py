@@ -1,4 +1,4 @@
-"""What docs/internals/consensus.md promises, shown for each protocol with a driver that was written from it alone."""
+"""What `consensus.api` promises, shown for each protocol with a driver that was written from it alone."""
 
 import pytest
 

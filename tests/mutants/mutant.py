@@ -133,4 +133,4 @@ class Mutant:
     text: str  # stands there exactly once
     instead: str
     killers: tuple[Killer, ...] = LABORATORY  # tried in this order
-    promises: tuple[str, ...] = ()  # which promises (docs/internals/promises.md) this fault breaks
+    promises: tuple[str, ...] = ()  # which promises (tests/promises/statements.py) this fault breaks

@@ -1,14 +1,13 @@
-"""``python -m tests.promises``: is docs/internals/promises.md up to date, and has each promise its tests? Exit code 1 if not."""
+"""``python -m tests.promises``: prints the promises, and exits with 1 if one lacks a test or a mutant."""
 
 from __future__ import annotations
 
 import argparse
-import difflib
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 
 from tests.promises.evidence import Evidence, gather
-from tests.promises.page import PAGE, explain, render
+from tests.promises.report import explain, listing
 from tests.promises.statements import PROMISES
 
 
@@ -28,7 +27,6 @@ def complaints(found: Mapping[int, Evidence], promises: Iterable[int] = tuple(PR
 
 def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.promises", description=__doc__)
-    parser.add_argument("--rewrite", action="store_true", help="write the page")
     parser.add_argument(
         "--evidence", metavar="P30", help="print the tests and planted faults of this promise"
     )
@@ -37,19 +35,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.evidence is not None:
         name = options.evidence.upper().removeprefix("P")
         if not name.isdigit() or int(name) not in PROMISES:
-            parser.error(f"{options.evidence} is not a promise: see {PAGE}")
+            parser.error(f"{options.evidence} is not a promise: run without --evidence to list them")
         print(*explain(int(name), found.get(int(name), Evidence())), sep="\n")
         return 0
-    page = render()
-    if options.rewrite:
-        PAGE.write_text(page)
-    before = PAGE.read_text() if PAGE.exists() else ""
-    sys.stdout.writelines(
-        difflib.unified_diff(before.splitlines(True), page.splitlines(True), "page", "tests")
-    )
-    said = complaints(found)
-    sys.stdout.writelines(f"{line}\n" for line in said)
-    return 1 if said or before != page else 0
+    missing = complaints(found)
+    print(*listing(), *missing, sep="\n")
+    return 1 if missing else 0
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The page of promises says what the tests say, and claims no more."""
+"""Every promise has tests and mutants, and the command prints them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ import pytest
 from incumbent.engines.registry import BUILT_IN
 from tests.promises import __main__ as command
 from tests.promises.evidence import ENGINES, LED_ON, ROOT, Evidence, Proof, gather, named_in, numbers
-from tests.promises.page import PAGE, render
 from tests.promises.statements import AREAS, ELSEWHERE, ENGINE_BY_ENGINE, PROMISES
 
 TEST = Proof("tests/test_ids.py", "test_something")
@@ -19,10 +18,6 @@ TEST = Proof("tests/test_ids.py", "test_something")
 @pytest.fixture(scope="module")
 def found() -> dict[int, Evidence]:
     return gather()
-
-
-def test_the_page_is_up_to_date() -> None:
-    assert PAGE.read_text() == render(), "python -m tests.promises --rewrite"
 
 
 @pytest.mark.slow
@@ -97,12 +92,16 @@ def test_the_evidence_of_a_promise_is_printed(capsys: pytest.CaptureFixture[str]
 
 
 @pytest.mark.slow
-def test_a_page_that_is_out_of_date_is_noticed(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_the_command_prints_every_promise_and_fails_if_one_lacks_evidence(
+    found: dict[int, Evidence], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(command, "render", lambda: PAGE.read_text() + "- **P78** news\n")
+    monkeypatch.setattr(command, "gather", lambda: found)
+    assert command.main([]) == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert [number for number, words in PROMISES.items() if f"  P{number} {words}" not in lines] == []
+    monkeypatch.setattr(command, "gather", lambda: {**found, 30: Evidence(faults=["x"])})
     assert command.main([]) == 1
-    assert "+- **P78** news" in capsys.readouterr().out
+    assert capsys.readouterr().out.endswith("\nno test names P30\n")
 
 
 def test_docstrings_name_promises() -> None:

@@ -10,7 +10,20 @@ duplicate and reorder, also across restarts. Times are integers in nanoseconds o
 It was tried on Raft, Multi-Paxos and ZAB. Records are atomic, because an epoch that was durable before the history it belongs to lost
 committed entries. Truncation is explicit, because "a put deletes what follows" breaks Multi-Paxos, and its absence breaks Raft.
 
-docs/internals/consensus.md lists the driver's duties.
+The driver's duties:
+
+- Pass all pending events to `step`, call `ready()`, handle its fields in the order above, call `advance()`, and read
+  `deadline_ns` again.
+- Persist each `record` atomically, and in order. After a disk error, stop the process and never call `advance()`.
+- Send `messages` only after the record is durable. Those in `now` may be sent immediately.
+- Send `urgent().now` during a long write, or the other voters consider this one dead. Use a separate connection for
+  large messages (`is_bulk`). While a write hangs, only `summary().role` shows that the replica has stepped down.
+- Record `placed` before applying `committed`, because one `Ready` may contain both. The entry that is applied at that
+  index decides the request's outcome: see `Placed`. A request in `refused` was never accepted.
+- Act as the leader only while `Leadership.serving`, and confirm that with a read round before granting time.
+- Validate `timing` and `limits`, never reuse a request number, and limit how long a caller waits.
+
+tests/consensus/stranger.py is a complete driver in one process.
 """
 
 from __future__ import annotations

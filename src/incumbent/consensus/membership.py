@@ -9,6 +9,9 @@ Without it, the old voters {a b} and the new ones {c d} could each elect a leade
 
 A voter that becomes a learner stays a voter of the outgoing half until the change is complete (`learners_next`), so no node
 has both roles at once.
+
+A removed voter must keep running until the change is complete, because the old voters need their majority. A learner
+responds to vote requests, because it may have been promoted without knowing it.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 Every change is announced on one common channel, which is all that earlier releases know. In addition, a member that leaves
 rings the *bells* of those that it concerns, on their sessions' own channels. A waiter whose two predecessors do that needs only
 its bell. The process leaves the common channel while no watch needs it.
+
+Only the first member can lead, so a late or lost wake-up costs time but not safety. Watches of a whole queue need the common
+channel, and so does a waiter behind a member of an earlier release. That one counts the notifications before it claims again.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds the highest level of commands that every member can read, and writes it into the log. See docs/internals/consensus.md.
+"""Finds the highest level of commands that every member can read, and writes it into the log.
 
 A leader puts a new kind of command into the log only after the log says that all members can read it. It says so only after each member has,
 over an open connection.

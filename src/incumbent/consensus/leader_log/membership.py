@@ -118,7 +118,10 @@ def _hand_over_and_leave(state: VoterState) -> None:
 def data_voters_suffice(state: VoterState) -> bool:
     """Whether the voters with data form a quorum without any witness, and each of them acknowledges entries. Then witnesses do
     not count for a commit. Otherwise an entry could be committed that only the leader and the witness acknowledged. The
-    witness has no data, so the value would be lost with the leader's disk."""
+    witness has no data, so the value would be lost with the leader's disk.
+
+    If a witness does count, and the only disk with the newest entries is lost, no election succeeds until an operator gives
+    up those entries."""
     membership = state.membership
     for half in (membership.voters, membership.outgoing):
         if half and len(half - membership.witnesses) < majority(half):

@@ -7,7 +7,8 @@ Reads and writes are in separate batches. A read must not wait for a lock or a s
 sends a large value. So a claim that has to delete its member's mark is sent again as a write.
 
 If the server rolls a batch back, each caller sends its query again alone. An invalid query or a locked row therefore fails only the
-caller that it concerns.
+caller that it concerns. If the response is lost, every write in the batch has an unknown outcome. PgBouncer's statement mode can
+have that effect too, because it closes the connection after an error.
 """
 
 from __future__ import annotations

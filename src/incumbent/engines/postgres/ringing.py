@@ -4,6 +4,12 @@ They extend the text in `functions`, and are optional: a role that cannot create
 
 A commit that notifies holds a server-wide lock during its flush, and while it waits for a standby. So these functions only collect
 their notifications in a setting of the connection, which a rollback undoes. `AFTER_COMMIT` sends them, and needs no flush.
+If the backend dies in between, or a client that doesn't ring removes a member, waiters notice at their next routine check.
+
+A member that `stand` creates behind another gets a mark: a second `member` row, with its revision, the incarnation and the
+server's start time. A successful claim and a skip both delete the mark, so its row lock puts them in order. A skip only removes
+the member if it deleted the mark, and a claim checks afterwards that its member still exists. After a restart or a promotion
+the start time differs, so a mark whose deletion may have been lost is void.
 """
 
 # ruff: noqa: S608  - these texts are ours: values come in as the functions' arguments

@@ -2,6 +2,19 @@
 
 Each read ends with the meta record, which names the server that owns the data. Each write is bound to the server of a
 read that passed these checks.
+
+A client detects a restore if the meta record, one of its sessions or a group that it changed is behind what was
+acknowledged. So it can't detect a backup that is newer than all its own writes. At an address of the owner, it begins an
+epoch above all that it has seen. Elsewhere it doesn't lead until the incarnation is raised.
+
+What a client has only read is no evidence, because InnoDB without a binary log shows a commit just before it is on disk.
+One window remains: a crash can undo an expiry that a successor has already acted on, if other clients made both writes
+and neither was on disk yet. The former leader then has the lower token.
+
+Another server takes over by raising the epoch. Sessions of earlier epochs can't lead, but keep their places. An idle
+primary looks like a dead one, so by default a server only takes over at a recorded address of the owner. The records
+must first stay unchanged for the longest session's time. That keeps two servers that share their writes from
+alternating, and lets holders notice that the address has moved.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The interface that a store implements for `RecordEngine`. PURE."""
+"""The interface that a store implements for `RecordEngine`. Internal, and may change. PURE."""
 
 from __future__ import annotations
 
@@ -75,7 +75,11 @@ class RecordStore(Protocol):
         ...
 
     async def delete(self, server: str, versions: Mapping[bytes, bytes], *, urgent: bool = False) -> int:
-        """Delete each record that still has its version on this server, and return how many."""
+        """Delete each record that still has its version on this server, and return how many.
+
+        The comparison and the deletion must be atomic, or a late expiry ends a renewed session and two members lead.
+        The conformance suite doesn't check this.
+        """
         ...
 
     async def scan(
