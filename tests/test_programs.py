@@ -20,7 +20,7 @@ OWN_TESTS = [
         for name in (
             "start/tutorial",
             "frameworks/README",
-            "start/shutdown",
+            "start/production",
             "guides/locks",
             "reference/history",
             "guides/write-primary",
@@ -66,6 +66,13 @@ def test_copies_of_the_lock_program_take_turns(tmp_path):
     counts = [int(line) for copy in copies for line in copy.communicate()[0].split()]
     assert [copy.returncode for copy in copies] == [0, 0, 0]
     assert sorted(counts) == list(range(1, 61))
+
+
+def test_every_crontab_line_sets_a_ttl_that_outlasts_a_restart() -> None:
+    text = "".join(page.read_text() for page in PAGES)
+    lines = re.findall(r"(?:[\d*][\d*,/-]* ){5}.*--once-per.*", text)
+    assert lines
+    assert [line for line in lines if "--ttl 30" not in line] == []
 
 
 def test_every_target_of_make_and_every_benchmark_exists() -> None:

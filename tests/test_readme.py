@@ -1,4 +1,4 @@
-"""The first screen of the README, as it is written: run the program twice, ask who leads, kill the leader, take a lock."""
+"""The README as it is written: run the program twice, ask who leads, kill the leader, take a lock, schedule a job."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ from typing import IO
 import pytest
 
 import incumbent
-from incumbent.recipes import Lock
 from tests.examples import ROOT, blocks, programs
 
 README = ROOT / "README.md"
+ELECTION, LOCK, SCHEDULE = blocks(README, "python")
+SET_UP = ELECTION.partition("def work")[0]
 STATUS = [sys.executable, "-m", "incumbent", "status"]
 
 
@@ -34,7 +35,7 @@ def first_line(stream: IO[str] | None) -> str:
 
 @pytest.mark.slow
 def test_the_first_screen(tmp_path: Path) -> None:
-    program, _ = programs(README)
+    (program,) = programs(README)
     shown = shape("".join(blocks(README, "console")))
     assert "$ incumbent status local://$HOME/election scheduler\n" in shown
     command = [sys.executable, "-u", program.save(tmp_path)]
@@ -67,15 +68,34 @@ def test_the_first_screen(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_the_lock_waits_for_its_holder(tmp_path: Path) -> None:
-    _, program = programs(README)
-    command, environment = [sys.executable, program.save(tmp_path)], os.environ | {"HOME": str(tmp_path)}
-    with incumbent.blocking.connect(tmp_path / "election") as cluster, ExitStack() as stack:
-        with Lock(cluster, "order-17").hold() as term:
+    command, environment = [sys.executable, "-c", SET_UP + LOCK], os.environ | {"HOME": str(tmp_path)}
+    with incumbent.Client(tmp_path / "election") as client, ExitStack() as stack:
+        with client.lock("order-17") as term:
             process = stack.enter_context(
                 subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment)
             )
-            while len(cluster.election(term.election).candidates()) < 2:
+            while len(client.election(term.election).candidates()) < 2:
                 assert process.poll() is None
                 time.sleep(0.02)
         assert int(first_line(process.stdout).removeprefix("shipping order 17 with token ")) > term.token
     assert process.returncode == 0
+
+
+@pytest.mark.slow
+def test_the_schedule_reports_at_its_times(tmp_path: Path) -> None:
+    command = [sys.executable, "-u", "-c", SET_UP + SCHEDULE.replace('"1h"', '"1s"')]
+    environment = os.environ | {"HOME": str(tmp_path)}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as process:
+        try:
+            one, two = (float(first_line(process.stdout).removeprefix("reporting until ")) for _ in range(2))
+        finally:
+            process.kill()
+    assert one < two
+    assert one % 1 == two % 1 == 0
+
+
+def test_the_figures_are_those_of_the_performance_page() -> None:
+    measured = set(re.findall(r"\d[\d,.]*\d", (ROOT / "docs/reference/performance.md").read_text()))
+    shown = set(re.findall(r"(\d[\d,.]*) ms\b", README.read_text()))
+    assert shown
+    assert shown <= measured

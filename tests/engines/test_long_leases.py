@@ -36,7 +36,7 @@ if mode.startswith("blocking"):
 else:
     asyncio.run(main())
 """
-# The limits in docs/guides/failover.md that are below a second, for async and for blocking code.
+# The limits that are below a second, for async and for blocking code. docs/guides/failover.md has the latter.
 GIL_STEPS_S = {
     **dict.fromkeys(("etcd", "kubernetes", "postgresql"), ("1", "0.25")),
     **dict.fromkeys(("mysql", "zookeeper"), ("0.25", "0.25")),

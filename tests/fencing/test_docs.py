@@ -16,7 +16,7 @@ import sqlalchemy
 from incumbent.errors import StaleToken
 from incumbent.fencing import asgi, files, memory, redisscript, rule
 from incumbent.fencing.sql import Check
-from tests.examples import ROOT, run, sections
+from tests.examples import ROOT, blocks, run, sections
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
 
@@ -24,6 +24,9 @@ PAGE = ROOT / "docs/guides/fencing.md"
 SECTIONS = sections(PAGE)
 MODULES = sorted(path.stem for path in (ROOT / "src/incumbent/fencing").glob("[a-z]*.py"))
 TOKEN = 7
+FIRST = blocks(PAGE, "python")[0]
+WRITE = FIRST[FIRST.index("with client.lock") :].replace('client.lock("report") as term, ', "")
+"""The transaction of the first example, which the page doesn't repeat for the other databases."""
 
 
 async def run_section(title: str, /, *replaced: tuple[str, str], **given: Any) -> dict[str, Any]:
@@ -48,7 +51,7 @@ async def test_the_common_interface() -> None:
 async def test_sqlite(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     with closing(sqlite3_with_runs("orders.db")):
-        names = await run_section("SQLite")
+        names = await run(WRITE, ("%s", "?"), **await run_section("SQLite"))
     with closing(names["connection"]) as connection:
         assert connection.execute("select at from runs").fetchall() == [(1.5,)]
         refuses(names["fence"])
@@ -64,12 +67,16 @@ def sqlite3_with_runs(path: str) -> sqlite3.Connection:
 async def test_postgresql() -> None:
     with postgres(fsync="off") as server, psycopg.connect(server.url()) as connection:
         server.ask("create table runs (at float)")
-        names = await run_section(
-            "PostgreSQL", ("postgresql://app@db.internal/app", server.url()), connection=connection
-        )
-        assert server.ask("select at from runs") == [(1.5,), (1.5,)]
-        refuses(names["fence"])
-        names["fence"].close()
+        names = await run(FIRST, ("postgresql://app@db.internal/app", server.url()), now=1.5)
+        with names["client"], closing(names["fence"]) as fence:
+            token = names["term"].token
+            with connection.transaction(), connection.cursor() as cursor:
+                fence.check(cursor, token)
+                cursor.execute("insert into runs (at) values (2.5)")
+            assert server.ask("select at from runs order by at") == [(1.5,), (2.5,)]
+            assert fence.highest() == token
+            with pytest.raises(StaleToken), fence.write(token - 1):
+                pass
 
 
 async def test_sqlalchemy(tmp_path: Path) -> None:
@@ -77,7 +84,9 @@ async def test_sqlalchemy(tmp_path: Path) -> None:
     with engine.begin() as connection:
         connection.execute(sqlalchemy.text("create table runs (at real)"))
         connection.execute(sqlalchemy.text(Check("scheduler").schema))
-    await run_section("SQLAlchemy and other drivers", engine=engine)
+    await run(
+        SECTIONS["In your own transaction"][0], engine=engine, term=SimpleNamespace(token=TOKEN), now=1.5
+    )
     with engine.begin() as connection:
         assert connection.execute(sqlalchemy.text("select at from runs")).all() == [(1.5,)]
     engine.dispose()
@@ -90,7 +99,7 @@ async def test_redis(tmp_path: Path) -> None:
         names = await run_section("Redis", ('host="redis.internal"', f'host="{host}", port={port}'))
         assert server.ask("GET", "{orders}:count") == b"5"
         refuses(names["fence"])
-        names["client"].close()
+        names["server"].close()
 
 
 async def test_files(tmp_path: Path) -> None:

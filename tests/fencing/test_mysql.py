@@ -11,9 +11,10 @@ import sqlalchemy
 
 from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, OutcomeUnknown, StaleToken
 from incumbent.fencing.mysql import Check, Fence
+from tests.examples import run
 from tests.fencing.forking import in_a_child
 from tests.fencing.suite import ELECTION, LockingSuite, Sink
-from tests.fencing.test_docs import refuses, run_section
+from tests.fencing.test_docs import SECTIONS, WRITE, refuses, run_section
 from tests.servers.mysql import (
     CONNECTOR,
     DATABASE,
@@ -215,6 +216,8 @@ async def test_the_examples_in_the_manual(sink):
     engine = sqlalchemy.create_engine(sink.server.url().replace("mysql", "mysql+pymysql", 1))
     try:
         names = await run_section("MySQL and MariaDB", login, password=PASSWORD, engine=engine)
+        await run(WRITE, **names)
+        await run(SECTIONS["In your own transaction"][1], **names)
     finally:
         engine.dispose()
     with closing(names["fence"]):

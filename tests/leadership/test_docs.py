@@ -29,20 +29,21 @@ async def test_a_file_to_resume_by(tmp_path: Path) -> None:
     names: dict[str, Any] = {"incumbent": incumbent, "url": f"local://{tmp_path}/e"}
     led: list[int] = []
 
-    async def work(term: incumbent.Term) -> None:
+    def work(term: incumbent.Term) -> None:
         assert (tmp_path / "leader").exists()
         led.append(term.token)
 
     for _ in range(2):
-        await run(block, ("/run/scheduler", str(tmp_path)), work=work, **names)
+        left = await run(block, ("/run/scheduler", str(tmp_path)), work=work, **names)
+        await left["client"].close_async()
     assert len(led) == 2
 
 
 @pytest.mark.slow
 async def test_a_leader_that_is_watched_over(tmp_path: Path) -> None:
     (block,) = FAILOVER["Check the leader's health"]
-    async with incumbent.connect(f"local://{tmp_path}/e") as cluster:
-        names = await run(block, cluster=cluster, database_answers=anything)
+    async with incumbent.Client(tmp_path / "e") as client:
+        names = await run(block, client=client, database_responds=anything)
         async with names["election"].campaign() as term:
             term.beat()
             assert term.is_valid

@@ -1,4 +1,4 @@
-"""The programs of docs/start/shutdown.md, stopped with SIGTERM."""
+"""The program of docs/start/production.md and its variants, stopped with SIGTERM."""
 
 import os
 import subprocess
@@ -10,25 +10,71 @@ import pytest
 import incumbent
 from tests.examples import ROOT, programs
 
-ASYNC, BLOCKING = programs(ROOT / "docs/start/shutdown.md")
+(SHOWN,) = (program.text for program in programs(ROOT / "docs/start/production.md"))
+INTERRUPTED = (
+    SHOWN.partition("def work")[0]
+    + """
+def work(term):
+    try:
+        print("job started", flush=True)
+        time.sleep(60)
+    finally:
+        print("cleaning up", flush=True)
+"""
+    + SHOWN[SHOWN.index("\nsignal.signal") :]
+)
+SCHEDULED = (
+    SHOWN.replace("work(term)", "work(tick, term)")
+    .replace("while True", "if True")
+    .replace('election("jobs")', 'schedule("jobs", every=0.2)')
+)
+ASYNC = """
+import asyncio, os, signal, incumbent
+
+async def main():
+    busy, stopping = asyncio.Lock(), asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
+
+    async def work(term):
+        while True:
+            async with busy:
+                print("job started", flush=True)
+                await asyncio.sleep(1)
+                print("job finished", flush=True)
+
+    async with asyncio.TaskGroup() as tasks:
+        campaigning = tasks.create_task(client.election("jobs").run_async(work))
+        await stopping.wait()
+        async with busy:
+            campaigning.cancel()
+
+client = incumbent.Client(os.environ["INCUMBENT_URL"])
+asyncio.run(main())
+"""
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("program", "last_line"), [(ASYNC, "job finished"), (BLOCKING, "cleaning up")], ids=["async", "blocking"]
+    ("program", "name", "last_line"),
+    [
+        pytest.param(SHOWN, "jobs", "job finished", id="blocking"),
+        pytest.param(INTERRUPTED, "jobs", "cleaning up", id="interrupted"),
+        pytest.param(SCHEDULED, "schedule/jobs", "job finished", id="scheduled"),
+        pytest.param(ASYNC, "jobs", "job finished", id="async"),
+    ],
 )
-def test_sigterm_stops_the_leader_and_a_waiting_candidate_cleanly(program, last_line, tmp_path):
+def test_sigterm_stops_the_leader_and_a_waiting_candidate_cleanly(program, name, last_line, tmp_path):
     url = f"local://{tmp_path}/election"
 
     def start():
-        command = [sys.executable, program.save(tmp_path)]
+        command = [sys.executable, "-c", program]
         return subprocess.Popen(
             command, stdout=subprocess.PIPE, text=True, env=os.environ | {"INCUMBENT_URL": url}
         )
 
     with start() as leader, incumbent.blocking.connect(url) as cluster:
         assert leader.stdout.readline() == "job started\n"
-        election = cluster.election("jobs")
+        election = cluster.election(name)
         with start() as waiting:
             try:
                 while len(election.candidates()) < 2:

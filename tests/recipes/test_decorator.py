@@ -126,12 +126,10 @@ async def test_the_documented_examples(tmp_path):
     (function,) = sections(ROOT / "docs/guides/locks.md")["Locking a function"]
     (method,) = sections(ROOT / "docs/reference/locks.md")["The decorator"]
     calls = []
-    names = await run(
-        function,
-        ("/var/lib/app", f"{tmp_path}/locks"),
-        mark_shipped=lambda _, fencing_token: calls.append(fencing_token > 0),
-    )
-    with names["cluster"]:
+    with incumbent.Client(tmp_path / "locks") as client:
+        names = await run(
+            function, client=client, mark_shipped=lambda _, fencing_token: calls.append(fencing_token > 0)
+        )
         names["ship"](7)
     names = await run(method, send_welcome=lambda *args: asyncio.sleep(0, calls.append(args)))
     async with incumbent.connect(tmp_path / "locks", ttl=60) as cluster:

@@ -39,17 +39,8 @@ def serve(key: bytes, epoch: int) -> None:
 
 
 def test_each_recipe_has_an_example() -> None:
-    assert list(SECTIONS) == [
-        "Semaphore",
-        "Sequence",
-        "Numbers",
-        "Membership",
-        "Ring",
-        "Cache",
-        "Partitions",
-        "Standby",
-    ]
-    assert [len(found) for found in SECTIONS.values()] == [1, 1, 1, 1, 1, 1, 1, 2]
+    assert list(SECTIONS) == ["Semaphore", "Sequence", "Numbers", "Value", "Membership"]
+    assert all(len(found) == 1 for found in SECTIONS.values())
 
 
 async def test_a_sequence(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -57,10 +48,18 @@ async def test_a_sequence(tmp_path: Path, capsys: pytest.CaptureFixture[str]) ->
     assert int(capsys.readouterr().out) > 10**15
 
 
+async def test_a_value(tmp_path: Path) -> None:
+    def configure(value: bytes) -> None:
+        raise Enough(value)
+
+    with pytest.raises(Enough, match="copies"):
+        await run_on_a_directory("Value", tmp_path, configure=configure)
+
+
 async def test_a_semaphore(tmp_path: Path) -> None:
     fences = []
 
-    async def transcode(fence: str, fencing_token: int) -> None:
+    def transcode(fence: str, fencing_token: int) -> None:
         fences.append(fence)
 
     await run_on_a_directory("Semaphore", tmp_path, transcode=transcode)
@@ -80,22 +79,22 @@ async def test_what_goes_on(section: str, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 async def test_the_first_program_of_the_schedules_page(tmp_path: Path) -> None:
-    async def send_report(until: float, fencing_token: int) -> None:
-        raise Enough(until, fencing_token)
+    def send_report(customer: str, until: float) -> None:
+        raise Enough(customer, until)
 
-    changes = (
-        ("etcd://10.0.0.1", f"local://{tmp_path}/e"),
-        ('cron="0 3 * * *", timezone="Europe/Berlin"', "every=0.5"),
-    )
     program = blocks(ROOT / "docs/guides/schedules.md", "python")[0]
-    with pytest.raises(Enough):
-        await run(program, *changes, ("asyncio.run(main())", "await main()"), send_report=send_report)
+    program = program.replace("postgresql://app@db.internal/app", f"local://{tmp_path}/e")
+    program = program.replace('cron="0 3 * * *", timezone="Europe/Berlin"', "every=0.5")
+    names: dict[str, Any] = {"send_report": send_report, "customers": ["Ann"]}
+    with pytest.raises(Enough, match="Ann"):
+        await asyncio.to_thread(exec, program, names)
+    await names["client"].close_async()
 
 
 async def run_on_a_directory(section: str, directory: Path, **given: Any) -> None:
     (block,) = SECTIONS[section]
-    async with incumbent.connect(f"local://{directory}/e") as cluster:
-        await run(block, cluster=cluster, asyncio=asyncio, **given)
+    async with incumbent.Client(directory / "e") as client:
+        await asyncio.to_thread(exec, block, {"client": client, **given})
 
 
 @pytest.mark.slow

@@ -31,15 +31,15 @@ def test_copies_of_the_counter_take_turns(tmp_path):
     assert sorted(printed) == list(range(1, 61))
 
 
-@pytest.mark.parametrize("title", ["Limit the wait", "When a lock is lost", "Without a block"])
+@pytest.mark.parametrize("title", ["Timeouts", "When a lock is lost", "Without a block"])
 async def test_an_example_of_the_guide_works_under_its_lock_and_releases_it(tmp_path, title):
     (block,), held = sections(LOCKS)[title], []
 
     def work(*_, **__):
-        held.append(bool(cluster.election("lock/backup").leader()))
+        held.append(bool(client.election("lock/backup").leader()))
 
-    with incumbent.blocking.connect(tmp_path) as cluster:
-        names = {"incumbent": incumbent, "Lock": Lock, "cluster": cluster, "lock": Lock(cluster, "backup")}
+    with incumbent.Client(tmp_path) as client:
+        names = {"incumbent": incumbent, "client": client}
         await asyncio.to_thread(exec, block, names | {"back_up": work, "send": work, "outbox": [1]})
         work()
     assert held == [True, False]

@@ -17,7 +17,7 @@ PAGE = ROOT / "docs/guides/other-locks.md"
 CONNECT, BOTH = blocks(PAGE, "python")
 OTHER_LOCKS = ("django-redis==7.0.0", "tooz==9.2.0")
 SET_UP = {
-    "redis-py": "import redis; client = redis.Redis.from_url(url)",
+    "redis-py": "import redis; server = redis.Redis.from_url(url)",
     "django": (
         "from django_redis.cache import RedisCache; from django.conf import settings\n"
         "settings.configured or settings.configure(); cache = RedisCache(url, {})"
@@ -42,7 +42,7 @@ def work(code, names):
 workers = [(code, {"url": url, "send_report": send_report}) for code in codes]
 for _, names in workers:
     exec(set_up, names)
-    names["cluster"].elections()
+    names["client"].elections()
 threads = [threading.Thread(target=work, args=each) for each in workers]
 [each.start() for each in threads], [each.join() for each in threads]
 print(max(counts))

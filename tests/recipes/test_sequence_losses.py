@@ -12,13 +12,13 @@ import incumbent
 import incumbent.blocking
 from incumbent.engines import registry
 from incumbent.engines.api import CellWrite
-from incumbent.recipes import Lock, blocking
+from incumbent.recipes import blocking
 from incumbent.testing.kubernetes import KubernetesFake
 from tests.cli.operating import command
 from tests.engines.etcd import engines as etcd
 from tests.engines.etcd.service import serving
 from tests.engines.leading import opened
-from tests.examples import ROOT, run, sections
+from tests.examples import ROOT, sections
 from tests.recipes.issuing import issue
 from tests.releases.processes import worker
 from tests.releases.trees import released_env
@@ -188,10 +188,13 @@ def test_workers_get_different_numbers_under_a_lock_whose_sequence_survives_the_
     (example,) = sections(ROOT / "docs/guides/recipes.md")["Numbers for a worker that doesn't lead"]
 
     async def work(url):
-        async with incumbent.connect(url, guardian=False) as cluster:
-            batches = [(await run(example, cluster=cluster))["numbers"] for _ in range(3)]
+        async with incumbent.Client(url, ttl=5, guardian=False) as client:
+            names, batches = {"client": client}, []
+            for _ in range(3):
+                await asyncio.to_thread(exec, example, names)
+                batches.append(names["numbers"])
             for number in range(100):  # their cleanup must leave the sequence
-                async with Lock(cluster, f"other-{number}"):
+                async with client.lock(f"other-{number}"):
                     pass
         return [number for batch in batches for number in batch]
 

@@ -7,15 +7,15 @@ import socket
 import sqlite3
 import subprocess
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, aclosing, closing
 
 import pytest
 
 import incumbent
 import incumbent.blocking
 from incumbent.leadership.blocking.blocking import portal_of
-from incumbent.recipes import blocking
-from tests.examples import ROOT, programs, run, sections
+from incumbent.recipes import CacheRing, LeaderValue, Ring, blocking
+from tests.examples import ROOT, programs
 from tests.net.ports import free_port
 from tests.recipes.test_docs import Enough
 
@@ -55,18 +55,27 @@ def test_the_client_follows_failovers_and_a_stale_write_is_rejected(tmp_path):
         assert sorted(database.execute("select * from notes")) == [("a",), ("b",), ("c",)]
 
 
-@pytest.mark.parametrize(
-    ("section", "text"), [("Publish configuration", "copies"), ("With a `CacheRing`", "max_items")]
-)
-async def test_a_node_receives_the_configuration(tmp_path, section, text):
-    def configure(value):
-        raise Enough(value)
+async def publish_with_a_ring(cluster):
+    config = LeaderValue(cluster, "cache", "config")
+    await Ring(cluster, "cache", node="a").serve(lambda term: config.set(term, "published"))
 
-    (block,) = sections(PAGE)[section]
-    async with incumbent.connect(f"local://{tmp_path}/e") as cluster:
-        with pytest.raises(ExceptionGroup) as ended:
-            await run(block, cluster=cluster, asyncio=asyncio, configure=configure)
-    assert ended.group_contains(Enough, match=text)
+
+async def publish_beside_a_cache_ring(cluster):
+    async def publish(term):
+        await LeaderValue(cluster, "cache", "config").set(term, "published")
+        await asyncio.Event().wait()
+
+    async with CacheRing(cluster, "sessions", node="a", address="10.0.0.7:9000").join():
+        await cluster.election("cache").run(publish)
+
+
+@pytest.mark.parametrize("publish", [publish_with_a_ring, publish_beside_a_cache_ring])
+async def test_a_node_receives_the_configuration(tmp_path, publish):
+    async with incumbent.connect(f"local://{tmp_path}/e") as cluster, asyncio.TaskGroup() as tasks:
+        publishing = tasks.create_task(publish(cluster))
+        async with aclosing(LeaderValue(cluster, "cache", "config").watch()) as values:
+            assert await anext(values) == b"published"
+        publishing.cancel()
 
 
 def test_a_blocking_coordinator_publishes_and_its_error_propagates(tmp_path):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -64,7 +65,7 @@ def test_an_installed_release_works(environment: Path, tmp_path: Path) -> None:
     assert run(environment / "incumbent", "--version", cwd=tmp_path).startswith("incumbent ")
     report = json.loads(run(environment / "incumbent", "demo", "--rounds", "1", "--json", cwd=tmp_path))
     assert report["verdict"] == "ok"
-    program, _ = programs(ROOT / "README.md")
+    (program,) = programs(ROOT / "README.md")
     with subprocess.Popen(
         [environment / "python", "-u", program.save(tmp_path)],
         cwd=tmp_path,
@@ -85,22 +86,26 @@ def test_an_installed_release_works(environment: Path, tmp_path: Path) -> None:
 def test_the_commands_of_the_installation_page(tool: str, source: str, tmp_path: Path) -> None:
     if not (ROOT / ".git").exists():
         pytest.skip("this is no clone")
-    pip_git, uv_git, build, pip_wheel, uv_wheel = blocks(ROOT / "docs/start/install.md", "console")
+    page = ROOT / "docs/start/install.md"
+    pip_git, pip_wheel = blocks(page, "console")
     if tool == "pip":
-        script, python = pip_git if source == "git" else build + pip_wheel, "python"
+        script, python = pip_git if source == "git" else pip_wheel, "python"
     else:
-        script = "uv init --python env/bin/python --name shop\n" + (
-            uv_git if source == "git" else build + uv_wheel
-        )
-        python = "uv run python"
+        add_git, add_wheel = re.findall(r"`(uv add .*?)`", page.read_text())
+        add = {
+            "git": pip_git.splitlines()[0].replace("pip install", add_git),
+            "wheel": f"{pip_wheel.splitlines()[0]}\n{add_wheel}",
+        }
+        script, python = f"uv init --python env/bin/python --name shop\n{add[source]}", "uv run python"
     for shown, real in {
         "$ ": "",
         "https://git.example.com/incumbent.git": f"file://localhost{ROOT}",
-        "REVISION": run("git", "rev-parse", "HEAD", cwd=ROOT).strip(),
+        "COMMIT": run("git", "rev-parse", "HEAD", cwd=ROOT).strip(),
         "VERSION": __version__,
     }.items():
         script = script.replace(shown, real)
     run(sys.executable, "-m", "venv", tmp_path / "env", cwd=tmp_path)
     shutil.copy(uv.find_uv_bin(), tmp_path / "env/bin")
     lines = ['PATH="$PWD/env/bin:$PATH"', "unset VIRTUAL_ENV", script, f"{python} -c 'import psycopg'"]
+    lines.append(f"{python.removesuffix('python')}incumbent --version")
     assert run("sh", "-ec", "\n".join(lines), cwd=tmp_path).endswith(f"incumbent {__version__}\n")

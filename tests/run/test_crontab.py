@@ -42,7 +42,8 @@ class Fleet:
         line = re.search(
             r"^0 3 \* \* \* +incumbent (.*) etcd://", (ROOT / "docs/guides/cron.md").read_text(), re.MULTILINE
         )
-        self.words = line[1].split()
+        # With the line's own TTL, the test would wait half a minute after each kill.
+        self.words = line[1].replace("--ttl 30", f"--ttl {TTL_S}").split()
         self.period_s = seconds("period", self.words[self.words.index("--once-per") + 1])
         self.first = time.time()
         self.rng = random.Random(1)

@@ -43,7 +43,7 @@ HTTPServer(("127.0.0.1", int(sys.argv[2])), Handler).serve_forever()
 @pytest.mark.slow
 @pytest.mark.long
 def test_traffic_follows_the_leader(tmp_path):
-    page = (ROOT / "docs/guides/load-balancers.md").read_text()
+    page = (ROOT / "docs/guides/services.md").read_text()
     (configuration,) = re.findall(r"^```text\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
     front, web_a, web_b, check_a, check_b = (free_port() for _ in range(5))
     for shown, real in {

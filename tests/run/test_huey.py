@@ -1,4 +1,4 @@
-"""The huey recipe in docs/guides/cron.md sends a minute's task once, even if the leader dies in that minute."""
+"""examples/huey_schedule.py sends a minute's task once, even if the leader dies in that minute."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 import incumbent
 from tests.contrib.server import PROGRAMS, SRC, Server
-from tests.examples import ROOT, blocks
+from tests.examples import ROOT
 from tests.surroundings.programs import installed
 
 HUEY = ("huey==3.5.5",)
@@ -35,7 +35,7 @@ def refuse(task):
 
 huey.enqueue = refuse
 """
-(RECIPE,) = (block for block in blocks(ROOT / "docs/guides/cron.md", "python") if "huey" in block)
+RECIPE = (ROOT / "examples/huey_schedule.py").read_text()
 
 
 @pytest.mark.long

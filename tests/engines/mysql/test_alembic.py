@@ -25,7 +25,7 @@ def dropped_tables(connection, script):
 
 async def test_autogenerate_with_the_documented_filter_drops_only_the_applications_tables():
     (documented,) = (
-        each for each in blocks(ROOT / "docs/engines/mysql.md", "python") if "include_name" in each
+        each for each in blocks(ROOT / "docs/guides/fencing.md", "python") if "include_name" in each
     )
     with mysql() as server:
         async with opened(server.url()):
