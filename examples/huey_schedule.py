@@ -16,7 +16,7 @@ def enqueue(tick, term):
         try:
             huey.enqueue(task)
         except Exception:  # an unhandled error would end the schedule
-            logging.getLogger(__name__).exception("Could not enqueue %s", task.name)
+            logging.exception("Could not enqueue %s", task.name)  # noqa: LOG015
 
 
 incumbent.Client(os.environ["INCUMBENT_URL"]).schedule("huey", every="1m").run(enqueue)

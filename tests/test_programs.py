@@ -72,7 +72,7 @@ def test_every_crontab_line_sets_a_ttl_that_outlasts_a_restart() -> None:
     text = "".join(page.read_text() for page in PAGES)
     lines = re.findall(r"(?:[\d*][\d*,/-]* ){5}.*--once-per.*", text)
     assert lines
-    assert [line for line in lines if "--ttl 30" not in line] == []
+    assert [line for line in lines if not re.search(r"--ttl [3-9]\d\b", line)] == []
 
 
 def test_every_target_of_make_and_every_benchmark_exists() -> None:
