@@ -125,12 +125,10 @@ def test_regular_functions_use_a_blocking_cluster(tmp_path):
 async def test_the_documented_examples(tmp_path):
     (function,) = sections(ROOT / "docs/guides/locks.md")["Locking a function"]
     calls = []
-    names = await run(
-        function,
-        ("/var/lib/app", f"{tmp_path}/locks"),
-        mark_shipped=lambda _, fencing_token: calls.append(fencing_token > 0),
-    )
-    with names["cluster"]:
+    with incumbent.Client(tmp_path / "locks") as client:
+        names = await run(
+            function, client=client, mark_shipped=lambda _, fencing_token: calls.append(fencing_token > 0)
+        )
         names["ship"](7)
     assert calls == [True]
 
