@@ -224,7 +224,7 @@ async def test_bump_makes_tokens_rise_after_check_has_found_a_fall(one, tmp_path
     before = [await record(url_of(one)) for _ in range(3)]
     await rebuild(one)
     await record(f"{url_of(one)}?cluster={CLUSTER}")  # this process remembers no token of that URL
-    await follow(await command("check", tmp_path / "history", code=1), url_of(one))
+    await follow(await command("check", tmp_path / "history", code=1), URL=url_of(one), TOKEN=max(before))
     assert await record(url_of(one)) > max(before)
 
 
@@ -245,9 +245,10 @@ async def test_bump_lets_an_observer_see_leaders_again(one, caplog):
         observing = tasks.create_task(observe())
         await new_token(url_of(one))
         await lead_until(seen.__contains__)
+        highest = max(filter(None, seen))
         await rebuild(one)
         await lead_until(lambda _: "the token fell" in caplog.text)
-        await follow(await logged(caplog, "the token fell"), url_of(one))
+        await follow(await logged(caplog, "the token fell"), URL=url_of(one), TOKEN=highest)
         await lead_until(seen.__contains__)
         observing.cancel()
 
@@ -357,7 +358,6 @@ async def test_the_help_of_run_describes_an_option_that_a_file_gets_wrong(tmp_pa
 
 
 async def test_bump_lets_a_standby_lead_on_an_engine_with_lower_tokens(tmp_path, url, caplog):
-    """A directory needs `--above`, which the first attempt reports."""
     await registry.bump(url, above=1)
     async with steady(tmp_path, "a") as replicas:
         await replicas.send(b"7")
@@ -366,8 +366,8 @@ async def test_bump_lets_a_standby_lead_on_an_engine_with_lower_tokens(tmp_path,
         replicas.connect = lambda _: incumbent.connect(lower, ttl=2)
         replicas.start("a")
         message = await logged(caplog, "engine bump")
-        assert "--above" in await follow(message, URL=lower, code=2)
-        await follow(message, "--above", await new_token(url), URL=lower)
+        assert "--above" in await command("engine", "bump", lower, code=2)
+        await follow(message, URL=lower, TOKEN=await new_token(url))
         assert await replicas.send(b"1") == 8
 
 

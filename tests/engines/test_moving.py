@@ -99,6 +99,27 @@ async def test_a_bump_renews_a_running_leaders_token_and_lets_nobody_pass_a_hold
     assert "run `incumbent engine bump" not in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("engine", ["redis", "postgresql", pytest.param("mysql", marks=pytest.mark.long)])
+async def test_a_leader_whose_term_a_bump_has_ended_does_not_recommend_another(engine, tmp_path, caplog):
+    tokens = []
+
+    async def work(term):
+        tokens.append(term.token)
+        await asyncio.Event().wait()
+
+    with EVERY[engine](tmp_path) as url:
+        async with incumbent.connect(url, ttl=9, guardian=False) as client, asyncio.TaskGroup() as tasks:
+            leading = tasks.create_task(client.election("e").run(work))
+            await until(lambda: tokens)
+            await command("engine", "bump", url)
+            await command("pause", url, "e")  # wakes the leader before its next renewal
+            await command("resume", url, "e")
+            await until(lambda: tokens[-1] > 1 << 56, 30)
+            leading.cancel()
+    assert "run `incumbent engine bump" not in caplog.text
+
+
 async def test_a_bumped_directory_continues_from_the_clock_after_a_reboot(tmp_path, close_later, monkeypatch):
     await registry.bump(f"local://{tmp_path}", above=1)
     monkeypatch.setattr("incumbent.engines.local.directory._floors", {})

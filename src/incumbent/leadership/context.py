@@ -60,7 +60,7 @@ class ClientContext(CoreContext):
         if "engine bump" in str(error):
             return f". The URL is {self.url}" if self.url and "bump URL" in str(error) else ""
         url = shlex.quote(self.url or "URL")
-        return f". To let the processes that saw this lead now, run `incumbent engine bump {url}`"
+        return f". To let the processes that saw this lead now, run `incumbent engine bump {url} --above TOKEN` with a recent token"
 
     async def ask_in(self, lane: Lane, act: Callable[[], Awaitable[T]], *, continues: bool = False) -> T:
         """Like `ask`, after waiting for a turn in `lane`."""

@@ -44,7 +44,7 @@ async def observe(context: ClientContext, election: str) -> AsyncGenerator[Sight
             if isinstance(sighting, Leader) and sighting.token:
                 if sighting.token < token_max:
                     log.error(
-                        "%s: the token fell to %d from %d, so the engine was restored or replaced; see `incumbent engine bump`",
+                        "%s: the token fell to %d from %d, so the engine was restored or replaced; see `incumbent engine bump URL --above TOKEN`",
                         election,
                         sighting.token,
                         token_max,

@@ -75,7 +75,7 @@ async def test_a_rebuilt_cluster_leads_with_higher_tokens_after_the_recommended_
         await one.start()
         async with asyncio.TaskGroup() as tasks:
             after = tasks.create_task(token())
-            await follow(await logged(caplog, "engine bump"))
+            await follow(await logged(caplog, "engine bump"), TOKEN=max(before))
         assert after.result() > max(before)
 
 

@@ -61,7 +61,7 @@ async def test_a_user_who_cannot_create_a_dropped_table_is_told_to_bump(server, 
     async with opened(url.replace("//app", "//narrow")) as narrow:
         _, claimed = await lead(narrow)
         server.ask(f"DROP TABLE {url.rpartition('=')[2]}")
-        with pytest.raises(IncarnationChanged, match="bump URL` as a user with CREATE"):
+        with pytest.raises(IncarnationChanged, match="bump URL --above TOKEN` as a user with CREATE"):
             await lead(narrow)
         await registry.bump(url)
         assert (await lead(narrow))[1].token > claimed.token

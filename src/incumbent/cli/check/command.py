@@ -21,9 +21,7 @@ HISTORY_BYTES_MAX: Final = 1024 * 1024 * 1024
 """Limit for one file: about five million events."""
 BOUND_S_MAX: Final = 366 * 86400
 EXIT: Final = {ElectionVerdict.OK: 0, ElectionVerdict.VIOLATED: 1, ElectionVerdict.UNKNOWN: 2}
-_TOKENS: Final = (
-    "Check that all candidates use the same engine, and run `incumbent engine bump` after a restore."
-)
+_TOKENS: Final = "Check that all candidates use the same engine, and run `incumbent engine bump URL --above TOKEN` after a restore."
 _FENCE: Final = "Check that the resource compares the token and writes in one atomic step."
 ADVICE: Final = {
     ElectionFault.OVERLAP: "Check that all candidates use the same engine, and that every kill is recorded.",

@@ -38,7 +38,7 @@ DOCTOR: Final = CliCommand(
 ENGINE: Final = CliCommand(
     "engine",
     "raise an engine's tokens after a restore or a move",
-    "incumbent engine bump redis://localhost",
+    "incumbent engine bump etcd://localhost --above 4711",
     "incumbent.cli.doctor.command:engine",
     _engine,
 )

@@ -98,7 +98,7 @@ class EtcdHistory:
 
     def _changed(self, why: str) -> IncarnationChanged:
         remedy = (
-            f"to resume elections, raise its incarnation to {self.needs} with `incumbent engine bump URL`"
+            f"to resume elections, raise its incarnation to {self.needs} or more with `incumbent engine bump URL --above TOKEN`"
             if self.needs
             else "its revision was raised, so elections can resume"
         )

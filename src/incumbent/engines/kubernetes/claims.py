@@ -238,6 +238,6 @@ def _next_token(election: Lease | None, snapshot: GroupSnapshot) -> int:
     if election is not None and token <= token_of(election):
         raise IncarnationChanged(
             f"the new token {token} is not higher than the previous one, {token_of(election)}, because the "
-            "cluster was restored; run `incumbent engine bump URL`"
+            "cluster was restored; run `incumbent engine bump URL --above TOKEN`"
         )
     return token

@@ -54,5 +54,5 @@ class KubernetesHistory:
     def _problem(self) -> str:
         return (
             "the cluster's etcd was restored from a backup, so tokens could repeat; this process will not "
-            f"lead until you run `incumbent engine bump '{self._url}'` and it prints {self._needs} or more"
+            f"lead until you run `incumbent engine bump '{self._url}' --above TOKEN` and it prints {self._needs} or more"
         )

@@ -218,7 +218,7 @@ def translated(
         )
     if code == NO_TABLE:
         return IncarnationChanged(
-            f"the table {settings.table} was dropped, or the URL lists a server that never had it; to create it again, run `incumbent engine bump URL` as a user with CREATE"
+            f"the table {settings.table} was dropped, or the URL lists a server that never had it; to create it again, run `incumbent engine bump URL --above TOKEN` as a user with CREATE"
         )
     if code == _NO_PLUGIN or "package is required" in words or "'pynacl'" in words:
         return Unsupported(

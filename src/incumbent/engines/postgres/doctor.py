@@ -159,7 +159,7 @@ async def _counters(link: PostgresConnection, settings: PostgresSettings) -> lis
     if link.hides_wal:
         words = (
             "this role cannot call pg_current_wal_flush_lsn() or pg_walfile_name(), so a restore or a failover that "
-            "loses writes can repeat tokens; run `incumbent engine bump URL` after one, before clients reconnect"
+            "loses writes can repeat tokens; run `incumbent engine bump URL --above TOKEN` after one, before clients reconnect"
         )
         found.append(Finding(Severity.WARNING, "postgresql-hidden-wal", words))
     elif (timeline := int((await link.record(_WAL_FILE))["name"][:8], 16)) >= TIMELINE_HIGH:

@@ -34,7 +34,7 @@ class LoginRejected(NotAllowed):
 
 def tables_lost(words: str) -> IncarnationChanged:
     return IncarnationChanged(
-        f"the engine's tables and functions are missing or empty: {words}; run `incumbent engine bump URL` "
+        f"the engine's tables and functions are missing or empty: {words}; run `incumbent engine bump URL --above TOKEN` "
         "to create them again"
     )
 

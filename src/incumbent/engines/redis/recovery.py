@@ -103,7 +103,7 @@ class Recovery:
             raise known_wait(
                 IncarnationChanged(
                     f"{self.loss.reason}. This process waits {self.loss.wait_s:g} s from then for earlier leases to expire. "
-                    f"If no earlier holder is still working, incumbent engine bump '{self._shown_url}' ends the wait"
+                    f"If no earlier holder is still working, incumbent engine bump '{self._shown_url}' --above TOKEN ends the wait"
                 )
             )
 

@@ -58,7 +58,7 @@ class ZooKeeperHistory:
 
     def _went_back(self, how: str) -> None:
         log.error(
-            "ZooKeeper was restored or emptied: its history went back %s; run `incumbent engine bump URL`",
+            "ZooKeeper was restored or emptied: its history went back %s; run `incumbent engine bump URL --above TOKEN`",
             how,
         )
         self.breaks += 1
@@ -72,7 +72,7 @@ class ZooKeeperHistory:
         ):
             raise IncarnationChanged(
                 f"ZooKeeper was restored or emptied, and its incarnation ({incarnation}) has not been "
-                "raised since; run `incumbent engine bump URL`"
+                "raised since; run `incumbent engine bump URL --above TOKEN`"
             )
         self._must_exceed = None
         self.incarnation = incarnation

@@ -115,7 +115,9 @@ class TermMonitor:
                 except (MemberGone, SessionGone):
                     return Reason.EVICTED
                 except IncarnationChanged as error:
-                    self.cause = str(error) + context.fix_of_reset(error)
+                    self.cause = str(
+                        error
+                    )  # no remedy, because a bump or a takeover ends a term like this too
                     return Reason.ENGINE_RESET
                 except Unsupported as error:
                     log.error("%s: stepping down: %s", self._election, error)

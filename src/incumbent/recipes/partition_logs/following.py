@@ -98,7 +98,7 @@ class FollowedPartitions:
             follower = LogFollower(local.log, epoch=epoch, stored=local.stored, committed=committed)
         except StaleToken as error:  # the table is older than the log, after the engine was restored
             logger.warning(
-                "partition %d cannot be replicated; if the engine was restored, run `incumbent engine bump`: %s",
+                "partition %d cannot be replicated; if the engine was restored, run `incumbent engine bump URL --above TOKEN`: %s",
                 number,
                 error,
             )

@@ -92,7 +92,7 @@ class LedPartitions:
         if state.epoch <= local.log.newest:
             logger.error(
                 "partition %d: cannot lead in epoch %d, because the log has records from epoch %d; "
-                "if the engine was restored, run `incumbent engine bump`",
+                "if the engine was restored, run `incumbent engine bump URL --above TOKEN`",
                 number, state.epoch, local.log.newest,
             )  # fmt: skip
             return

@@ -67,7 +67,9 @@ logger = get_logger("incumbent.standby")
 RETRY_S: Final = 0.02
 REFUSED_S: Final = 1.0
 """Between two attempts to follow a replica that refuses this one until somebody changes something."""
-BUMP_NEEDED: Final = "the engine issues tokens that were used before: run `incumbent engine bump URL`"
+BUMP_NEEDED: Final = (
+    "the engine issues tokens that were used before: run `incumbent engine bump URL --above TOKEN`"
+)
 SNAPSHOT_EVERY: Final = 100_000
 BACKLOG_CHECK_S: Final = 0.1
 ENGINE_TTLS_MAX: Final = 1.5
