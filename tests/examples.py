@@ -53,13 +53,12 @@ def example_files() -> dict[Path, str]:
 def deployment_files() -> dict[Path, str]:
     """The units, settings and manifests that pages show in full."""
     page = ROOT / "docs/operations/deployment.md"
-    scheduler, voter = blocks(page, "ini")
-    rbac, deployment = blocks(page, "yaml")
+    (scheduler,) = blocks(page, "ini")
+    (deployment,) = blocks(page, "yaml")
+    (node,) = blocks(ROOT / "docs/cluster/operating.md", "toml")
     files = {
         "systemd/scheduler.service": scheduler,
-        "systemd/incumbent.service": voter,
-        "systemd/node.toml": blocks(page, "toml")[0],
-        "kubernetes/rbac.yaml": rbac,
+        "systemd/node.toml": node,
         "kubernetes/deployment.yaml": deployment,
         "kubernetes/leader-service.yaml": blocks(ROOT / "docs/frameworks/kubernetes.md", "yaml")[0],
     }

@@ -1,4 +1,4 @@
-# Three voters with mutual TLS, and two workers of which one leads. See docs/operations/deployment.md.
+# Three voters with mutual TLS, and two workers of which one leads. See docs/cluster/operating.md.
 name: incumbent
 
 x-common: &common

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import ssl
 import subprocess
@@ -12,7 +13,9 @@ from pathlib import Path
 
 import pytest
 
+import incumbent
 from incumbent.cli import main
+from tests.examples import blocks
 from tests.net.ports import free_addresses
 
 PAGE = Path(__file__).parents[2] / "docs/cluster/README.md"
@@ -101,6 +104,19 @@ def test_a_wrong_name_is_refused_before_anything_is_made(
     assert main(["certificates", str(tmp_path / "tls"), *more]) == 2
     assert words in capsys.readouterr().err
     assert not (tmp_path / "tls").exists()
+
+
+@pytest.mark.slow
+def test_the_manuals_embedded_voter_leads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert main(["certificates", "tls", "--voter", "a"]) == 0
+    (example,) = blocks(PAGE, "python")
+    ((host, port),) = free_addresses(1)
+    example = re.sub(r"(?m)^PEERS = .*", f'PEERS = "a@{host}:{port}"', example)
+    terms: list[incumbent.Term] = []
+    names = {"incumbent": incumbent, "work": terms.append}
+    exec(example.replace("/var/lib/app", str(tmp_path)), names)
+    assert len(terms) == 1
 
 
 def test_without_openssl_the_error_says_so(

@@ -28,7 +28,8 @@ PAGE = ROOT / "docs/operations/recovery.md"
 
 
 async def move(old, new):
-    pause, read, check, bump = re.findall(r"\$ incumbent (.*)", PAGE.read_text())
+    _, steps = PAGE.read_text().split("## Moving to another engine\n")
+    pause, read, check, bump = re.findall(r"\$ incumbent (.*)", steps)
     values = {"OLD_URL": old, "NEW_URL": new}
 
     async def step(line):

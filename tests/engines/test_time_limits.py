@@ -18,7 +18,7 @@ from tests.servers.every import EVERY
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
-TTL_S, EXPIRY_S = 30, 31
+EXPIRY_S = 31
 SHOP = """
 import os, time, incumbent
 from incumbent.recipes import Lock
@@ -44,7 +44,10 @@ class Event(str):
         return "it"
 print(flush=True)
 for line in sys.stdin:
-    print(handler(Event(line.strip()), None), flush=True)
+    try:
+        print(handler(Event(line.strip()), None), flush=True)
+    except incumbent.RetryLater:
+        print("retry later", flush=True)
 """
 
 
@@ -103,7 +106,7 @@ def function(environment, ttl):
     (source,) = [
         each for each in blocks(ROOT / "docs/operations/deployment.md", "python") if "def handler" in each
     ]
-    command = ["-c", source.replace(f"ttl={TTL_S}", f"ttl={ttl}") + INVOCATIONS]
+    command = ["-c", source.replace("guardian=False", f"guardian=False, ttl={ttl}") + INVOCATIONS]
     with container(
         command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
     ) as process:
@@ -137,4 +140,4 @@ def test_a_function_gets_its_lock_after_a_freeze_and_after_a_time_limit(environm
         time.sleep(ttl + 1)
         with function(environment, ttl) as invoke:
             results.append(invoke(limit_s=5))
-    assert results == [worked if environment["INCUMBENT_URL"].startswith("redis") else "killed", worked]
+    assert results == [worked if environment["INCUMBENT_URL"].startswith("redis") else "retry later", worked]

@@ -5,6 +5,10 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
+import threading
+import time
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -12,6 +16,7 @@ from typing import Any
 import pytest
 
 import incumbent
+from incumbent.cli import main
 from tests.examples import ROOT, blocks, run, sections
 from tests.servers.packages import tool
 
@@ -49,36 +54,41 @@ async def test_a_leader_that_is_watched_over(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_a_hand_over(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_hand_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (block,) = OPERATE["Hand over"]
-    url = f"local://{tmp_path}/e"
-    begun = asyncio.Event()
-    flushed = asyncio.Event()
-    handed_over = asyncio.Event()
+    (line,) = [each for each in blocks(ROOT / "docs/operations/commands.md", "console") if "handover" in each]
+    monkeypatch.setenv("INCUMBENT_URL", url := f"local://{tmp_path}/e")
+    events: list[str] = []
+    finished = threading.Event()
 
-    async def step(fencing_token: int) -> None:
-        assert fencing_token > 0
-        begun.set()
-        await asyncio.sleep(0.01)
+    def host(name: str, client: incumbent.Client) -> None:
+        def step(fencing_token: int) -> None:
+            assert fencing_token > 0
+            if name == "node-b":
+                events.append(f"{name} leads")
+                finished.wait()
+                raise InterruptedError
+            time.sleep(0.01)
 
-    async def flush() -> None:
-        flushed.set()
+        names = {"incumbent": incumbent, "client": client, "step": step}
+        names["load_cache"] = lambda: events.append(f"{name} warms up")
+        names["flush"] = lambda: events.append(f"{name} flushes")
+        with suppress(InterruptedError):
+            exec(block.replace("node-a", name), names)
 
-    async def follow() -> None:
-        await begun.wait()
-        async with incumbent.connect(url) as other, other.election("orders", candidate="node-b").campaign():
-            await handed_over.wait()
-
-    following = asyncio.create_task(follow())
-    async with incumbent.connect(url) as cluster:
-        names = {"cluster": cluster, "incumbent": incumbent, "asyncio": asyncio, "load_cache": anything}
-        waiting = "while len(await election.candidates()) < 2: await asyncio.sleep(0.01)"
-        names = await run(block, ("\n...\n", f"\n{waiting}\n"), step=step, flush=flush, **names)
-        assert capsys.readouterr().out.startswith("done node-b 0.")
-        assert flushed.is_set()
-        await names["leading"]
-    handed_over.set()
-    await following
+    with ThreadPoolExecutor() as pool, incumbent.Client(url) as a, incumbent.Client(url) as b:
+        hosts: list[Future[None]] = []
+        for name, client in (("node-a", a), ("node-b", b)):
+            hosts.append(pool.submit(host, name, client))
+            while len(a.election("orders").candidates()) < len(hosts):
+                time.sleep(0.01)
+        try:
+            assert main(line.split()[2:]) == 0
+        finally:
+            finished.set()
+        for each in hosts:
+            each.result(30)
+    assert events == ["node-b warms up", "node-a flushes", "node-b leads"]
 
 
 async def test_a_preference(tmp_path: Path) -> None:

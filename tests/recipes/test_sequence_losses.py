@@ -37,7 +37,8 @@ def assert_rising(terms):
 
 async def lose_twice(url, lose):
     """The second loss also undoes the bump that followed the first."""
-    (step,) = re.findall(r"\$ incumbent (engine bump .*)", (ROOT / "docs/start/production.md").read_text())
+    page = (ROOT / "docs/operations/recovery.md").read_text()
+    (step,) = re.findall(r"\$ incumbent (engine bump URL.*)", page)
     terms = [await issue(url)]
     for _ in range(2):
         terms.append(await issue(url))

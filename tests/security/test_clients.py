@@ -1,4 +1,4 @@
-"""What a client with a login can and cannot do: docs/cluster/security.md names these tests."""
+"""What a client with a login can and cannot do: SECURITY.md names these tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What another user of the same machine can and cannot do: docs/cluster/security.md names these tests."""
+"""What another user of the same machine can and cannot do: SECURITY.md names these tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What somebody on the network can and cannot do who has no login: docs/cluster/security.md names these tests."""
+"""What somebody on the network can and cannot do who has no login: SECURITY.md names these tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each sentence in the tables of docs/cluster/security.md names the test that shows it, visibly or in an HTML comment."""
+"""Each sentence in the tables of SECURITY.md names the test that shows it, visibly or in an HTML comment."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from incumbent.cli import main
 from tests.examples import blocks
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs/cluster/security.md"
+PAGE = ROOT / "SECURITY.md"
 TEST = re.compile(r"(tests/[\w/]+\.py)::(?:(\w+)::)?(\w+)")
 
 
@@ -60,8 +60,8 @@ def test_a_sentence_without_a_test_is_found() -> None:
 
 
 def test_the_rules_on_the_page_are_taken(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (node,) = blocks(ROOT / "docs/operations/deployment.md", "toml")
-    (rules,) = blocks(PAGE, "toml")
+    (node,) = blocks(ROOT / "docs/cluster/operating.md", "toml")
+    (rules,) = blocks(ROOT / "docs/cluster/security.md", "toml")
     (tmp_path / "billing.secret").write_text("0123456789abcdef")
     (tmp_path / "node.toml").write_text(node + rules.replace("/etc/incumbent/billing", f"{tmp_path}/billing"))
     names = ["orders/eu", "billing", "lock/billing", "other"]

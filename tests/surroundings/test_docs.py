@@ -21,7 +21,7 @@ from tests.examples import ROOT, blocks
 from tests.surroundings.programs import PACKAGES, SRC, installed
 
 PAGE = ROOT / "docs/operations/deployment.md"
-UNITS = [text for text in blocks(PAGE, "ini") if "[Service]" in text]
+UNITS = [(ROOT / f"examples/systemd/{name}.service").read_text() for name in ("scheduler", "incumbent")]
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd")
@@ -35,13 +35,13 @@ def test_systemd_takes_each_unit(unit: str, tmp_path: Path) -> None:
 
 def test_a_unit_starts_a_voter_by_the_file_that_is_shown() -> None:
     (command,) = re.findall(r"^ExecStart=\S*/incumbent (.*)$", "".join(UNITS), flags=re.MULTILINE)
-    (settings,) = blocks(PAGE, "toml")
+    (settings,) = blocks(ROOT / "docs/cluster/operating.md", "toml")
     assert build_parser().parse_args(command.split()).config == "/etc/incumbent/node.toml"
     assert tomllib.loads(settings).keys() <= {option.key for option in OPTIONS}
 
 
 def test_the_manifest_selects_its_own_pods() -> None:
-    _, manifest = blocks(PAGE, "yaml")
+    (manifest,) = blocks(PAGE, "yaml")
     spec = yaml.safe_load(manifest)["spec"]
     assert spec["selector"]["matchLabels"] == spec["template"]["metadata"]["labels"]
     pod = spec["template"]["spec"]

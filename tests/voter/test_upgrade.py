@@ -42,7 +42,7 @@ class Rolling:
         self._cluster.leader()
 
     def restart(self, name: str, command: Sequence[str]) -> None:
-        """As docs/cluster/README.md has it."""
+        """As docs/cluster/operating.md has it."""
         self._cluster.stop(name)
         self.start(name, command)
         until(lambda: self._page(name, "readyz") is not None)

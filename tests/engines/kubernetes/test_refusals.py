@@ -29,7 +29,7 @@ from incumbent.testing.kubernetes import Fault, Harm
 from tests.closing import CloseLater
 from tests.engines.kubernetes.lab import KubernetesLab, claimed, joined, kubernetes_lab, leading
 
-PAGE = Path(__file__).parents[3] / "docs/operations/deployment.md"
+ROLE = Path(__file__).parents[3] / "examples/kubernetes/rbac.yaml"
 
 
 @pytest.fixture
@@ -39,8 +39,8 @@ async def lab(tmp_path: Path) -> AsyncIterator[KubernetesLab]:
 
 
 def documented() -> tuple[str, ...]:
-    """The verbs of the Role in the docs."""
-    found = re.search(r"resources: \[leases\]\n +verbs: \[(.*)\]", PAGE.read_text())
+    """The verbs of the Role in the examples."""
+    found = re.search(r"resources: \[leases\]\n +verbs: \[(.*)\]", ROLE.read_text())
     assert found is not None
     return tuple(found[1].split(", "))
 
