@@ -111,7 +111,7 @@ def test_the_manuals_embedded_voter_leads(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.chdir(tmp_path)
     assert main(["certificates", "tls", "--voter", "a"]) == 0
     (example,) = blocks(PAGE, "python")
-    ((host, port),) = free_addresses(1)
+    host, port = free_addresses("a")["a"]
     example = re.sub(r"(?m)^PEERS = .*", f'PEERS = "a@{host}:{port}"', example)
     terms: list[incumbent.Term] = []
     names = {"incumbent": incumbent, "work": terms.append}

@@ -66,12 +66,13 @@ def test_a_hand_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             assert fencing_token > 0
             if name == "node-b":
                 events.append(f"{name} leads")
-                finished.wait()
+            if finished.wait(None if name == "node-b" else 0.01):
                 raise InterruptedError
-            time.sleep(0.01)
 
-        names = {"incumbent": incumbent, "client": client, "step": step}
-        names["load_cache"] = lambda: events.append(f"{name} warms up")
+        async def load_cache() -> None:
+            events.append(f"{name} warms up")
+
+        names = {"incumbent": incumbent, "client": client, "step": step, "load_cache": load_cache}
         names["flush"] = lambda: events.append(f"{name} flushes")
         with suppress(InterruptedError):
             exec(block.replace("node-a", name), names)
