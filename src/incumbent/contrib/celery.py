@@ -3,7 +3,7 @@
 Enable it in the app's settings::
 
     app.conf.beat_scheduler = "incumbent.contrib.celery:Scheduler"
-    app.conf.incumbent_url = "postgresql://db/app"
+    app.conf.incumbent_url = incumbent.Client("postgresql://db/app")
 
 The wrapped scheduler still decides what is due. Each run is recorded in the engine before that scheduler
 advances the task, so a run is sent at most once, and a run that cannot be recorded stays due.
@@ -25,7 +25,7 @@ from celery.schedules import crontab, schedule
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 from celery.utils.time import maybe_make_aware
 
-from incumbent.contrib.job_leader import RETRY_S, STEP_S_MAX, JobLeader
+from incumbent.contrib.job_leader import DEFAULT_TTL, RETRY_S, STEP_S_MAX, JobLeader
 from incumbent.durations import seconds
 from incumbent.errors import InvalidInput
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S
@@ -53,10 +53,11 @@ class Scheduler:
 
     It reads these Celery settings:
 
-    - `incumbent_url`: the engine's URL. The default is ``$INCUMBENT_URL``, then a Django project's database.
+    - `incumbent_url`: an `incumbent.Client`, which the beat shares and never closes, or an engine's URL. The
+      default is ``$INCUMBENT_URL``, then a Django project's database.
     - `incumbent_scheduler`: the scheduler to wrap. The default is Celery's own.
     - `incumbent_election`: the election's name. The default is ``"celery-beat"``.
-    - `incumbent_ttl`: the TTL. The default is 5 seconds.
+    - `incumbent_ttl`: the TTL. The default is the client's, or 5 seconds with a URL.
 
     A configuration error raises `InvalidInput`, `Unsupported` or `NotAllowed`.
     """
@@ -86,10 +87,11 @@ class _LeaderBeat(beat.Scheduler):
         self._zone = f"timezone {app.conf.timezone}"
         # Before the wrapped scheduler opens its schedule, so that invalid settings change nothing.
         self._broker = _BrokerCheck(app)
+        ttl = app.conf.get("incumbent_ttl", DEFAULT_TTL)
         self._leader = JobLeader(
             _engine_url(app),
             app.conf.get("incumbent_election", "celery-beat"),
-            ttl=seconds("incumbent_ttl", app.conf.get("incumbent_ttl", 5.0)),
+            ttl=ttl if ttl is DEFAULT_TTL else seconds("incumbent_ttl", ttl),
             obstacle=self._obstacle,
             scheduled=lambda: self._names,
             setting="incumbent_election",
@@ -487,8 +489,9 @@ def _wrapped_class(app: Any) -> type:
     return found
 
 
-def _engine_url(app: Any) -> str | os.PathLike[str]:
-    url: str | os.PathLike[str] | None = app.conf.get("incumbent_url") or os.environ.get("INCUMBENT_URL")
+def _engine_url(app: Any) -> Any:
+    """Return a client or a URL."""
+    url = app.conf.get("incumbent_url") or os.environ.get("INCUMBENT_URL")
     if url:
         return url
     if os.environ.get("DJANGO_SETTINGS_MODULE"):

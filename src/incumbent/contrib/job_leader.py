@@ -10,6 +10,7 @@ import asyncio
 import atexit
 import json
 import os
+import socket
 import threading
 import time
 from collections import deque
@@ -18,9 +19,10 @@ from contextlib import aclosing, contextmanager, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from incumbent.client import TTL_S, Client
 from incumbent.contrib.running_jobs import RunningJobs
 from incumbent.contrib.tick_record import LastTick, TickCell, TickRecord, digest
-from incumbent.durations import Duration, seconds
+from incumbent.durations import Duration
 from incumbent.engines.inputs import check_name
 from incumbent.engines.registry import check_url
 from incumbent.errors import (
@@ -31,13 +33,14 @@ from incumbent.errors import (
     NotAllowed,
     Unsupported,
 )
-from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, connect, portal_of
-from incumbent.leadership.connect import context_of
+from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, Cluster, connect, connection_of, portal_of
+from incumbent.leadership.connect import checked_ttl, context_of
 from incumbent.leadership.core.lease import RELEASE_DELAY_S
 from incumbent.leadership.election import Election
 from incumbent.leadership.hosts.calling_thread import CallingThread
 from incumbent.leadership.reasons import RELEASED, Reason
 from incumbent.leadership.reports.instruments import declare_election
+from incumbent.leadership.state.names import default_name
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S, in_words
 from incumbent.leadership.term import Term
 from incumbent.system.backoff import Backoff
@@ -69,6 +72,13 @@ _STILL_FIRST: Final = RELEASED | {None, Reason.MAINTENANCE, Reason.FAULTY}
 """With these values of `Term.reason`, no other process can lead until this one has left the queue."""
 
 
+class DefaultTtl(float):
+    """A `ttl` that the caller did not pass. It applies to a URL, but a client uses its own."""
+
+
+DEFAULT_TTL: Final = DefaultTtl(5)
+
+
 class Deployed(NamedTuple):
     """When a process's scheduler was started, as a Unix time, and a digest of the jobs that it declared."""
 
@@ -87,15 +97,16 @@ class JobLeader:
     - `obstacle` returns why the scheduler cannot work, or None. It only campaigns while there is none.
     - `scheduled` returns the jobs whose entries must be kept when the record is full.
 
-    `setting` is what the user calls the election's name, for messages.
+    `setting` is what the user calls the election's name, for messages. A client is shared with the rest of the
+    application, so it is never closed here.
     """
 
     def __init__(
         self,
-        url: str | os.PathLike[str],
+        url: Client | str | os.PathLike[str],
         election: str,
         *,
-        ttl: Duration = 5.0,
+        ttl: Duration = DEFAULT_TTL,
         fenced: bool = False,
         on_elected: Callable[[], object] = lambda: None,
         running: Callable[[], Collection[str]] | None = None,
@@ -108,10 +119,10 @@ class JobLeader:
         self._name = check_name(setting, election)
         if isinstance(url, str):
             check_url(url)
-        self._cluster = connect(url, ttl=ttl)
-        # How long a failover can take. Some engines notice an expired lease up to one TTL late.
-        self._usual_failover_s = max(2 * seconds("ttl", ttl), handover_s) + RELEASE_DELAY_S + RETRY_S
-        self.failover_s = self._usual_failover_s
+        self._cluster: Cluster = url if isinstance(url, Cluster) else connect(url, ttl=ttl)
+        self._is_shared = self._cluster is url
+        self._ttl_s = None if self._is_shared and isinstance(ttl, DefaultTtl) else checked_ttl(ttl)
+        self._waited_s, self._candidate = 0.0, ""
         self._fenced, self._setting = fenced, setting
         self._on_elected, self._running, self._obstacle = on_elected, running or tuple, obstacle
         self._jobs = None if running is None else RunningJobs(election, running)
@@ -155,6 +166,8 @@ class JobLeader:
         self._application, self._tasks = application[:NAME_SHOWN_MAX], {digest(task) for task in tasks}
         self._pid, self._deployed = os.getpid(), deployed or Deployed()
         self._record = TickRecord(self._name, self._scheduled)  # forked workers must not share a writer id
+        # Not the client's name, or a scheduler would overlook the running jobs of an earlier one on that client.
+        self._candidate = default_name(socket.gethostname(), self._pid, os.urandom(4))
         declare_election(self._name)
         self._thread = threading.Thread(target=self._run, name=f"incumbent-jobs-{self._name}", daemon=True)
         self._thread.start()
@@ -203,6 +216,13 @@ class JobLeader:
         """Whether this process may begin ticks at this moment."""
         term = self.term
         return term is not None and term.is_valid and not (self._is_leaving or self._stopped.is_set())
+
+    @property
+    def failover_s(self) -> float:
+        """How long a failover can take. Some engines notice an expired lease up to one TTL late."""
+        cluster = connection_of(self._cluster)().cluster  # Django's client only knows its TTL once connected
+        ttl_s = self._ttl_s or (TTL_S if cluster is None else context_of(cluster).lease_ttl)
+        return max(2 * ttl_s, self._handover_s) + RELEASE_DELAY_S + RETRY_S + self._waited_s
 
     def running_elsewhere(self, job: str) -> int:
         """Return how many runs of the job former leaders have not finished."""
@@ -390,7 +410,8 @@ class JobLeader:
             while self._only_waits_for_jobs():
                 time.sleep(LOOK_S)
         finally:
-            self._cluster.close()
+            if not self._is_shared:
+                self._cluster.close()
             atexit.unregister(self._close_at_exit)
 
     def _log_error(self, message: str) -> None:
@@ -406,7 +427,10 @@ class JobLeader:
             while self._problem() and not self._stopped.wait(LOOK_S):
                 pass
             return
-        election, here = cluster.election(self._name, fenced=self._fenced), CallingThread()
+        election = cluster.election(
+            self._name, candidate=self._candidate, fenced=self._fenced, ttl=self._ttl_s
+        )
+        here = CallingThread()
         identity = {
             "application": self._application,
             "tasks": sorted(self._tasks)[:TASKS_SHOWN_MAX],
@@ -469,7 +493,7 @@ class JobLeader:
     def _lead(self, term: Term) -> None:
         portal, cluster = portal_of(self._cluster)
         self._cell = cell = TickCell(context_of(cluster), term)
-        self.failover_s = self._usual_failover_s + context_of(cluster).engine_status.waited_s()
+        self._waited_s = context_of(cluster).engine_status.waited_s()
         try:
             stored = portal.call(cell.read())
             if self._jobs is not None:

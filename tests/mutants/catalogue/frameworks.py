@@ -11,6 +11,7 @@ RECORD: Final = "contrib/tick_record.py"
 DISPATCH: Final = "contrib/apscheduler/dispatch.py"
 KUBERNETES: Final = "contrib/kubernetes.py"
 OF_JOB_LEADER: Final = "tests/contrib/test_job_leader.py"
+OF_CLIENT: Final = "tests/contrib/test_shared_client.py"
 OF_APSCHEDULER: Final = "tests/contrib/test_apscheduler.py"
 OF_BEHAVIOUR: Final = "tests/contrib/test_apscheduler_jobs.py"
 OF_PROGRESS: Final = "tests/contrib/test_apscheduler_progress.py"
@@ -220,6 +221,20 @@ FRAMEWORKS: Final[tuple[Mutant, ...]] = (
         "            if has_start:\n",
         "            if False:\n",
         (suite(OF_DEPLOYMENTS),),
+    ),
+    Mutant(
+        "a scheduler closes the application's client",
+        JOB_LEADER,
+        "if not self._is_shared:",
+        "if True:",
+        (suite(f"{OF_CLIENT}::test_scheduler_shares_the_connection_and_leaves_it_open"),),
+    ),
+    Mutant(
+        "a scheduler overlooks the running job of an earlier one on its client",
+        JOB_LEADER,
+        "candidate=self._candidate,",
+        "",
+        (suite(f"{OF_CLIENT}::test_scheduler_counts_the_running_job_of_an_earlier_one_on_the_same_client"),),
     ),
     Mutant(
         "a former leader points the Service at itself",

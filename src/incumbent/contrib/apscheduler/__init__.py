@@ -2,9 +2,8 @@
 
 For example::
 
-    from incumbent.contrib.apscheduler import BackgroundScheduler
-
-    scheduler = BackgroundScheduler("postgresql://db/app", "reports")
+    client = incumbent.Client("postgresql://db/app")
+    scheduler = BackgroundScheduler(client, "reports")
     scheduler.add_job(send_report, "cron", hour=6)
     scheduler.start()
 
@@ -77,6 +76,13 @@ class _LeaderScheduler(DispatchingScheduler):
         **options: Any,
     ) -> Any:
         """As in APScheduler, but the default id is derived from the function's name.
+
+        A function's first job is ``module:function``. Further jobs from decorators, or added before `start`,
+        get ``#2``, ``#3`` and so on, and `start` removes leftover numbers from a shared store. Further jobs
+        added while running get ``@`` and a digest of their arguments and, if necessary, their trigger.
+
+        While running, `replace_existing` without an id replaces the function's job with the same arguments.
+        For a recurring job, a process's first such call also replaces one with other arguments.
 
         Raises InvalidInput for a function without an importable name and without `id`, and for a job that
         is due immediately but that the leader would never see.
@@ -234,14 +240,14 @@ class _LeaderScheduler(DispatchingScheduler):
 class BlockingScheduler(_LeaderScheduler, blocking.BlockingScheduler):
     """APScheduler's `BlockingScheduler`, running jobs only on the leader.
 
-    The first two arguments are the engine's URL and the election's name.
+    The first two arguments are a client or a URL, and the election's name.
     """
 
 
 class AsyncIOScheduler(_LeaderScheduler, LoopScheduler):
     """APScheduler's `AsyncIOScheduler`, running jobs only on the leader.
 
-    The first two arguments are the engine's URL and the election's name. Jobs and listeners run on the event
+    The first two arguments are a client or a URL, and the election's name. Jobs and listeners run on the event
     loop as usual. The loop never waits for the engine, so there `start` logs a rejected configuration instead
     of raising, and `shutdown` returns before the handover.
     """
@@ -250,5 +256,5 @@ class AsyncIOScheduler(_LeaderScheduler, LoopScheduler):
 class BackgroundScheduler(_LeaderScheduler, background.BackgroundScheduler):
     """APScheduler's `BackgroundScheduler`, running jobs only on the leader.
 
-    The first two arguments are the engine's URL and the election's name.
+    The first two arguments are a client or a URL, and the election's name.
     """

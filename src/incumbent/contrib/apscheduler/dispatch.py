@@ -35,11 +35,12 @@ from apscheduler.schedulers import SchedulerAlreadyRunningError
 from apscheduler.schedulers.base import STATE_PAUSED, STATE_RUNNING, BaseScheduler
 from apscheduler.util import check_callable_args
 
+from incumbent.client import Client
 from incumbent.contrib.apscheduler import forks
 from incumbent.contrib.apscheduler.job_ids import describe_arguments, has_default_id
 from incumbent.contrib.apscheduler.stored_jobs import UnloadableJob, copy_job, keep_unloadable_jobs
 from incumbent.contrib.apscheduler.triggers import DateRanges, describe, is_one_off, run_after
-from incumbent.contrib.job_leader import Deployed, JobLeader
+from incumbent.contrib.job_leader import DEFAULT_TTL, Deployed, JobLeader
 from incumbent.contrib.tick_record import digest
 from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput, LeadershipLost
@@ -87,18 +88,20 @@ class DispatchingScheduler(BaseScheduler):
 
     def __init__(
         self,
-        url: str | os.PathLike[str],
+        url: Client | str | os.PathLike[str],
         election: str,
         *,
-        ttl: Duration = 5.0,
+        ttl: Duration = DEFAULT_TTL,
         fenced: bool = False,
         handover_timeout: Duration = 8.0,  # less than `incumbent resign` waits for its confirmation
         gconfig: Mapping[str, object] | None = None,
         **options: Any,
     ) -> None:
-        """`ttl` is passed to `incumbent.connect`, `fenced` to `Cluster.election`, and the other options to
-        APScheduler. A leader that steps down waits up to `handover_timeout` for its running jobs, which
-        then count toward `max_instances` on the next leader.
+        """`url` is an `incumbent.Client`, which the scheduler shares and never closes, or an engine's URL.
+
+        `ttl` defaults to the client's, or to 5 seconds with a URL. `fenced` is passed to `Cluster.election`,
+        and the other options to APScheduler. A leader that steps down waits up to `handover_timeout` for its
+        running jobs, which then count toward `max_instances` on the next leader.
 
         Raises InvalidInput, or Unsupported if the engine's driver is not installed.
         """

@@ -3,7 +3,7 @@
 For example::
 
     with transaction.atomic():
-        term = lock_until_commit(f"account-{account_id}", timeout=5)
+        term = lock_until_commit(f"account-{account_id}", timeout=5, cluster=client)
         ...
 """
 
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -20,6 +20,8 @@ from urllib.parse import quote, unquote, urlencode, urlsplit
 from django.conf import settings
 from django.db import connections
 
+from incumbent.client import TTL_S as CLIENT_TTL_S
+from incumbent.client import Client
 from incumbent.contrib.django.engine_for_tests import is_under_test, temporary_url
 from incumbent.contrib.django.mysql import mysql_url
 from incumbent.contrib.django.transaction_locks import locks_of
@@ -35,7 +37,7 @@ from incumbent.recipes.blocking import Lock
 from incumbent.system.threads import in_thread
 from incumbent.text import get_logger
 
-__all__ = ["cluster", "engine_url", "lock_until_commit"]
+__all__ = ["client", "cluster", "engine_url", "lock_until_commit"]
 
 logger = get_logger(__name__)
 
@@ -49,24 +51,33 @@ SET_URL: Final = "set INCUMBENT_URL, in the settings or the environment, to an e
 
 
 @asynccontextmanager
-async def _connect(**arguments: Any) -> AsyncIterator[Any]:
+async def _connect(default_ttl: float | None = None, **arguments: Any) -> AsyncIterator[Any]:
     """Read the settings only now: at import time they may be incomplete, and the test runner changes them later."""
     private = is_under_test() and not getattr(settings, "INCUMBENT_URL", None)
     url = temporary_url() if private else await in_thread(_engine_url)  # the backend may fetch a password
-    async with checked_opener(url, ttl=TTL_S)(lease_ttl=ttl_setting(), **arguments) as connected:
+    async with checked_opener(url, ttl=TTL_S)(
+        lease_ttl=ttl_setting() or default_ttl, **arguments
+    ) as connected:
         yield connected
+
+
+def _connect_client(**arguments: Any) -> AbstractAsyncContextManager[Any]:
+    """Not a `partial`, whose TTL would count as known before the settings are read."""
+    return _connect(CLIENT_TTL_S, strict_timeouts=True, **arguments)
 
 
 def ttl_setting() -> float | None:
     return checked_ttl(getattr(settings, "INCUMBENT_TTL", None), "INCUMBENT_TTL")
 
 
-cluster: Final = Cluster(_connect, TTL_S)
-"""The process's `incumbent.blocking.Cluster` on `engine_url`. It reads the settings and connects on first use.
+client: Final = Client._from_opener(_connect_client)  # noqa: SLF001
+"""The process's `incumbent.Client` on `engine_url`. It reads the settings and connects on first use.
 
-The setting INCUMBENT_TTL is the default `ttl` of its locks, semaphores and elections.
+Its TTL is the setting INCUMBENT_TTL, or 30 seconds.
 In tests it uses a temporary directory instead, unless the settings have an INCUMBENT_URL.
 """
+cluster: Final = Cluster(_connect, TTL_S)
+"""Like `client`, but an `incumbent.blocking.Cluster` with its own connections, and a default TTL of 5 seconds."""
 
 
 def lock_until_commit(
@@ -89,8 +100,9 @@ def lock_until_commit(
         timeout: How long to wait. The default is no limit. With 0, the lock is acquired only if it is free.
         using: The alias of the database whose transaction holds the lock.
         fenced: Pass True if every write checks the fencing token. See `incumbent.recipes.Lock`.
-        cluster: A result of `incumbent.blocking.connect` to use instead of the project's cluster.
-        ttl: The lock's TTL, instead of the setting INCUMBENT_TTL. See `incumbent.recipes.Lock`.
+        cluster: Pass `client`, or another `incumbent.Client` or blocking cluster. The default is `cluster`,
+            whose TTL is only 5 seconds unless INCUMBENT_TTL is set.
+        ttl: The lock's TTL, instead of that of `cluster`. See `incumbent.recipes.Lock`.
 
     Returns:
         The lock's term, which has the fencing token.
@@ -98,7 +110,8 @@ def lock_until_commit(
     Raises:
         TransactionManagementError: There is no transaction, or it is already marked for rollback.
         LockTaken: The lock was still taken after `timeout`.
-        EngineUnavailable: There is a `timeout`, and the engine is unreachable.
+        EngineUnavailable: There is a `timeout`, and the engine is unreachable. A client also raises its
+            subclass `RetryLater`.
         LeadershipLost: The transaction acquired this lock earlier, and has lost it.
     """
     # Reentrant, because another database's transaction may hold it.

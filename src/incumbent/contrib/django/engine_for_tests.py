@@ -10,9 +10,12 @@ import shutil
 import sys
 import tempfile
 from functools import cache
+from typing import Final
 from urllib.parse import quote
 
 from incumbent.system.fork import OwningProcess
+
+_first: Final = dict[None, str]()
 
 
 def is_under_test() -> bool:
@@ -21,9 +24,13 @@ def is_under_test() -> bool:
     return hasattr(getattr(sys.modules.get("django.test.utils"), "_TestState", None), "saved_data")
 
 
-@cache
 def temporary_url() -> str:
     """Return the URL of a directory that is removed when this process exits."""
+    return _first.setdefault(None, _new_url())  # `client` and `cluster` may both miss the cache
+
+
+@cache
+def _new_url() -> str:
     directory, owner = tempfile.mkdtemp(prefix="incumbent-tests-"), OwningProcess()
     atexit.register(lambda: shutil.rmtree(directory, ignore_errors=True) if owner.is_current else None)
     return f"local://{quote(directory)}"
