@@ -61,7 +61,6 @@ def deployment_files() -> dict[Path, str]:
         "systemd/node.toml": blocks(page, "toml")[0],
         "kubernetes/rbac.yaml": rbac,
         "kubernetes/deployment.yaml": deployment,
-        "kubernetes/leader-service.yaml": blocks(ROOT / "docs/frameworks/kubernetes.md", "yaml")[0],
     }
     return {ROOT / "examples" / name: text for name, text in files.items()}
 

@@ -1,18 +1,30 @@
 # shop.py
 import os
 
-from fastapi import FastAPI
+from fastapi import FastAPI, Request
+from fastapi.responses import JSONResponse
 
+import incumbent
 from incumbent.contrib.fastapi import schedule_lifespan
+from incumbent.recipes import Tick
+
+client = incumbent.Client(os.environ["INCUMBENT_URL"])
 
 
-async def clean_up(tick, term):
+async def clean_up(tick: Tick, term: incumbent.Term) -> None:
     print("cleaning up, with token", term.token, flush=True)
 
 
-app = FastAPI(lifespan=schedule_lifespan(os.environ["INCUMBENT_URL"], "clean-up", clean_up, every="1s"))
+app = FastAPI(lifespan=schedule_lifespan(client, "clean-up", clean_up, every="1s"))
 
 
-@app.get("/")
-def index():
-    return {"served by": os.getpid()}
+@app.post("/orders/{number}/shipments")
+async def ship(number: int) -> dict[str, int]:
+    async with client.lock(f"order-{number}").hold(timeout=5) as term:
+        return {"token": term.token}
+
+
+@app.exception_handler(incumbent.LockTaken)
+@app.exception_handler(incumbent.EngineUnavailable)
+async def not_started(request: Request, error: Exception) -> JSONResponse:
+    return JSONResponse({"detail": "Please try again."}, 503, {"Retry-After": "1"})

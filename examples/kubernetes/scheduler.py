@@ -6,6 +6,7 @@ import incumbent
 from incumbent.contrib.kubernetes import leader_endpoint
 
 URL = os.environ["INCUMBENT_URL"]
+client = incumbent.Client(URL, ttl=5)  # a lost pod is replaced in 6 s
 
 
 async def answer(reader, writer):
@@ -19,9 +20,4 @@ async def work(term):
         await server.serve_forever()
 
 
-async def main():
-    async with incumbent.connect(URL) as cluster:
-        await cluster.election("scheduler").run(work)
-
-
-asyncio.run(main())
+asyncio.run(client.election("scheduler").run_async(work))

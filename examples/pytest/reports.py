@@ -1,10 +1,11 @@
 # reports.py
 import incumbent
 
+client = incumbent.Client("postgresql://db.internal/app")
 
-def send_reports(url, send):
-    with incumbent.blocking.connect(url, ttl=10) as cluster:
-        with cluster.election("reports").campaign() as term:
-            for number in range(100):
-                term.check()  # raises LeadershipLost once this process no longer leads
-                send(number)
+
+def send_reports(send):
+    with client.lock("reports") as term:
+        for number in range(100):
+            term.check()  # raises LeadershipLost once the lock is lost
+            send(number)

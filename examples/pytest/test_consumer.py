@@ -18,10 +18,9 @@ def test_consumer_unsubscribes_when_leadership_is_lost(election_engine):
     events = []
 
     async def lead():
-        async with incumbent.connect(election_engine.url) as cluster:
-            async with cluster.election("consumer").campaign():
-                asyncio.get_running_loop().call_soon(election_engine.end_leases)
-                await consume(events)
+        async with incumbent.Client(election_engine.url) as client, client.election("consumer").campaign():
+            election_engine.end_leases()
+            await consume(events)
 
     with pytest.raises(incumbent.LeadershipLost):
         asyncio.run(lead())

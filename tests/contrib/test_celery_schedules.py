@@ -77,7 +77,7 @@ def test_settings_without_a_namespace(beats, caplog):
         beats.start(app)
     assert "ignores the setting CELERY_INCUMBENT_SCHEDULER" in caplog.text
     assert "app.conf.incumbent_scheduler" in caplog.text
-    exec(sections(ROOT / "docs/frameworks/celery.md")["django-celery-beat"][1], {"app": app})
+    exec(sections(ROOT / "docs/frameworks/celery.md")["django-celery-beat"][0], {"app": app})
     app.conf.incumbent_ttl = 30
     empty_beat_models()
     assert isinstance(beats.start(app), symbol_by_name(DATABASE))

@@ -7,12 +7,12 @@ import os
 import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from functools import reduce
+from textwrap import indent
 
 import pytest
 
 from tests.contrib.server import SRC, Server
-from tests.examples import ROOT, blocks
+from tests.examples import ROOT, programs, sections
 from tests.servers.mysql import PASSWORD, mysql
 from tests.servers.postgres import PRIMARY, USER, postgres
 from tests.surroundings.programs import PACKAGES, installed
@@ -37,6 +37,14 @@ class Migration(migrations.Migration):
         migrations.RunSQL("insert into bank_account values (1, 0), (2, 10000)"),
     ]
 """,
+    "bank/migrations/0002_fence.py": """
+from django.db import migrations
+from incumbent.fencing.sql import Check
+
+class Migration(migrations.Migration):
+    dependencies = [("bank", "0001_initial")]
+    operations = [migrations.RunSQL(Check("any").schema)]
+""",
     "urls.py": """
 import os
 import time
@@ -45,12 +53,11 @@ from django.db import connection, transaction
 from django.db.backends.signals import connection_created
 from django.http import JsonResponse
 from django.urls import path
-from bank import plain_views, views
+from bank import fenced_views, plain_views, views
 from bank.models import Account
-from incumbent.contrib.django import cluster, lock_until_commit
-from incumbent.recipes.blocking import Lock
+from incumbent.contrib.django import client, lock_until_commit
 
-LOCKS = [Lock(cluster, "account-1"), Lock(cluster, "account-2")]
+LOCKS = [client.lock("account-1"), client.lock("account-2")]
 
 def commit_slowly(connection, **_):
     commit = connection._commit
@@ -59,19 +66,15 @@ def commit_slowly(connection, **_):
 connection_created.connect(commit_slowly)
 
 def unfenced(request):
-    lock_until_commit("account-1")
-    account = Account.objects.get(pk=1)
-    account.balance += 1
-    account.save()
-    return JsonResponse({})
+    return views.deposit(request, 1)
 
 @transaction.non_atomic_requests
 async def asynchronous(request):
-    return await sync_to_async(transaction.atomic(unfenced))(request)
+    return await sync_to_async(unfenced)(request)
 
 def lost(request):
-    response, term = views.deposit(request, 1), lock_until_commit("account-1")
-    cluster.election(term.election).operations.evict(term.candidate, force=True)
+    response, term = fenced_views.deposit(request, 1), lock_until_commit("account-1", cluster=client)
+    client.election(term.election).operations.evict(term.candidate, force=True)
     while term.is_valid:
         time.sleep(0.01)
     return response
@@ -86,14 +89,14 @@ def paused(request):
 def stale(request):
     with connection.cursor() as cursor:
         cursor.execute("update incumbent_fence set token = 9223372036854775807")
-    return views.deposit(request, 1)
+    return fenced_views.deposit(request, 1)
 
 def state(request):
     balances = Account.objects.order_by("pk").values_list("balance", flat=True)
     return JsonResponse([*balances, *(lock.holder() is None for lock in LOCKS)], safe=False)
 
 urlpatterns = [
-    path("deposit/<int:pk>", views.deposit),
+    path("deposit/<int:pk>", fenced_views.deposit),
     path("interest/<int:pk>", plain_views.add_interest),
     *(path(view.__name__, view) for view in (unfenced, asynchronous, lost, paused, stale, state)),
 ]
@@ -163,16 +166,16 @@ import logging; logging.basicConfig()
 """
         + "import pymysql; pymysql.install_as_MySQLdb()\n" * (vendor == "mysql")
     }
-    changes = (
-        re.findall(r"^-(.*)\n\+(.*)", blocks(GUIDE, "diff")[0], re.MULTILINE) if vendor == "mysql" else []
+    files |= {f"bank/{each.name}": each.text for each in programs(GUIDE)}
+    (fence,) = sections(GUIDE)["Fencing"]
+    files["bank/fenced_views.py"], count = re.subn(
+        "    lock_until_commit.*\n", indent(fence, "    "), files["bank/views.py"]
     )
-    for block in blocks(GUIDE, "python")[1:]:
-        name = block.split()[1]
-        text = reduce(lambda text, change: text.replace(*change), changes, block)
-        files[f"bank/migrations/{name}" if name[0].isdigit() else f"bank/{name}"] = text
+    assert count == 1
     (tmp_path / "bank/migrations").mkdir(parents=True)
     for name, text in files.items():
-        (tmp_path / name).write_text(text)
+        for_mysql = text.replace("fencing.sql", "fencing.mysql").replace(', paramstyle="format"', "")
+        (tmp_path / name).write_text(for_mysql if vendor == "mysql" else text)
     return Server(tmp_path, INCUMBENT_URL="", DJANGO_SETTINGS_MODULE="settings")
 
 

@@ -6,7 +6,7 @@ import asyncio
 import signal
 import socket
 import time
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from functools import partial
 from types import SimpleNamespace
 
@@ -229,8 +229,8 @@ async def test_fragments_of_the_guide_run(tmp_path) -> None:
         return call
 
     names = {name: record(name) for name in ("clean_up", "report", "start_up", "shut_down", "send_next")}
-    names |= {"consumer": SimpleNamespace(start=record("start"), stop=record("stop")), "url": tmp_path}
-    names |= {"FastAPI": FastAPI, "asynccontextmanager": asynccontextmanager, **vars(fastapi)}
+    names |= {"consumer": SimpleNamespace(start=record("start"), stop=record("stop")), "incumbent": incumbent}
+    names |= {"FastAPI": FastAPI, "client": incumbent.Client(tmp_path), **vars(fastapi)}
     texts = blocks(ROOT / "docs/frameworks/fastapi.md", "python")
     for expected, source in [
         ("start_up", "start_up"),
@@ -240,4 +240,5 @@ async def test_fragments_of_the_guide_run(tmp_path) -> None:
         exec(next(text for text in texts if source in text), names)
         async with names["app"].router.lifespan_context(names["app"]):
             await until(partial(calls.count, expected))
+    await names["client"].close_async()
     assert {"shut_down", "stop"} <= set(calls)

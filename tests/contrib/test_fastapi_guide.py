@@ -5,11 +5,13 @@ import os
 import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import psycopg
 import pytest
 
+import incumbent
 from incumbent.fencing.sql import Check
 from tests.contrib.other_packages import UVICORN_STANDARD
 from tests.contrib.server import SRC, Server
@@ -20,9 +22,12 @@ from tests.surroundings.programs import installed
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux]
 
-SHOP, NESTED, TASK, CONSUMER, UNSTOPPABLE, BANK = blocks(ROOT / "docs/frameworks/fastapi.md", "python")
+SHOP, NESTED, TASK, CONSUMER = blocks(ROOT / "docs/frameworks/fastapi.md", "python")
+UNSTOPPABLE = 'app = FastAPI(lifespan=leader_lifespan(client, "x", lambda term: work(), exit_with_term=True))'
+BANK = (ROOT / "examples/fastapi/bank/main.py").read_text()
 APPLICATION = """
-import asyncio, os, types
+import asyncio, os, types, incumbent
+from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from fastapi import FastAPI
 from incumbent.contrib.fastapi import leader_lifespan, schedule_lifespan
@@ -33,8 +38,9 @@ async def work(*_, **__):
 
 async def start_up(): ...
 
-url, consumer = os.environ["INCUMBENT_URL"], types.SimpleNamespace(start=work, stop=start_up)
-clean_up = report = send_next = start_reminders = work
+client = incumbent.Client(os.environ["INCUMBENT_URL"])
+consumer = types.SimpleNamespace(start=work, stop=start_up)
+clean_up = report = send_next = work
 shut_down = start_up
 """
 """The names that the guide's fragments leave to the reader."""
@@ -74,9 +80,16 @@ def serving(program, directory, **environment):
     assert "Traceback" not in server.log
 
 
-def test_first_example_runs_its_job(url, tmp_path):
-    with serving(SHOP, tmp_path, INCUMBENT_URL=url) as server:
+def test_first_example_runs_its_job_and_locks_the_order(url, tmp_path):
+    with serving(SHOP.replace("timeout=5", "timeout=0"), tmp_path, INCUMBENT_URL=url) as server:
         server.wait(lambda _: "cleaning up, with token" in server.log)
+        address = re.search(r"running on (\S+)", server.log)[1] + "/orders/1/shipments"
+        with incumbent.Client(url) as other, other.lock("order-1") as term:
+            with pytest.raises(HTTPError, match="503") as rejected:
+                urlopen(address, b"")
+            rejected.value.close()
+        with urlopen(address, b"") as response:
+            assert json.load(response)["token"] > term.token
 
 
 @pytest.mark.parametrize("name", FRAGMENTS)
@@ -91,7 +104,7 @@ def test_concurrent_deposits_are_all_counted(url, database, tmp_path):
         db.execute(Check("any").schema)
         db.execute("create table if not exists account (number int, balance int)")
         db.execute("insert into account values (%s, 0)", [number])
-    program = BANK.replace("blocking.connect(DATABASE_URL)", f"blocking.connect({url!r})")
+    program = BANK.replace("Client(DATABASE_URL)", f"Client({url!r})")
     assert program != BANK
     with serving(program.replace("timeout=5", "timeout=30"), tmp_path, DATABASE_URL=database) as server:
         address = re.search(r"running on (\S+)", server.log)[1]

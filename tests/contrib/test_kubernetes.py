@@ -20,10 +20,11 @@ from incumbent.contrib import kubernetes
 from incumbent.contrib.kubernetes import leader_endpoint
 from incumbent.errors import InvalidInput, NotAllowed, StaleToken, Unsupported
 from tests.contrib.server import Server
-from tests.examples import ROOT, blocks, programs
+from tests.examples import ROOT, programs
 from tests.servers.apiservers import ADMIN, VERBS, ApiServers, api_servers, user
 
 README = ROOT / "docs/frameworks/kubernetes.md"
+MANIFESTS = (ROOT / "examples/kubernetes/leader-service.yaml").read_text()
 SLICES = "/apis/discovery.k8s.io/v1/namespaces/my-app/endpointslices"
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
@@ -32,7 +33,7 @@ class Cluster:
     """An API server to which the page's manifests were applied, as far as it knows their kinds."""
 
     def __init__(self, api: ApiServers, directory: Path) -> None:
-        manifests = {each["kind"]: each for each in yaml.safe_load_all(blocks(README, "yaml")[0])}
+        manifests = {each["kind"]: each for each in yaml.safe_load_all(MANIFESTS)}
         self._api = api
         everything = [
             {"apiGroups": ["*", "discovery.k8s.io"], "resources": ["endpointslices"], "verbs": VERBS}
@@ -156,7 +157,7 @@ async def test_permanent_rejection_reaches_caller(api: Cluster, term, monkeypatc
 
 
 def test_the_manifests_belong_together() -> None:
-    by_kind = {each["kind"]: each for each in yaml.safe_load_all(blocks(README, "yaml")[0])}
+    by_kind = {each["kind"]: each for each in yaml.safe_load_all(MANIFESTS)}
     service, endpoints = by_kind["Service"], by_kind["EndpointSlice"]
     assert endpoints["metadata"]["labels"]["kubernetes.io/service-name"] == service["metadata"]["name"]
     assert "selector" not in service["spec"]

@@ -116,13 +116,13 @@ async def deposit(app):
 
 @pytest.mark.slow
 async def test_the_fastapi_handler(monkeypatch):
-    (program,) = (each for each in programs(ROOT / "docs/frameworks/fastapi.md") if each.name == "bank.py")
+    program = (ROOT / "examples/fastapi/bank/main.py").read_text()
     with postgres(fsync="off") as server, psycopg.connect(server.url(), autocommit=True) as db:
         db.execute(Check("any").schema)
         db.execute("create table account as select 1 as number, 0 as balance")
         monkeypatch.setenv("DATABASE_URL", server.url())
-        names = await run(program.text, ("timeout=5", "timeout=30"))
-        app, cluster = names["app"], names["cluster"]
+        names = await run(program, ("timeout=5", "timeout=30"))
+        app, cluster = names["app"], names["client"]
         with cluster:
             responses = await asyncio.gather(*(deposit(app) for _ in range(10)))
             assert sorted(body["balance"] for _, body in responses) == list(range(1, 11))

@@ -59,8 +59,7 @@ def test_the_manifest_selects_its_own_pods() -> None:
     ids=["gunicorn", "celery"],
 )
 def test_one_of_the_workers_leads(command: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    for text in blocks(ROOT / "docs/frameworks/README.md", "python"):
-        (tmp_path / text.split()[1]).write_text(text)
+    shutil.copytree(ROOT / "examples/workers/shop", tmp_path, dirs_exist_ok=True)
     (tmp_path / "web.py").write_text("def app(environ, start_response): ...\n")
     environment = os.environ | {
         "PYTHONPATH": os.pathsep.join(map(str, [SRC, installed(PACKAGES)])),

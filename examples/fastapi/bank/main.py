@@ -1,26 +1,31 @@
-# bank.py
+"""A handler that locks one account at a time, with a fence on PostgreSQL.
+
+Create the table `account`, and the one in `Check("any").schema`. Then set DATABASE_URL, and run: uvicorn main:app
+"""
+
 import os
 
 import psycopg
 from fastapi import FastAPI
 from fastapi.responses import JSONResponse
 
-import incumbent.blocking
+import incumbent
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, StaleToken
 from incumbent.fencing.sql import Check
-from incumbent.recipes import held_term, locked
+from incumbent.recipes import held_term
 
 DATABASE_URL = os.environ["DATABASE_URL"]
-cluster = incumbent.blocking.connect(DATABASE_URL)
+client = incumbent.Client(DATABASE_URL)
 app = FastAPI()
 
 
 @app.post("/accounts/{number}/deposits")
-@locked(cluster, "account-{number}", if_taken="raise", timeout=5, fenced=True)
+@client.locked("account-{number}", if_taken="raise", timeout=5, fenced=True)
 async def deposit(number: int, amount: int):
     term = held_term()
     check = Check(term.election, paramstyle="pyformat")
     async with await psycopg.AsyncConnection.connect(DATABASE_URL) as db:  # commits at the end
+        # Otherwise a lost host would keep the fence's row locked.
         await db.execute("set local idle_in_transaction_session_timeout = '60s'")
         cursor = await db.execute(check.text, check.parameters(term.token))
         check.read(await cursor.fetchone(), term.token)
