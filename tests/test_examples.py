@@ -80,10 +80,19 @@ def test_the_first_program_of_each_engine_leads(engine: str, tmp_path: Path) -> 
     """On a directory instead of its own URL. tests/cli/test_certificates.py runs the built-in cluster's commands."""
     program, *_ = blocks(ROOT / f"docs/engines/{engine}.md", "python")
     work = Mock(spec=print, return_value=None)
-    names: dict[str, Any] = {"incumbent": incumbent, "work": work, "write": work}
+    names: dict[str, Any] = {"incumbent": incumbent, "work": work}
     exec(URL.sub(f"local://{tmp_path}/e", program), names)
-    names["cluster"].close()
+    names["client"].close()
     work.assert_called_once()
+
+
+def test_the_first_program_about_engines_holds_its_lock(tmp_path: Path) -> None:
+    program, *_ = blocks(ROOT / "docs/engines/README.md", "python")
+    printed = Mock(spec=print)
+    names: dict[str, Any] = {"print": printed}
+    exec(URL.sub(f"local://{tmp_path}/e", program), names)
+    names["client"].close()
+    printed.assert_called_once_with("holding the lock with token", names["term"].token)
 
 
 def test_a_wrong_example_is_noticed(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from bench.__main__ import commands
+from bench.__main__ import commands, published
 
 from tests.examples import EXAMPLE_PAGES, PAGES, ROOT, Program, example_files, programs
 
@@ -20,7 +20,7 @@ OWN_TESTS = [
         for name in (
             "start/tutorial",
             "frameworks/README",
-            "start/shutdown",
+            "start/production",
             "guides/locks",
             "reference/history",
             "guides/write-primary",
@@ -68,14 +68,19 @@ def test_copies_of_the_lock_program_take_turns(tmp_path):
     assert sorted(counts) == list(range(1, 61))
 
 
+def test_every_crontab_line_sets_a_ttl_that_outlasts_a_restart() -> None:
+    text = "".join(page.read_text() for page in PAGES)
+    lines = re.findall(r"(?:[\d*][\d*,/-]* ){5}.*--once-per.*", text)
+    assert lines
+    assert [line for line in lines if not re.search(r"--ttl [3-9]\d\b", line)] == []
+
+
 def test_every_target_of_make_and_every_benchmark_exists() -> None:
     text = "".join(page.read_text() for page in PAGES)
     makefile = (ROOT / "Makefile").read_text()
     targets = re.findall(r"(?:`|\$ )make ([a-z]+)", text)
     assert [target for target in targets if f"\n{target}:" not in makefile] == []
-    benchmarks = [
-        command.split() for command in commands((ROOT / "docs/reference/performance.md").read_text())
-    ]
+    benchmarks = [command.split() for command in commands(published())]
     assert len(benchmarks) > 8
     for script, *words in benchmarks:
         source = (ROOT / script).read_text()

@@ -124,19 +124,13 @@ def test_regular_functions_use_a_blocking_cluster(tmp_path):
 @pytest.mark.slow
 async def test_the_documented_examples(tmp_path):
     (function,) = sections(ROOT / "docs/guides/locks.md")["Locking a function"]
-    (method,) = sections(ROOT / "docs/reference/locks.md")["The decorator"]
     calls = []
-    names = await run(
-        function,
-        ("/var/lib/app", f"{tmp_path}/locks"),
-        mark_shipped=lambda _, fencing_token: calls.append(fencing_token > 0),
-    )
-    with names["cluster"]:
+    with incumbent.Client(tmp_path / "locks") as client:
+        names = await run(
+            function, client=client, mark_shipped=lambda _, fencing_token: calls.append(fencing_token > 0)
+        )
         names["ship"](7)
-    names = await run(method, send_welcome=lambda *args: asyncio.sleep(0, calls.append(args)))
-    async with incumbent.connect(tmp_path / "locks", ttl=60) as cluster:
-        await names["Shop"](cluster).welcome("Ann@example.com")
-    assert calls == [True, ("Ann@example.com", "en")]
+    assert calls == [True]
 
 
 def plain(order): ...

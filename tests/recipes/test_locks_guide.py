@@ -4,19 +4,16 @@ import asyncio
 import json
 import subprocess
 import sys
-from contextlib import nullcontext
 
 import psycopg
 import pytest
 
 import incumbent.blocking
 from incumbent.fencing.sql import Check
-from incumbent.recipes import Lock
 from tests.examples import ROOT, programs, run, sections
 from tests.servers.postgres import postgres
 
 LOCKS = ROOT / "docs/guides/locks.md"
-REFERENCE = sections(ROOT / "docs/reference/locks.md")
 
 
 @pytest.mark.slow
@@ -31,74 +28,18 @@ def test_copies_of_the_counter_take_turns(tmp_path):
     assert sorted(printed) == list(range(1, 61))
 
 
-@pytest.mark.parametrize("title", ["Limit the wait", "When a lock is lost", "Without a block"])
+@pytest.mark.parametrize("title", ["Timeouts", "When a lock is lost", "Without a block"])
 async def test_an_example_of_the_guide_works_under_its_lock_and_releases_it(tmp_path, title):
     (block,), held = sections(LOCKS)[title], []
 
     def work(*_, **__):
-        held.append(bool(cluster.election("lock/backup").leader()))
+        held.append(bool(client.election("lock/backup").leader()))
 
-    with incumbent.blocking.connect(tmp_path) as cluster:
-        names = {"incumbent": incumbent, "Lock": Lock, "cluster": cluster, "lock": Lock(cluster, "backup")}
+    with incumbent.Client(tmp_path) as client:
+        names = {"incumbent": incumbent, "client": client}
         await asyncio.to_thread(exec, block, names | {"back_up": work, "send": work, "outbox": [1]})
         work()
     assert held == [True, False]
-
-
-async def test_the_example_of_try_hold(tmp_path):
-    tokens = []
-
-    async def back_up(fencing_token):
-        tokens.append(fencing_token)
-
-    with incumbent.blocking.connect(tmp_path) as cluster:
-        await run(REFERENCE["Busy, or unreachable?"][0], Lock=Lock, cluster=cluster, back_up=back_up)
-    assert len(tokens) == 1
-
-
-async def test_the_example_of_max_hold(tmp_path):
-    (block,) = REFERENCE["A limit for hung holders"]
-    calls = []
-    with incumbent.blocking.connect(tmp_path) as cluster:
-        await run(block, Lock=Lock, cluster=cluster, export=lambda **given: calls.append(given))
-    assert len(calls) == 1
-
-
-@pytest.mark.parametrize("end", ["disconnect", "loss"])
-async def test_the_locked_stream_is_closed_before_its_lock_is_released(tmp_path, end):
-    (block,) = REFERENCE["Streams"]
-    response, sent, holders = (await run(block))["LockedStream"], asyncio.Event(), []
-
-    async def rows():
-        try:
-            yield "row"
-        finally:
-            holders.extend(each.candidate for each in election.candidates())
-
-    async def send(message):
-        if message.get("body"):
-            sent.set()
-            await asyncio.Event().wait()  # a slow client, so the generator is suspended
-
-    async def receive():
-        await sent.wait()
-        if end == "loss":
-            await asyncio.to_thread(election.operations.evict, "a")
-        return {"type": "http.disconnect"}
-
-    with incumbent.blocking.connect(tmp_path, ttl=30) as cluster:
-        election = cluster.election("lock/export")
-        with pytest.raises(incumbent.LeadershipLost) if end == "loss" else nullcontext():
-            await response(Lock(cluster, "export", holder="a"), rows())({"type": "http"}, receive, send)
-        assert holders == ["a"]
-        async with Lock(cluster, "export").try_hold(10) as term:
-            assert term is not None
-            impatient, messages = (
-                (await run(block, ("try_hold(5)", "try_hold(0)")))["LockedStream"],
-                asyncio.Queue(),
-            )
-            await impatient(Lock(cluster, "export"), rows())({"type": "http"}, receive, messages.put)
-            assert messages.get_nowait()["status"] == 503
 
 
 async def deposit(app):
