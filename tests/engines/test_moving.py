@@ -28,7 +28,8 @@ PAGE = ROOT / "docs/operations/recovery.md"
 
 
 async def move(old, new):
-    pause, read, check, bump = re.findall(r"\$ incumbent (.*)", PAGE.read_text())
+    _, steps = PAGE.read_text().split("## Moving to another engine\n")
+    pause, read, check, bump = re.findall(r"\$ incumbent (.*)", steps)
     values = {"OLD_URL": old, "NEW_URL": new}
 
     async def step(line):
@@ -95,6 +96,27 @@ async def test_a_bump_renews_a_running_leaders_token_and_lets_nobody_pass_a_hold
             member = await other.join(await other.open_session(60, "next"), "held", "r", b"")
             assert isinstance(await other.claim(member), Waiting)
             await until(lambda: tokens[-1] > 1 << 56, 20)
+            leading.cancel()
+    assert "run `incumbent engine bump" not in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("engine", ["redis", "postgresql", pytest.param("mysql", marks=pytest.mark.long)])
+async def test_a_leader_whose_term_a_bump_has_ended_does_not_recommend_another(engine, tmp_path, caplog):
+    tokens = []
+
+    async def work(term):
+        tokens.append(term.token)
+        await asyncio.Event().wait()
+
+    with EVERY[engine](tmp_path) as url:
+        async with incumbent.connect(url, ttl=9, guardian=False) as client, asyncio.TaskGroup() as tasks:
+            leading = tasks.create_task(client.election("e").run(work))
+            await until(lambda: tokens)
+            await command("engine", "bump", url)
+            await command("pause", url, "e")  # wakes the leader before its next renewal
+            await command("resume", url, "e")
+            await until(lambda: tokens[-1] > 1 << 56, 30)
             leading.cancel()
     assert "run `incumbent engine bump" not in caplog.text
 
