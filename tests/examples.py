@@ -62,7 +62,6 @@ def deployment_files() -> dict[Path, str]:
         "systemd/scheduler.service": scheduler,
         "systemd/node.toml": node,
         "kubernetes/deployment.yaml": deployment,
-        "kubernetes/leader-service.yaml": blocks(ROOT / "docs/frameworks/kubernetes.md", "yaml")[0],
     }
     return {ROOT / "examples" / name: text for name, text in files.items()}
 
