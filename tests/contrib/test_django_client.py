@@ -66,6 +66,39 @@ def test_grace_is_checked_against_the_ttl_setting_before_the_first_connection(tm
     run(tmp_path, GRACE, "INCUMBENT_TTL = 100")
 
 
+NESTED = """
+async def block_the_loop(outer, inner):
+    held = asyncio.Event()
+
+    async def hold():
+        async with Lock(outer, "a"):
+            held.set()
+            await asyncio.Event().wait()
+
+    task = asyncio.create_task(hold())
+    await held.wait()
+    with pytest.raises(incumbent.Unsupported, match="would block the event loop"), Lock(inner, "a"):
+        pass
+
+for outer, inner in ((cluster, client), (client, cluster)):
+    with transaction.atomic():
+        term = lock_until_commit("a", cluster=outer)
+        assert lock_until_commit("a", cluster=inner, timeout=0).token == term.token
+    with Lock(outer, "a") as term:
+        with transaction.atomic():
+            assert lock_until_commit("a", cluster=inner, timeout=0).token == term.token
+        assert Lock(inner, "a").holder().token == term.token
+        with pytest.raises(incumbent.InvalidInput, match="held by the caller"), Lock(inner, "a"):
+            pass
+    assert Lock(inner, "a").holder() is None
+    asyncio.run(block_the_loop(outer, inner))
+"""
+
+
+def test_locks_of_client_and_cluster_nest_like_those_of_one_object(tmp_path):
+    run(tmp_path, NESTED)
+
+
 UNDER_TEST = """
 from concurrent.futures import ThreadPoolExecutor
 from django.test.utils import setup_test_environment

@@ -30,8 +30,9 @@ from incumbent.engines.password import UrlText
 from incumbent.engines.postgres.settings import LIBPQ_OPTIONS
 from incumbent.engines.url import EngineUrl
 from incumbent.errors import InvalidInput
-from incumbent.leadership.blocking.blocking import Cluster
+from incumbent.leadership.blocking.blocking import Cluster, connection_of
 from incumbent.leadership.connect import checked_opener, checked_ttl
+from incumbent.leadership.hosts.shared_hold import share_nesting
 from incumbent.leadership.term import Term
 from incumbent.recipes.blocking import Lock
 from incumbent.system.threads import in_thread
@@ -77,7 +78,11 @@ Its TTL is the setting INCUMBENT_TTL, or 30 seconds.
 In tests it uses a temporary directory instead, unless the settings have an INCUMBENT_URL.
 """
 cluster: Final = Cluster(_connect, TTL_S)
-"""Like `client`, but an `incumbent.blocking.Cluster` with its own connections, and a default TTL of 5 seconds."""
+"""Like `client`, but an `incumbent.blocking.Cluster` with its own connections, and a default TTL of 5 seconds.
+
+Both have the same locks, and a block of one can be nested in a block of the other.
+"""
+share_nesting(connection_of(cluster), connection_of(client))
 
 
 def lock_until_commit(

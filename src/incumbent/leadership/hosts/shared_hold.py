@@ -43,6 +43,12 @@ class HasPortal(Protocol):
 
 
 C = TypeVar("C", bound=HasPortal)
+_siblings: Final = dict[object, tuple[Callable[[], Any], ...]]()
+
+
+def share_nesting(*connections: Callable[[], HasPortal]) -> None:
+    """Apply the rules for nested blocks across cluster objects that use the same engine. They are kept forever."""
+    _siblings.update(dict.fromkeys(connections, connections))
 
 
 class SharedAcquisition(Job[None]):
@@ -212,7 +218,8 @@ class SharedHold(Hold[T_co]):
         block.in_generator = in_generator
         block.thread, block.loop = native.ThreadOrGreenlet(), events._get_running_loop()
         connection, name = self._connection(), self._request.name
-        key = (id(connection), name)
+        siblings = _siblings.get(self._connection)
+        key = (id(siblings[0]() if siblings else connection), name)
         shared, ahead = self._outer(key)
         if shared is not None and (held := shared._held) is not None:
             self._held = held
@@ -236,12 +243,13 @@ class SharedHold(Hold[T_co]):
         return key, held
 
     def _check_not_blocking_holder(self, portal: Portal, loop: asyncio.AbstractEventLoop) -> None:
-        name = self._request.name
+        name, siblings = self._request.name, [each() for each in _siblings.get(self._connection, ())]
         ahead = sum(
             held.name == name
             and held.entered != (None,)
             and any(block.loop is loop for block in held.blocks())
-            for held in acquisitions_of(portal)
+            for one in {portal, *(each.portal for each in siblings if each.is_started)}
+            for held in acquisitions_of(one)
         )
         if ahead >= self._request.slots:
             raise Unsupported(
