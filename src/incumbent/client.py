@@ -23,6 +23,17 @@ OUTAGE_S: Final = 5.0
 """How long a call waits for an unreachable engine before it reports that, whatever the TTL."""
 
 
+class DefaultTtl(float):
+    """The `ttl` of an integration, if the caller passed none. It applies to a URL, but a client uses its own."""
+
+
+DEFAULT_TTL: Final[float] = DefaultTtl(5)
+
+
+def own_ttl(ttl: Duration) -> float | None:
+    return None if isinstance(ttl, DefaultTtl) else checked_ttl(ttl)
+
+
 class Client(Cluster):
     """An application's connection to an engine. Create one, at import time::
 

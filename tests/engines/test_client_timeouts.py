@@ -96,10 +96,12 @@ def test_a_dead_holder_raises_retry_later_and_is_gone_at_that_time(engine, tmp_p
         assert patient.result() == "ran"
 
 
-def test_a_dead_holder_expires_without_a_second_call(tmp_path):
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["postgresql", "mysql", "kubernetes"])
+def test_a_dead_holder_expires_without_a_second_call(engine, tmp_path):
     # The option also turns off the engine's own search for overdue sessions.
     with (
-        with_a_dead_holder("postgresql", tmp_path) as url,
+        with_a_dead_holder(engine, tmp_path) as url,
         Client(url, require="survives_clock_step") as client,
     ):
         time.sleep(retry_after(client, "at-once").retry_after + 2)

@@ -199,8 +199,11 @@ def test_a_schedule_whose_function_does_not_finish_raises(work, options, message
 @pytest.mark.parametrize(
     ("name", "use"),
     [
-        ("work", lambda cluster: blocking.Schedule(cluster, "s", every=0.01, fenced=True).run(fails)),
-        ("work", lambda cluster: cluster.election("e", fenced=True).run(fails)),
+        (
+            "work",
+            lambda cluster: blocking.Schedule(cluster, "s", every=0.01, fenced=True).run(lambda *_: fails()),
+        ),
+        ("work", lambda cluster: cluster.election("e", fenced=True).run(lambda _: fails())),
         ("standby", lambda cluster: cluster.election("e", healthy=bool).run(id, standby=fails)),
         ("function", lambda cluster: locked(cluster, "x", fenced=True)(lambda: fails(1))()),
         ("name", lambda cluster: locked(cluster, lambda: returns("x"))(lambda: 1)()),

@@ -25,7 +25,8 @@ from celery.schedules import crontab, schedule
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 from celery.utils.time import maybe_make_aware
 
-from incumbent.contrib.job_leader import DEFAULT_TTL, RETRY_S, STEP_S_MAX, JobLeader
+from incumbent.client import DEFAULT_TTL
+from incumbent.contrib.job_leader import RETRY_S, STEP_S_MAX, JobLeader
 from incumbent.durations import seconds
 from incumbent.errors import InvalidInput
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S

@@ -23,6 +23,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppres
 from datetime import tzinfo
 from typing import Any, Final, TypeAlias
 
+from incumbent.client import DEFAULT_TTL, own_ttl
 from incumbent.contrib.lifespan_task import LifespanTask
 from incumbent.durations import Duration
 from incumbent.engines.inputs import check_name
@@ -31,7 +32,7 @@ from incumbent.errors import InvalidInput, NotAllowed, Unsupported
 from incumbent.leadership.blocking.blocking import Cluster as SharedCluster
 from incumbent.leadership.blocking.blocking import connect_async
 from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, is_manager, is_manager_object
-from incumbent.leadership.connect import Cluster, checked_ttl, connect
+from incumbent.leadership.connect import Cluster, connect
 from incumbent.leadership.reports.instruments import declare_election
 from incumbent.leadership.term import Term
 from incumbent.recipes import blocking
@@ -50,19 +51,12 @@ STARTUP_WAIT_S: Final = 3.0
 """How long start-up waits for the first connection, in order to report configuration errors."""
 
 
-class _DefaultTtl(float):
-    """Tells the default from a 5 that was passed, because a client has its own default."""
-
-
-URL_TTL_S: Final[float] = _DefaultTtl(5.0)
-
-
 def leader_lifespan(
     url: SharedCluster | str | os.PathLike[str],
     election: str,
     work: AsyncWork[object],
     *,
-    ttl: Duration = URL_TTL_S,
+    ttl: Duration = DEFAULT_TTL,
     fenced: bool = False,
     exit_with_term: bool = False,
 ) -> Lifespan:
@@ -100,7 +94,7 @@ def leader_lifespan(
 
     async def run(cluster: Cluster | SharedCluster, _: LifespanTask) -> None:
         if isinstance(cluster, SharedCluster):
-            lead = cluster.election(election, fenced=fenced, ttl=_own_ttl(ttl)).run_async
+            lead = cluster.election(election, fenced=fenced, ttl=own_ttl(ttl)).run_async
         else:
             lead = cluster.election(election, fenced=fenced).run
         await lead(leader_work, exit_with_term=exit_with_term)
@@ -136,7 +130,7 @@ def schedule_lifespan(
     missed_within: Duration = 3600.0,
     missed_max: int = 100,
     at_least_once: bool = False,
-    ttl: Duration = URL_TTL_S,
+    ttl: Duration = DEFAULT_TTL,
     fenced: bool = False,
 ) -> Lifespan:
     """Return a lifespan that awaits ``work(tick, term)`` on a schedule, on one worker at a time.
@@ -157,7 +151,7 @@ def schedule_lifespan(
 
     options: dict[str, Any] = {
         "at": ticks, "missed": missed, "on_time": on_time, "missed_within": missed_within, "missed_max": missed_max,
-        "at_least_once": at_least_once, "fenced": fenced, "ttl": _own_ttl(ttl),
+        "at_least_once": at_least_once, "fenced": fenced, "ttl": own_ttl(ttl),
     }  # fmt: skip
 
     async def run(cluster: Cluster | SharedCluster, task: LifespanTask) -> None:
@@ -169,10 +163,6 @@ def schedule_lifespan(
         await schedule.run(work)
 
     return _lifespan(url, f"schedule/{check_name('name', name)}", ttl, run, has_jobs=True)
-
-
-def _own_ttl(ttl: Duration) -> float | None:
-    return None if ttl is URL_TTL_S else checked_ttl(ttl)
 
 
 def _lifespan(
@@ -194,7 +184,7 @@ def _lifespan(
         return _left_open(url) if isinstance(url, SharedCluster) else connect(url, ttl=ttl)
 
     opened()  # validates the arguments without connecting
-    _own_ttl(ttl)
+    own_ttl(ttl)
 
     async def campaign(started: asyncio.Future[None], own: LifespanTask) -> None:
         task = asyncio.current_task()

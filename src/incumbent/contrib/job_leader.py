@@ -19,7 +19,7 @@ from contextlib import aclosing, contextmanager, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from incumbent.client import TTL_S, Client
+from incumbent.client import DEFAULT_TTL, TTL_S, Client, own_ttl
 from incumbent.contrib.running_jobs import RunningJobs
 from incumbent.contrib.tick_record import LastTick, TickCell, TickRecord, digest
 from incumbent.durations import Duration
@@ -72,13 +72,6 @@ _STILL_FIRST: Final = RELEASED | {None, Reason.MAINTENANCE, Reason.FAULTY}
 """With these values of `Term.reason`, no other process can lead until this one has left the queue."""
 
 
-class DefaultTtl(float):
-    """A `ttl` that the caller did not pass. It applies to a URL, but a client uses its own."""
-
-
-DEFAULT_TTL: Final = DefaultTtl(5)
-
-
 class Deployed(NamedTuple):
     """When a process's scheduler was started, as a Unix time, and a digest of the jobs that it declared."""
 
@@ -121,7 +114,7 @@ class JobLeader:
             check_url(url)
         self._cluster: Cluster = url if isinstance(url, Cluster) else connect(url, ttl=ttl)
         self._is_shared = self._cluster is url
-        self._ttl_s = None if self._is_shared and isinstance(ttl, DefaultTtl) else checked_ttl(ttl)
+        self._ttl_s = own_ttl(ttl) if self._is_shared else checked_ttl(ttl)
         self._waited_s, self._candidate = 0.0, ""
         self._fenced, self._setting = fenced, setting
         self._on_elected, self._running, self._obstacle = on_elected, running or tuple, obstacle

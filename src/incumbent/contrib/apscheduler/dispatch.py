@@ -35,12 +35,12 @@ from apscheduler.schedulers import SchedulerAlreadyRunningError
 from apscheduler.schedulers.base import STATE_PAUSED, STATE_RUNNING, BaseScheduler
 from apscheduler.util import check_callable_args
 
-from incumbent.client import Client
+from incumbent.client import DEFAULT_TTL, Client
 from incumbent.contrib.apscheduler import forks
 from incumbent.contrib.apscheduler.job_ids import describe_arguments, has_default_id
 from incumbent.contrib.apscheduler.stored_jobs import UnloadableJob, copy_job, keep_unloadable_jobs
 from incumbent.contrib.apscheduler.triggers import DateRanges, describe, is_one_off, run_after
-from incumbent.contrib.job_leader import DEFAULT_TTL, Deployed, JobLeader
+from incumbent.contrib.job_leader import Deployed, JobLeader
 from incumbent.contrib.tick_record import digest
 from incumbent.durations import Duration, seconds
 from incumbent.errors import InvalidInput, LeadershipLost
