@@ -73,7 +73,7 @@ redirects = {
     "troubleshooting": "operations/troubleshooting",
     "tutorial": "start/tutorial",
     "tutorials/cache": "data/cache",
-    "tutorials/matching_engine": "data/standby",
+    "tutorials/matching_engine": "data/matching_engine",
     "tutorials/message_log": "data/log",
     "upgrading": "operations/upgrading",
     "write-primary": "guides/write-primary",
