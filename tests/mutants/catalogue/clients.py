@@ -53,6 +53,6 @@ CLIENTS = (
         "leadership/state/dead_holders",
         "self.saw(group, await self._read(group))",
         "pass",
-        f"{DEAD}expires_without_a_second_call",
+        f"{DEAD}expires_without_a_second_call[mysql]",
     ),
 )
