@@ -229,12 +229,13 @@ async def test_a_login_goes_on_when_nobody_waits() -> None:
     async def post(path: str, _: object, __: float) -> dict[str, str]:
         asked.append(path)
         if path == "/v3/auth/authenticate":
-            await asyncio.sleep(0.05)
+            await responds.wait()
         return {"token": "t"}
 
-    login = Login(EtcdSettings((("h", 1),), "app", "hush"), post)
+    login, responds = Login(EtcdSettings((("h", 1),), "app", "hush"), post), asyncio.Event()
     with pytest.raises(EngineUnavailable, match="longer"):
         await login.token(0.01)
+    responds.set()
     assert await login.token(5.0) == "t"
     assert asked.count("/v3/auth/authenticate") == 1
     await login.close()
