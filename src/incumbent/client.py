@@ -18,7 +18,7 @@ from incumbent.recipes import decorator
 from incumbent.recipes.blocking import Lock, Schedule, Semaphore
 from incumbent.recipes.ticks import Missed, Ticks
 
-TTL_S: Final = 30.0
+TTL_S: Final = 30.0  # the signature repeats it, for editors and the reference
 OUTAGE_S: Final = 5.0
 """How long a call waits for an unreachable engine before it reports that, whatever the TTL."""
 
@@ -66,7 +66,7 @@ class Client(Cluster):
         self,
         url: str | os.PathLike[str],
         *,
-        ttl: Duration = TTL_S,
+        ttl: Duration = 30.0,
         require: Iterable[str] = (),
         guardian: bool | None = None,
         resume: str | os.PathLike[str] | None = None,
@@ -75,13 +75,16 @@ class Client(Cluster):
         opener = checked_opener(
             url, ttl=OUTAGE_S, require=require, guardian=guardian, resume=resume, password=password
         )
+        ttl_s = checked_ttl(ttl) or TTL_S
+        self._ttl: Callable[[], float | None] = partial(float, ttl_s)
         end_on_sigterm()
-        super().__init__(partial(opener, lease_ttl=checked_ttl(ttl) or TTL_S, strict_timeouts=True), OUTAGE_S)
+        super().__init__(partial(opener, lease_ttl=ttl_s, strict_timeouts=True), OUTAGE_S)
 
     @classmethod
-    def _from_opener(cls, opener: Opener) -> Self:
-        """For an integration that only knows the URL later. Its opener passes the same keywords as above."""
+    def _from_opener(cls, opener: Opener, ttl: Callable[[], float | None]) -> Self:
+        """For an integration that only knows the URL and TTL later. Its opener passes the same keywords as above."""
         client = cls.__new__(cls)
+        client._ttl = ttl  # noqa: SLF001
         Cluster.__init__(client, opener, OUTAGE_S)
         return client
 
@@ -151,9 +154,8 @@ class Client(Cluster):
 @contextmanager
 def redirected(client: Client, url: str) -> Iterator[None]:
     """For tests: give the client another engine during the block. It keeps its TTL."""
-    connections = client._connections  # noqa: SLF001
-    ttl = getattr(connections.arguments[0], "keywords", {}).get("lease_ttl", TTL_S)
-    with connections.replaced_by(Client(url, ttl=ttl)._connections):  # noqa: SLF001
+    other = Client(url, ttl=client._ttl() or TTL_S)  # noqa: SLF001
+    with client._connections.replaced_by(other._connections):  # noqa: SLF001
         try:
             yield
         finally:

@@ -114,3 +114,15 @@ with client.lock("a") as term:
 def test_client_and_cluster_share_a_private_engine_under_the_test_runner(tmp_path):
     run(tmp_path, UNDER_TEST)
     assert not (tmp_path / "db.incumbent").exists()
+
+
+REDIRECTED = """
+import os
+from incumbent.client import redirected
+with redirected(client, f"local://{os.getcwd()}/other"), client.lock("a") as term:
+    assert 50 < term.remaining() <= 100
+"""
+
+
+def test_a_redirected_client_keeps_the_ttl_setting(tmp_path):
+    run(tmp_path, REDIRECTED, "INCUMBENT_TTL = 100")

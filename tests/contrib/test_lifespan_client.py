@@ -101,26 +101,35 @@ async def test_a_job_that_fails_during_the_shutdown_is_logged_and_ends_it(where,
 
 async def test_nested_schedules_share_one_limit_and_start_no_further_job(where, monkeypatch):
     monkeypatch.setattr(lifespan_task, "STOP_GRACE_S", 0.5)
-    loop, cancelled_s, quick, hanging = asyncio.get_running_loop(), [], [], asyncio.Barrier(3)
+    cleaned_up, quick, hanging, waits, wait = [], [], asyncio.Barrier(3), [], asyncio.wait
+
+    def recorded_wait(tasks, **options):
+        if "timeout" in options and all(
+            each.get_name().startswith("incumbent-lifespan")
+            for each in tasks
+            if isinstance(each, asyncio.Task)
+        ):
+            waits.extend(options["timeout"] for each in tasks if isinstance(each, asyncio.Task))
+        return wait(tasks, **options)
 
     async def hang(*_):
         await hanging.wait()
         try:
             await forever()
         finally:
-            cancelled_s.append(loop.time())
-            await asyncio.sleep(0.1)  # not interrupted by the next lifespan's stop
-            cancelled_s.append(None)
+            await asyncio.sleep(0.1)  # not interrupted by a second cancellation
+            cleaned_up.append(None)
 
     async def count(*_):
-        quick.append(loop.time())
+        quick.append(None)
 
     async with AsyncExitStack() as stack:
         for name, job in (("quick", count), ("a", hang), ("b", hang)):
             await stack.enter_async_context(schedule_lifespan(where, name, job, every=0.05)(None))
         await hanging.wait()
         before = len(quick)
-    assert [each is None for each in cancelled_s] == [False, False, True, True]
+        monkeypatch.setattr(asyncio, "wait", recorded_wait)
+    assert (waits, len(cleaned_up)) == ([0.5, 0.0], 2)
     assert len(quick) <= before + 1  # its tick may have been recorded already
 
 
@@ -140,18 +149,47 @@ async def test_a_schedule_in_another_task_continues_when_one_ends(client):
             await ticks.get()
 
 
-async def test_an_outer_schedule_resumes_if_the_application_does_not_shut_down(client, monkeypatch):
-    monkeypatch.setattr(lifespan_task, "SHUTDOWN_S_MAX", 0.3)
-    ticks = asyncio.Queue()
+async def test_an_outer_job_continues_if_only_an_inner_lifespan_ends(where, monkeypatch):
+    monkeypatch.setattr(lifespan_task, "STOP_GRACE_S", 0.05)
+    events = asyncio.Queue()
 
     async def job(*_):
-        ticks.put_nowait(None)
+        events.put_nowait("began")
+        await asyncio.sleep(0.4)
+        events.put_nowait("finished")
 
-    async with asyncio.timeout(20), schedule_lifespan(client, "s", job, every=0.05)(None):
-        async with schedule_lifespan(client, "inner", forever, every="1h")(None):
-            await ticks.get()
-        for _ in range(ticks.qsize() + 2):
-            await ticks.get()
+    async with asyncio.timeout(20), schedule_lifespan(where, "s", job, every=0.05)(None):
+        async with schedule_lifespan(where, "inner", forever, every="1h")(None):
+            await events.get()
+        assert [await events.get(), await events.get()] == ["finished", "began"]
+
+
+async def test_no_job_starts_while_an_inner_leader_cleans_up(where):
+    events, began = [], asyncio.Barrier(2)
+
+    async def job(*_):
+        events.append("job")
+
+    @asynccontextmanager
+    async def work(_):
+        await began.wait()
+        yield
+        await asyncio.sleep(0.2)  # for a job whose tick is recorded already
+        events.append("stopping")
+        await asyncio.sleep(0.4)
+
+    async with schedule_lifespan(where, "s", job, every=0.05)(None), leader_lifespan(where, "e", work)(None):
+        await began.wait()
+        while not events:
+            await asyncio.sleep(0.01)
+    assert events[-1] == "stopping"
+
+
+async def test_a_closed_client_fails_the_start_up(client):
+    await client.close_async()
+    with pytest.raises(incumbent.EngineUnavailable, match="closed"):
+        async with leader_lifespan(client, "e", forever)(None):
+            pytest.fail("started")
 
 
 APP = """

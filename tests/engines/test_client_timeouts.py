@@ -80,9 +80,10 @@ def test_a_dead_holder_raises_retry_later_and_is_gone_at_that_time(engine, tmp_p
         Client(url) as other,
         ThreadPoolExecutor(3 * len(CALLS)) as pool,
     ):
-        patient = pool.submit(skips_without_a_timeout, other)
         firsts = [pool.submit(retried, client, call) for call in CALLS]
+        in_front = pool.submit(enters, client.lock("patient").hold(timeout=4))
         time.sleep(3)
+        patient = pool.submit(skips_without_a_timeout, other)
         # Callers behind each other, in one process and in two, must not see each other as the holder.
         for crowd in [pool.submit(retry_after, each, "hold") for each in (client, other) * 3]:
             crowd.result()
@@ -93,6 +94,7 @@ def test_a_dead_holder_raises_retry_later_and_is_gone_at_that_time(engine, tmp_p
             assert "probably dead" in str(error)
             assert 2 < error.retry_after <= TTL_S + 1
             assert has_entered
+        assert isinstance(in_front.exception(), RetryLater)
         assert patient.result() == "ran"
 
 

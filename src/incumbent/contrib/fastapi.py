@@ -30,7 +30,7 @@ from incumbent.engines.inputs import check_name
 from incumbent.engines.registry import check_url
 from incumbent.errors import InvalidInput, NotAllowed, Unsupported
 from incumbent.leadership.blocking.blocking import Cluster as SharedCluster
-from incumbent.leadership.blocking.blocking import connect_async
+from incumbent.leadership.blocking.blocking import connect_async, connection_of
 from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, is_manager, is_manager_object
 from incumbent.leadership.connect import Cluster, connect
 from incumbent.leadership.reports.instruments import declare_election
@@ -162,7 +162,7 @@ def schedule_lifespan(
         schedule._around_tick = task.working  # noqa: SLF001
         await schedule.run(work)
 
-    return _lifespan(url, f"schedule/{check_name('name', name)}", ttl, run, has_jobs=True)
+    return _lifespan(url, f"schedule/{check_name('name', name)}", ttl, run)
 
 
 def _lifespan(
@@ -170,8 +170,6 @@ def _lifespan(
     election: str,
     ttl: Duration,
     run: Callable[[Cluster | SharedCluster, LifespanTask], Awaitable[None]],
-    *,
-    has_jobs: bool = False,
 ) -> Lifespan:
     """Return a lifespan that connects and awaits `run` in the background, and repeats that after any error."""
     check_name("election", election)
@@ -211,11 +209,11 @@ def _lifespan(
 
     @asynccontextmanager
     async def lifespan(_app: object) -> AsyncIterator[None]:
+        if isinstance(url, SharedCluster):
+            connection_of(url)().check_open()  # it could never lead
         declare_election(election)
         started: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         task = LifespanTask(functools.partial(campaign, started), f"incumbent-lifespan-{election}")
-        if has_jobs:
-            task.stop_with_siblings()
         try:
             with suppress(TimeoutError):
                 await asyncio.wait_for(started, STARTUP_WAIT_S)

@@ -1,8 +1,9 @@
-"""Lets the scheduled jobs of an application's lifespans finish when it shuts down."""
+"""The background task of a lifespan. Stopping it lets a scheduled job finish."""
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, Final
@@ -13,39 +14,41 @@ from incumbent.system.tasks import start_task
 
 STOP_GRACE_S: Final = 8.0
 """How long a shutdown waits for running jobs, all together. Docker kills the process after 10 s."""
-SHUTDOWN_S_MAX: Final = 2 * STOP_GRACE_S
-"""A lifespan that is still open this long after a nested one has ended is not shutting down, so it continues."""
+GAP_S_MAX: Final = 30.0
+"""Stops that are further apart don't belong to one shutdown."""
 
-_nested: Final = WeakKeyDictionary[asyncio.Task[Any], list["LifespanTask"]]()
-"""The open schedules, by the task that entered their lifespans. A server uses one task for all, and ends them in turn."""
+
+class NestedLifespans:
+    """The lifespans that one task has entered. A server enters all of them in one task, and stops them in turn."""
+
+    def __init__(self) -> None:
+        self.spent_s, self.stopped_s = (
+            0.0,
+            -math.inf,
+        )  # the duration of the stops so far, and the end of the last
+        self.none_stops = asyncio.Event()
+        self.none_stops.set()
+
+
+_nested: Final = WeakKeyDictionary[asyncio.Task[Any], NestedLifespans]()
 
 
 class LifespanTask:
-    """Runs `campaign` in the background. A stop cancels it, but first lets a job in `working` finish.
-
-    Once `is_stopping` is set, `campaign` must return after any exception.
-    """
+    """Runs `campaign`, which must return after any exception once `is_stopping` is set."""
 
     def __init__(self, campaign: Callable[[LifespanTask], Coroutine[Any, Any, None]], name: str) -> None:
-        self._campaign, self._name = campaign, name
-        self._is_working = False
-        self._timers: list[asyncio.TimerHandle] = []
-        self._siblings = [self]
-        self._start()
-
-    def _start(self) -> None:
-        self.is_stopping = self._is_cancelled = False
-        self._task = start_task(self._campaign(self), name=self._name)
-
-    def stop_with_siblings(self) -> None:
-        """Otherwise each schedule would wait in turn, while the outer ones started further jobs."""
-        task = asyncio.current_task()
-        assert task is not None
-        self._siblings = _nested.setdefault(task, [])
-        self._siblings.append(self)
+        entering = asyncio.current_task()
+        assert entering is not None
+        self._nested = _nested.setdefault(entering, NestedLifespans())
+        self._nested.spent_s = 0.0
+        self.is_stopping = self._is_working = self._is_cancelled = False
+        self._task = start_task(campaign(self), name=name)
 
     @asynccontextmanager
     async def working(self) -> AsyncIterator[None]:
+        """Surrounds each job. None starts while an inner lifespan stops, because this one is probably next."""
+        while not self._nested.none_stops.is_set():
+            await self._nested.none_stops.wait()
         self._is_working = True
         try:
             yield
@@ -56,36 +59,26 @@ class LifespanTask:
         finally:
             self._is_working = False
         if self.is_stopping:
-            raise asyncio.CancelledError  # before another job that is due can start
+            raise asyncio.CancelledError
 
     async def stop(self) -> None:
-        for each in self._siblings:
-            each._begin_to_stop()  # noqa: SLF001
-        self._siblings.remove(self)
-        self._timers.pop().cancel()
+        nested, loop = self._nested, asyncio.get_running_loop()
+        self.is_stopping, began_s = True, loop.time()
+        if began_s - nested.stopped_s > GAP_S_MAX:
+            nested.spent_s = 0.0
+        nested.none_stops.clear()
         try:
+            if self._is_working:
+                await asyncio.wait({self._task}, timeout=max(0.0, STOP_GRACE_S - nested.spent_s))
+            self._cancel()
             await asyncio.wait({self._task})
         finally:
-            self._timers.pop().cancel()
             self._cancel()
-
-    def _begin_to_stop(self) -> None:
-        if not self.is_stopping:
-            self.is_stopping, loop = True, asyncio.get_running_loop()
-            self._timers = [
-                loop.call_later(STOP_GRACE_S, self._cancel),
-                loop.call_later(SHUTDOWN_S_MAX, self._resume),
-            ]
-            if not self._is_working:
-                self._cancel()
+            nested.stopped_s = loop.time()
+            nested.spent_s += nested.stopped_s - began_s
+            nested.none_stops.set()
 
     def _cancel(self) -> None:
         if not self._is_cancelled:  # a second one would interrupt the job's clean-up
             self._is_cancelled = True
             self._task.cancel()
-
-    def _resume(self) -> None:
-        if self._task.done():
-            self._start()
-        else:
-            self._timers[-1] = asyncio.get_running_loop().call_later(STOP_GRACE_S, self._resume)

@@ -281,7 +281,9 @@ def _checked_function(function: object) -> Callable[..., Any]:
         kind = type(function).__name__
         raise InvalidInput("function", f"is a {kind}", f"put @locked below @{kind}")
     if isinstance(function, type) or not callable(function):
-        raise InvalidInput("function", f"is {function!r}", "decorate a function or a method")
+        raise InvalidInput(
+            "function", f"is {function!r}", 'decorate a function or a method, as in @client.locked("name")'
+        )
     if hasattr(function.__class__, "apply_async"):  # not `type()`, because Celery's tasks are proxies
         logger.warning(
             "%s is a Celery task, which workers run without the lock; put @locked below @app.task",

@@ -226,7 +226,7 @@ class Lockable(Generic[T]):
 
     def _needs_await(self, verb: str) -> Unsupported:
         return Unsupported(
-            f"{self.name}: {verb}() is for blocking code on a cluster from incumbent.blocking.connect(); "
+            f"{self.name}: {verb}() is for blocking code on a Client or a cluster from incumbent.blocking.connect(); "
             f"on an event loop, use `await lock.{verb}_async()` or a block"
         )
 

@@ -196,6 +196,15 @@ async def test_on_stuck_raise_stops_work_that_ignores_its_cancellation(client, b
     assert stopped == [Reason.STUCK]
 
 
+async def test_a_blocked_event_loop_keeps_its_term_and_is_logged(client, caplog):
+    async def work(term):
+        while "event loop is blocked" not in caplog.text:
+            time.sleep(0.01)
+        return term.is_valid
+
+    assert await client.election("e", ttl=2).run_async(work)
+
+
 async def test_closing_the_client_ends_a_leader_and_a_candidate(election_engine):
     began = asyncio.Event()
 

@@ -16,7 +16,7 @@ def mutant(name, file, text, instead, test):
 
 
 CLIENTS = (
-    mutant("its lease is short", "client", "TTL_S: Final = 30.0", "TTL_S: Final = 5.0", CLIENT),
+    mutant("its lease is short", "client", "ttl: Duration = 30.0", "ttl: Duration = 5.0", CLIENT),
     mutant(
         "closing releases another task's lock",
         "leadership/blocking/blocking",
@@ -39,13 +39,20 @@ CLIENTS = (
         RUN,
     ),
     mutant(
-        "a shutdown cancels a job", "contrib/lifespan_task", "if not self._is_working:", "if True:", LIFESPANS
+        "a shutdown cancels a job", "contrib/lifespan_task", "if self._is_working:", "if False:", LIFESPANS
     ),
     mutant(
         "a skip without a timeout loses its run",
         "recipes/lockable",
         "outlasts_dead=True",
         "outlasts_dead=False",
+        RAISES,
+    ),
+    mutant(
+        "a skip yields to a waiter that gives up",
+        "leadership/campaign/strict_limit",
+        " or context.dead_holders.expires_in(name) is None:",
+        " or True:",
         RAISES,
     ),
     mutant(

@@ -71,7 +71,7 @@ def ttl_setting() -> float | None:
     return checked_ttl(getattr(settings, "INCUMBENT_TTL", None), "INCUMBENT_TTL")
 
 
-client: Final = Client._from_opener(_connect_client)  # noqa: SLF001
+client: Final = Client._from_opener(_connect_client, ttl_setting)  # noqa: SLF001
 """The process's `incumbent.Client` on `engine_url`. It reads the settings and connects on first use.
 
 Its TTL is the setting INCUMBENT_TTL, or 30 seconds.

@@ -13,7 +13,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeAlias, Ty
 from incumbent.durations import Duration, seconds
 from incumbent.leadership.blocking.connection import Connection
 from incumbent.leadership.campaign.enter_within import no_answer
-from incumbent.leadership.campaign.strict_limit import enter_strictly
+from incumbent.leadership.campaign.strict_limit import enter_past_dead, enter_strictly
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.hosts.calling_thread import CallingThread
 from incumbent.leadership.hosts.hold import HoldRequest
@@ -171,10 +171,13 @@ class Remote(Generic[R]):
         def limited(
             cluster: Cluster, timeout_s: float, used_s: float
         ) -> AbstractAsyncContextManager[T | None]:
-            manager = block(self.on(cluster), max(0.0, timeout_s - used_s), raise_on_outage=raise_on_outage)
-            if request.outlasts_dead or not (context := context_of(cluster)).strict_timeouts:
-                return manager
-            return enter_strictly(context, request.name, manager, timeout_s, used_s)
+            left_s, context = max(0.0, timeout_s - used_s), context_of(cluster)
+            attempt = partial(block, self.on(cluster), left_s, raise_on_outage=raise_on_outage)
+            if not context.strict_timeouts:
+                return attempt()
+            if request.outlasts_dead:
+                return enter_past_dead(context, request.name, attempt)
+            return enter_strictly(context, request.name, attempt(), timeout_s, used_s)
 
         async def after_connecting(connection: Connection) -> AsyncGenerator[T | None, None]:
             timeout_s = seconds("timeout", timeout, least=0)

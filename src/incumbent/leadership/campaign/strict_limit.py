@@ -5,7 +5,8 @@ This only ends waits and reads queues, so a wrong guess costs time and never saf
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+import asyncio
+from collections.abc import AsyncGenerator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Final, TypeVar
 
@@ -60,6 +61,19 @@ async def enter_strictly(
         if entered[0] is None and (found := obstacle()):
             raise found
         yield entered[0]
+
+
+@asynccontextmanager
+async def enter_past_dead(
+    context: ClientContext, name: str, attempt: Callable[[], AbstractAsyncContextManager[T | None]]
+) -> AsyncGenerator[T | None, None]:
+    """Repeat an attempt that only a dead holder's waiters have turned away, because a client's waiters give up."""
+    while True:
+        async with attempt() as value:
+            if value is not None or context.dead_holders.expires_in(name) is None:
+                yield value
+                return
+        await asyncio.sleep(MARGIN_S)
 
 
 @asynccontextmanager

@@ -88,7 +88,7 @@ class Hold(Generic[T_co]):
     def __enter__(self) -> T_co:
         raise Unsupported(
             f"{self._request.name}: a cluster from incumbent.connect() needs `async with`; "
-            "for blocking code, use incumbent.blocking.connect()"
+            "for blocking code, use incumbent.blocking.connect() or incumbent.Client"
         )
 
     def __exit__(
