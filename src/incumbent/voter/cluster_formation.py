@@ -129,7 +129,7 @@ class ClusterFormation:
         self._meet(self._members)
 
     def _meet(self, members: frozenset[NodeId]) -> None:
-        """Dial the members, and send every connected node this node's new hello."""
+        """Dial the members, and send every connected node and client this node's new hello."""
         names = {name_of(member) for member in members} - {self._config.node}
         self.network.set_peers(
             {name: self.address_book[name] for name in sorted(names) if name in self.address_book}

@@ -27,7 +27,7 @@ from incumbent.errors import (
     Unsupported,
     WatchLost,
 )
-from incumbent.ids import LeaseId, Revision, name_of
+from incumbent.ids import LeaseId, NodeId, Revision, name_of
 from incumbent.kv.api import NO_LEASE, Command, Query, Range, Result
 from incumbent.net.address import Address, show_address
 from incumbent.net.tls import Tls
@@ -39,6 +39,7 @@ from incumbent.system.tasks import start_task
 from incumbent.voter.client.voter_connection import AnswerOutcome, VoterConnection
 from incumbent.voter.transport.changed_keys import ChangedKeys
 from incumbent.voter.transport.connection import LIMITS, NetworkLimits
+from incumbent.voter.transport.formation import id_of
 from incumbent.voter.transport.frames import (
     AnswerDone,
     AnswerRefused,
@@ -90,6 +91,7 @@ class ClusterClient:
         secrets: Sequence[str] = (),
     ) -> None:
         self._addresses = dict(addresses)
+        self._local_addresses = addresses  # not a copy, because the local voter updates them
         self._cluster = cluster
         self._local = local
         self._limits = limits
@@ -169,6 +171,15 @@ class ClusterClient:
             known = {name: address for name, address in hello.addresses if name in members}
             if known:
                 self._addresses = known
+
+    def _locate(self, leader: NodeId, address: Address | None) -> None:
+        """A voter has heard from the leader that it reports, so its address for that leader is the current one."""
+        name = name_of(leader)
+        if address is not None:
+            self._addresses[name] = address
+        caller = self._open_caller(name)
+        if caller is not None and caller.hello is not None and id_of(caller.hello) != leader:
+            self._retire_caller(name, caller)  # another node runs at the leader's former address
 
     def disconnect(self, seeds: Sequence[Address]) -> None:
         """Close the connections until the next request. That also tries `seeds`, because the voters may have changed by then."""
@@ -277,8 +288,8 @@ class ClusterClient:
             case RefusedReason.NOT_LEADER:
                 self._hint = None if refused.leader is None else name_of(refused.leader)
                 self._last_leader = self._hint or self._last_leader
-                if self._hint is not None and refused.address is not None:
-                    self._addresses.setdefault(self._hint, refused.address)
+                if refused.leader is not None:
+                    self._locate(refused.leader, refused.address)
                 return self._hint is not None and self._hint != name
             case _:
                 raise ProtocolViolation(
@@ -293,7 +304,8 @@ class ClusterClient:
             if local.leadership.role is Role.LEADER:
                 return name_of(local.me)
             leader = _leader_known_to(local)
-            if leader is not None and leader != avoid and leader in self._addresses:
+            if leader is not None and leader != avoid and leader in self._local_addresses:
+                self._addresses[leader] = self._local_addresses[leader]
                 return leader
         if self._hint is not None and self._hint != avoid and self._hint in self._addresses:
             return self._hint
@@ -359,11 +371,14 @@ class ClusterClient:
             self._hint = None
         for name in list(self._callers):
             if (caller := self._open_caller(name)) is not None and (caller.is_quiet or not only_quiet):
-                del self._callers[name]
-                if name in self._retired:
-                    self._retired[name].abort()
-                self._retired[name] = caller
-                caller.retire()
+                self._retire_caller(name, caller)
+
+    def _retire_caller(self, name: str, caller: VoterConnection) -> None:
+        del self._callers[name]
+        if name in self._retired:
+            self._retired[name].abort()
+        self._retired[name] = caller
+        caller.retire()
 
     def _open_caller(self, name: str) -> VoterConnection | None:
         task = self._callers.get(name)
@@ -419,8 +434,7 @@ class ClusterClient:
         if led.term < self._term or (led.term == self._term and name == self._hint):
             return
         self._term = led.term
-        if led.address is not None:
-            self._addresses.setdefault(name, led.address)
+        self._locate(led.leader, led.address)
         self._hint = self._last_leader = name
         news, self._news = self._news, asyncio.Event()
         news.set()

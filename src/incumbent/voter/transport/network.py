@@ -199,12 +199,15 @@ class Network:
         return tasks
 
     def announce(self, hello: Hello) -> None:
-        """Send the new hello to every connected peer."""
+        """Send the new hello to every connected peer and client. It has the members and their addresses."""
         self._hello = hello
         for link in self._links.values():
             for connection in (link.incoming, link.outgoing):
                 if connection is not None:
                     connection.send(hello)
+        for connection in self._connections:
+            if connection.hello is not None and connection.hello.kind is SpeakerKind.CLIENT:
+                connection.send(hello)
 
     def peers(self) -> dict[str, Address]:
         """The addresses of the peers that this node dials."""
