@@ -103,7 +103,7 @@ async def test_a_missing_right_is_refused_and_named_and_others_lead(
             stood = claimed.member
         assert [entry.id for entry in (await engine.roster("g")).members] == [stood.id]
         if not server.version.startswith("Redis 6"):  # which cannot be asked
-            with pytest.raises(NotAllowed, match=re.escape(needed(other._settings))):
+            with pytest.raises(NotAllowed, match=re.escape(f"{needed(other._settings)} +info")):
                 await other.open_session(60.0, secrets.token_hex(16))
         server.ask("ACL", "SETUSER", "app", *needed(other._settings).split())
         again, _ = await other.stand(session, "g", "r", b"")

@@ -8,7 +8,7 @@ import ssl
 from ipaddress import ip_address
 from typing import Any, Final
 
-from incumbent.engines.redis.rights import IN_SCRIPTS, needed
+from incumbent.engines.redis.rights import IN_SCRIPTS, recommended
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply, Wire, Word, connect
 from incumbent.errors import (
@@ -178,7 +178,7 @@ def translated(error: ErrorReply, settings: RedisSettings) -> IncumbentError:
     """
     words = f"{settings.shown}: {error}"
     if error.code in _REFUSED or any(text in error.text for text in _REFUSED_IN_SCRIPT):
-        return NotAllowed(f"{words}; grant the user these permissions: {needed(settings)}")
+        return NotAllowed(f"{words}; grant the user these permissions: {recommended(settings)}")
     if error.code == "OOM":
         return Overloaded(f"the server's memory is full: {words}")
     if error.code not in ("ERR", "upstream"):  # Envoy reports a lost response as "upstream failure"

@@ -11,7 +11,7 @@ from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.examination import Examination, Finding, Severity, lowest_limit, plain_text
 from incumbent.engines.redis.connection import RedisConnection
 from incumbent.engines.redis.pool import RedisPool
-from incumbent.engines.redis.rights import IN_SCRIPTS, needed
+from incumbent.engines.redis.rights import IN_SCRIPTS, recommended
 from incumbent.engines.redis.scripts import LIST, TRIAL, TRIAL_OF_INFO, Script
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wakeups import POLL_S, subscribe
@@ -67,7 +67,9 @@ async def _refusal(pool: RedisPool, settings: RedisSettings) -> tuple[Finding, .
         return (Finding(Severity.FAULT, "redis-refuses", f"the server is rejecting writes: {error}"),)
     if missing == b"ok":
         return ()
-    words = f"the user lacks permission for {missing.decode()}; grant these permissions: {needed(settings)}"
+    words = (
+        f"the user lacks permission for {missing.decode()}; grant these permissions: {recommended(settings)}"
+    )
     return (Finding(Severity.FAULT, "redis-rights", words),)
 
 

@@ -31,7 +31,7 @@ from incumbent.engines.redis.guarantees import guarantees
 from incumbent.engines.redis.pool import IN_FLIGHT_MAX, Argument, RedisHeader, RedisPool
 from incumbent.engines.redis.recovery import Recovery
 from incumbent.engines.redis.replicas import ReplicaCount
-from incumbent.engines.redis.rights import IN_SCRIPTS, needed
+from incumbent.engines.redis.rights import IN_SCRIPTS, recommended
 from incumbent.engines.redis.scripts import Script
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wakeups import next_change, subscribe, wakeups
@@ -128,7 +128,7 @@ class RedisEngine:
         if said == b"right":
             raise NotAllowed(
                 f"{self._settings.shown}: the user lacks permission for {rest[0].decode()}; grant these "
-                f"permissions: {needed(self._settings)}"
+                f"permissions: {recommended(self._settings)}"
             )
         _check(said)
         self._recovery.saw_session(lasts_ms)

@@ -19,3 +19,8 @@ def needed(settings: RedisSettings) -> str:
     prefix = "{" + settings.namespace + "}"
     commands = (*OUTSIDE, *IN_SCRIPTS, *(("select",) if settings.database else ()))
     return " ".join((f"~{prefix}*", f"&{prefix}wake*", *(f"+{command}" for command in commands)))
+
+
+def recommended(settings: RedisSettings) -> str:
+    """The engine also works without INFO, but then misses restarts and failovers."""
+    return f"{needed(settings)} +info"
