@@ -112,7 +112,7 @@ with client.lock("a") as term:
 
 
 def test_client_and_cluster_share_a_private_engine_under_the_test_runner(tmp_path):
-    run(tmp_path, UNDER_TEST)
+    assert "was deleted" not in run(tmp_path, UNDER_TEST)
     assert not (tmp_path / "db.incumbent").exists()
 
 

@@ -13,6 +13,7 @@ from functools import cache
 from typing import Final
 from urllib.parse import quote
 
+from incumbent.leadership.blocking.blocking import close_all
 from incumbent.system.fork import OwningProcess
 
 _first: Final = dict[None, str]()
@@ -32,5 +33,11 @@ def temporary_url() -> str:
 @cache
 def _new_url() -> str:
     directory, owner = tempfile.mkdtemp(prefix="incumbent-tests-"), OwningProcess()
-    atexit.register(lambda: shutil.rmtree(directory, ignore_errors=True) if owner.is_current else None)
+
+    @atexit.register
+    def remove() -> None:
+        if owner.is_current:
+            close_all()  # which would otherwise run later, and find the directory deleted
+            shutil.rmtree(directory, ignore_errors=True)
+
     return f"local://{quote(directory)}"

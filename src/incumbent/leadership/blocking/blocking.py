@@ -270,7 +270,7 @@ def _is_suspended(task: asyncio.Task[object]) -> bool:
 
 
 @atexit.register
-def _close_all() -> None:
+def close_all() -> None:
     """Leave all elections when the program exits, so that the next leader need not wait."""
     for connection in open_connections():
         _close(connection, AT_EXIT_S_MAX)
