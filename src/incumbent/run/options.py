@@ -30,7 +30,7 @@ host can take over. The fencing token is in INCUMBENT_TOKEN and in the file $INC
 Durations are in seconds, unless they have a unit: 500ms, 5m, 1h, 1d.
 
 examples (use the same line on every host):
-  a service   incumbent run --restart etcd://10.0.0.1 scheduler -- python scheduler.py
+  a service   incumbent run --restart --ttl 30 etcd://10.0.0.1 scheduler -- python scheduler.py
   a cron job  0 3 * * *  incumbent run --once-per 1d --ttl 30 --quiet etcd://10.0.0.1 backup -- ./backup.sh
 
 COMMAND is stopped with SIGTERM, followed by SIGKILL:
