@@ -225,6 +225,7 @@ def report():
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(120)
 def test_beat_inside_a_connected_worker_sends_tasks_and_leaves_at_shutdown(tmp_path):
     with redis(tmp_path, persistent=False) as broker:
         beat = BEAT.replace("memory://", broker.url().partition("?")[0])
@@ -233,7 +234,8 @@ def test_beat_inside_a_connected_worker_sends_tasks_and_leaves_at_shutdown(tmp_p
         with server.running("celery", "--app=shop", "worker", "-B", "--concurrency=1") as worker:
             server.wait(lambda _: server.log.count("reporting") > 2)
             worker.terminate()
-            assert worker.wait(30) == 0
+            # Celery's pool can wait 30 s for its parent to read the result of a task that ends just now.
+            assert worker.wait(60) == 0
             with incumbent.Client(broker.url()) as client:
                 until(lambda: client.election("celery-beat").candidates() == ())
     assert "Traceback" not in server.log
