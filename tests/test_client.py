@@ -7,6 +7,7 @@ import pickle
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -278,6 +279,12 @@ async def test_async_work_in_run_is_rejected_before_it_blocks_the_loop():
     for runner in (AT_IMPORT.election("e"), AT_IMPORT.schedule("s", every=1)):
         with pytest.raises(InvalidInput, match="run_async"):
             runner.run(work)
+
+
+@pytest.mark.parametrize("url", [b"local:///x", urlsplit("local:///x")])
+def test_a_url_that_is_not_a_string_is_rejected_with_its_type(url):
+    with pytest.raises(InvalidInput, match=f"url: has type {type(url).__name__}"):
+        Client(url)
 
 
 def test_the_async_schedule_names_the_clients_method():

@@ -175,8 +175,6 @@ def _lifespan(
     check_name("election", election)
     if isinstance(url, str):
         check_url(url)  # unlike `connect`, this also raises for a missing driver
-    elif not isinstance(url, SharedCluster | os.PathLike | None):
-        raise InvalidInput("url", f"has type {type(url).__name__}", "pass an incumbent.Client, or a URL")
 
     def opened() -> AbstractAsyncContextManager[Cluster | SharedCluster]:
         return _left_open(url) if isinstance(url, SharedCluster) else connect(url, ttl=ttl)

@@ -237,6 +237,7 @@ def test_a_closed_event_loop_gives_up_its_term(client, rival):
     with rival.election("e").campaign(timeout=20) as term:
         assert term.is_valid
     task.get_coro().close()  # as the garbage collector would
+    task._log_destroy_pending = False
 
 
 async def test_a_schedule_runs_each_tick_once_in_the_callers_task(client, rival):
