@@ -40,6 +40,7 @@ GATE = (
     "engines/test_topologies.py::*_hold[postgresql-single-retirement]",
     "engines/test_topologies.py::*_hold[redis-plain-restart]",
     "engines/test_topologies.py::*_hold[redis-sentinel-lost-write]",
+    "engines/test_topologies.py::*_without_options[postgresql-plain-restart]",
     "engines/zookeeper/test_partitions.py",
     "engines/zookeeper/test_processes.py",
     "incidents/test_incidents.py::*[local-hang]",
