@@ -69,7 +69,7 @@ def resolve(url: str | ResolvedUrl, password: Callable[[], str] | None = None) -
     """Find the engine and parse the URL, unless that is already done. Opens no file or connection. Raises InvalidInput."""
     if isinstance(url, ResolvedUrl):
         return url
-    if isinstance(url, bytes) or not hasattr(url, "rstrip"):  # a lazy string will do
+    if not hasattr(url, "casefold"):  # only text has that, including a lazy string
         fix = "pass a string or a Path; an integration also accepts an incumbent.Client"
         raise InvalidInput("url", f"has type {type(url).__name__}", fix)
     password = password or getattr(url, "password_function", None)  # see `password.UrlText`
