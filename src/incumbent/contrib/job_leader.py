@@ -10,7 +10,6 @@ import asyncio
 import atexit
 import json
 import os
-import socket
 import threading
 import time
 from collections import deque
@@ -34,13 +33,12 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, Cluster, connect, connection_of, portal_of
-from incumbent.leadership.connect import checked_ttl, context_of
+from incumbent.leadership.connect import checked_ttl, context_of, new_candidate
 from incumbent.leadership.core.lease import RELEASE_DELAY_S
 from incumbent.leadership.election import Election
 from incumbent.leadership.hosts.calling_thread import CallingThread
 from incumbent.leadership.reasons import RELEASED, Reason
 from incumbent.leadership.reports.instruments import declare_election
-from incumbent.leadership.state.names import default_name
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S, in_words
 from incumbent.leadership.term import Term
 from incumbent.system.backoff import Backoff
@@ -160,7 +158,7 @@ class JobLeader:
         self._pid, self._deployed = os.getpid(), deployed or Deployed()
         self._record = TickRecord(self._name, self._scheduled)  # forked workers must not share a writer id
         # Not the client's name, or a scheduler would overlook the running jobs of an earlier one on that client.
-        self._candidate = default_name(socket.gethostname(), self._pid, os.urandom(4))
+        self._candidate = new_candidate()
         declare_election(self._name)
         self._thread = threading.Thread(target=self._run, name=f"incumbent-jobs-{self._name}", daemon=True)
         self._thread.start()

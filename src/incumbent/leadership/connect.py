@@ -337,11 +337,11 @@ def unfinished_close(cluster: Cluster) -> asyncio.Task[None] | None:
 def unconnected(ttl: float) -> tuple[Cluster, str]:
     """Return a cluster without an engine, on which elections and recipes can only be created, and its candidate's name."""
     context = SimpleNamespace(ttl=ttl, lease_ttl=ttl, closed=False, engine=None, tasks=None)
-    candidate = _new_candidate()
+    candidate = new_candidate()
     return Cluster(cast(ClientContext, context), set(), candidate), candidate
 
 
-def _new_candidate() -> str:
+def new_candidate() -> str:
     return default_name(socket.gethostname(), os.getpid(), os.urandom(4))
 
 
@@ -414,7 +414,7 @@ async def _connected(
             tasks.spawn(session_file.end_former(engine, world), "incumbent-resume")
         campaigns = set[CampaignRun]()
         try:
-            yield Cluster(context, campaigns, candidate or _new_candidate())
+            yield Cluster(context, campaigns, candidate or new_candidate())
         finally:
             if os.getpid() == pid:
                 await _close(context, campaigns, stack)
