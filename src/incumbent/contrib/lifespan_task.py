@@ -22,10 +22,8 @@ class NestedLifespans:
     """The lifespans that one task has entered. A server enters all of them in one task, and stops them in turn."""
 
     def __init__(self) -> None:
-        self.spent_s, self.stopped_s = (
-            0.0,
-            -math.inf,
-        )  # the duration of the stops so far, and the end of the last
+        self.spent_s = 0.0  # by the stops so far
+        self.stopped_s = -math.inf  # when the last of them ended
         self.none_stops = asyncio.Event()
         self.none_stops.set()
 

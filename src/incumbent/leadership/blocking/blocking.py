@@ -60,9 +60,9 @@ def connect(
 ) -> Cluster:
     """Return a cluster like `incumbent.Client`, but with a TTL of 5 seconds, and timeouts that a dead holder can extend.
 
-    The arguments are those of `incumbent.connect`. You can create it at import time. It connects on first use, again in each forked child, and is closed by
-    `Cluster.close` or when the program exits. In a ``with`` statement it connects immediately, and raises the
-    same errors as `incumbent.connect`.
+    The arguments are those of `incumbent.connect`. You can create it at import time. It connects on first use, again in
+    each forked child, and is closed by `Cluster.close` or when the program exits. In a ``with`` statement it connects
+    immediately, and raises the same errors as `incumbent.connect`.
     """
     opener = asynchronous.checked_opener(
         url, ttl=ttl, require=require, guardian=guardian, resume=resume, password=password, engine=engine,
@@ -369,7 +369,7 @@ class Election:
         """Await ``work(term)`` in this task as the leader, and campaign again whenever leadership is lost.
 
         It takes the arguments of `incumbent.Election.run`, and `work` is cancelled in the same way. The lease is renewed
-        by another thread, so pass `progress_timeout` to the election if a blocked event loop should end the term.
+        by another thread, so a blocked event loop is only replaced if the election has `progress_timeout` and `on_stuck`.
         """
         election, shared = await self._remote.connected(), partial(SharedCampaign, self._remote, self.name)
         return await elections.run_campaigns(election, shared, work, value, standby, exits=exit_with_term)

@@ -115,9 +115,8 @@ class TermMonitor:
                 except (MemberGone, SessionGone):
                     return Reason.EVICTED
                 except IncarnationChanged as error:
-                    self.cause = str(
-                        error
-                    )  # no remedy, because a bump or a takeover ends a term like this too
+                    # No remedy is added, because a bump or a takeover ends a term like this too.
+                    self.cause = str(error)
                     return Reason.ENGINE_RESET
                 except Unsupported as error:
                     log.error("%s: stepping down: %s", self._election, error)

@@ -1,4 +1,4 @@
-"""The timeouts of a `Client`. They are never extended: the caller is told when to retry instead.
+"""The timeouts of a `Client`. A dead holder or a promotion doesn't prolong them, but raises RetryLater.
 
 This only ends waits and reads queues, so a wrong guess costs time and never safety.
 """
