@@ -4,8 +4,7 @@ import asyncio
 import os
 import subprocess
 import sys
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from pathlib import Path
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
@@ -14,6 +13,7 @@ from incumbent import Client
 from incumbent.contrib import lifespan_task
 from incumbent.contrib.fastapi import leader_lifespan, schedule_lifespan
 from incumbent.recipes import Missed
+from tests.contrib.test_shared_client import guardians_of
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
 
@@ -174,15 +174,14 @@ async def test_no_job_starts_while_an_inner_leader_cleans_up(where):
     async def work(_):
         await began.wait()
         yield
-        await asyncio.sleep(0.2)  # for a job whose tick is recorded already
         events.append("stopping")
-        await asyncio.sleep(0.4)
+        await asyncio.sleep(0.6)
 
     async with schedule_lifespan(where, "s", job, every=0.05)(None), leader_lifespan(where, "e", work)(None):
         await began.wait()
         while not events:
             await asyncio.sleep(0.01)
-    assert events[-1] == "stopping"
+    assert len(events[events.index("stopping") + 1 :]) <= 1  # its tick may have been recorded already
 
 
 async def test_a_closed_client_fails_the_start_up(client):
@@ -220,19 +219,10 @@ def test_sigterm_lets_uvicorn_finish_the_running_job(tmp_path):
         assert server.stdout.read() == b"finished\n"
 
 
-def guardians():
-    found = 0
-    for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            is_child = f"PPid:\t{os.getpid()}\n" in (process / "status").read_text()
-            found += is_child and b"guardian" in (process / "cmdline").read_bytes()
-    return found
-
-
 @pytest.mark.slow
 @pytest.mark.linux
 async def test_jobs_and_locks_cost_three_connections_and_one_guardian():
-    ran, before = set(), guardians()
+    ran, before = set(), guardians_of(os.getpid())
 
     async def work(*arguments):
         ran.add(arguments[-1].election)
@@ -247,7 +237,7 @@ async def test_jobs_and_locks_cost_three_connections_and_one_guardian():
             async with asyncio.timeout(45):  # a burst can open more for a while
                 while len(ran) < 6 or server.ask(query)[0][0] > 3:
                     await asyncio.sleep(0.5)
-            assert guardians() - before == 1
+            assert len(guardians_of(os.getpid()) - before) == 1
 
 
 @pytest.mark.slow

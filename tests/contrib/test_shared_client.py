@@ -152,12 +152,13 @@ with transaction.atomic():
 
 
 def guardians_of(pid):
-    count = 0
+    found = set()
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
             is_child = f"PPid:\t{pid}\n" in (process / "status").read_text()
-            count += is_child and b"guardian" in (process / "cmdline").read_bytes()
-    return count
+            if is_child and b"guardian" in (process / "cmdline").read_bytes():
+                found.add(process.name)
+    return found
 
 
 @pytest.mark.slow
@@ -178,9 +179,9 @@ def test_worker_with_several_jobs_and_locks_has_three_connections_and_one_guardi
             if name == "celery":
                 server.wait(lambda _: "celery-beat: this process is the leader" in server.log)
             # A burst can open further connections, which are closed when they are idle.
-            server.wait(lambda _: database.ask(query)[0][0] <= 3 and guardians_of(process.pid))
+            server.wait(lambda _: database.ask(query)[0][0] <= 3 and len(guardians_of(process.pid)))
             assert database.ask(query)[0][0] > 0
-            assert guardians_of(process.pid) == 1
+            assert len(guardians_of(process.pid)) == 1
 
 
 FORKING = """
