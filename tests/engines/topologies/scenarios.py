@@ -166,8 +166,11 @@ class Run:
 
     def advice(self, url, log):
         def advice():
-            found = re.findall(r"`incumbent ([^`]+(?:URL|://[^`]+))`", log.read_text())
-            return {re.sub(r"\bURL$", shlex.quote(url), each) for each in found}
+            text = log.read_text()
+            found = re.findall(r"`incumbent ([^`]+(?:URL|://)[^`]*)`", text)
+            if tokens := re.findall(r"term (\d+) is over", text):  # the manual says to take one from the log
+                found = [each.replace("TOKEN", max(tokens, key=int)) for each in found]
+            return {re.sub(r"\bURL\b", shlex.quote(url), each) for each in found if "TOKEN" not in each}
 
         end = time.monotonic() + 2 * self.bound_s
         while not advice() and time.monotonic() < end:
