@@ -32,6 +32,7 @@ from functools import partial
 import incumbent.blocking
 from incumbent.recipes.blocking import Lock
 from incumbent.system.background import BackgroundLoop, BackgroundThread, new_inbox
+from incumbent.system.native import ThreadOrGreenlet
 
 SHORT_TTL_S = 2.0
 LONG_TTL_S = 120.0
@@ -261,6 +262,31 @@ def exits_while_a_loop_runs():
     loop.call_soon(tick)
     BackgroundThread("loop", loop.run_forever)
     until(lambda: ticks)
+
+
+def wakes_a_hub_at_each_line_of_its_end():
+    """Another thread, such as the exiting one, can do that while one of our threads ends."""
+    errors, ended = [], []
+
+    def work():
+        caller = ThreadOrGreenlet()
+
+        def trace(frame, event, _):
+            if frame.f_code.co_qualname != "Hub.destroy":
+                return None
+            try:
+                caller.dispatch(int)
+            except ValueError as error:
+                errors.append(error)
+            if event == "return":
+                ended.append(True)
+            return trace
+
+        sys.settrace(trace)
+
+    BackgroundThread("ending", work)
+    until(lambda: ended)
+    assert not errors, errors
 
 
 def raises_at_each_line_of_a_wait():

@@ -74,7 +74,7 @@ def test_greenlets_share_a_lock_and_can_be_interrupted(url, when):
 @pytest.mark.parametrize(
     "program",
     marked(SLOW, "queries", "forks", "stands_by", "is_dropped", "exits_while_busy", "exits_while_a_loop_runs")
-    + marked(SLOW, "reports_how_work_ended")
+    + marked(SLOW, "reports_how_work_ended", "wakes_a_hub_at_each_line_of_its_end")
     + marked(
         LONG, "leaks_nothing", "closes_in_a_signal_handler", "raises_at_each_line_of_a_wait", "uses_asyncio"
     ),

@@ -190,7 +190,8 @@ class _HubLink:
         """`call` must not wait. It runs only once if it is already scheduled."""
         self._calls[call] = None
         if self.hub.loop is not None:  # otherwise the hub was destroyed
-            self._watcher.send()
+            with suppress(ValueError):  # its thread has destroyed the loop, and is about to unset it
+                self._watcher.send()
 
     def _run(self) -> None:
         while self._calls:
