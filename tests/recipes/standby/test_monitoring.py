@@ -85,6 +85,7 @@ async def test_status_why_and_endpoints_report_blocked_writes(tmp_path, command)
         assert await replicas.send(b"1") == 1
         await replicas.in_sync("a", "b")
         assert (await status_with(command, in_sync="ab"))["minimum"] == 2
+        assert (await command("status"))[1].splitlines()[-1] == "in sync: a, b; a commit needs 2"
         endpoints = pages(replicas.standbys[replicas.active])
         assert (await asyncio.to_thread(endpoints["/readyz"], ""))[0] == 200
         assert "incumbent_standby_in_sync 2\n" in (await asyncio.to_thread(endpoints["/metrics"], ""))[2]

@@ -111,7 +111,7 @@ async def _standby(election: Election) -> RecipeStatus | None:
     if found is None:
         return None
     lines = [f"in sync: {', '.join(found.in_sync) or 'none'}; a commit needs {found.minimum}"]
-    if found.rules_versions:
+    if any(version != 1 for version in found.rules_versions.values()):
         lines.append(
             "rules_version: " + ", ".join(f"{name} has {n}" for name, n in found.rules_versions.items())
         )
