@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
+import math
 import struct
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from incumbent.engines.zookeeper import renewal, session_connection, wire
+from incumbent.engines.zookeeper import renewal, session_connection, session_requests, wire
 from incumbent.engines.zookeeper.hosts import ZooKeeperHosts
 from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.session_requests import SessionRequests
 from incumbent.errors import ProtocolViolation
+from incumbent.sim.loop import simulate
 
 REFERENCE = ZooKeeperReference(
     "/incumbent", "/incumbent/s", 7, b"secret", 5.0, 0.0, 5000, (("127.0.0.1", 1), ("127.0.0.1", 2))
@@ -53,6 +57,36 @@ async def test_no_two_requests_of_a_session_have_the_same_number(monkeypatch: py
         await requests.do(wire.exists("/a"), anew=True)
     assert used == [40, 41, 42, 43, 44]
     await requests.close()
+
+
+@pytest.mark.parametrize(("response_s", "attempts"), [(0.1, 3), (1.5, 1)])
+def test_a_renewal_waits_longer_for_a_server_whose_latest_response_was_slow(
+    monkeypatch, response_s, attempts
+):
+    reference = replace(REFERENCE, timeout_ms=30_000)
+    tried = []
+
+    class SlowLine(Line):
+        async def ask(self, *requests):
+            await asyncio.sleep(response_s)
+            return await super().ask(*requests)
+
+    async def attach(*arguments, instead):
+        tried.append(arguments[1])
+        await asyncio.sleep(3)
+        return Line(arguments[3], [])
+
+    async def story(_):
+        requests = SessionRequests(reference.settings, ZooKeeperHosts(reference.hosts), reference)
+        requests.keep(SlowLine(iter(range(10)), []))
+        await requests.do(wire.exists("/a"))
+        await requests.do(wire.exists("/a"), anew=True)
+        await requests.close()
+
+    monkeypatch.setattr(renewal, "attach", attach)
+    monkeypatch.setattr(session_requests, "THREAD_TIMEOUT_MS_MIN", math.inf)  # a thread has no virtual time
+    simulate(story)
+    assert len(tried) == attempts
 
 
 def test_two_who_hold_a_session_begin_at_different_numbers() -> None:

@@ -165,7 +165,7 @@ OUTLASTING = (
         "engines/zookeeper/session_requests",
         "(was_slow or attempt",
         "(attempt",
-        "tests/engines/test_topologies.py::test_the_declared_guarantees_hold[zookeeper-balancer-slow-responses]",
+        "tests/engines/zookeeper/test_visits.py",
     ),
     mutant(
         "PostgreSQL removes the members of other sessions",

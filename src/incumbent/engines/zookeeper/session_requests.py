@@ -36,7 +36,7 @@ HOST_TIMEOUT_PARTS: Final = 8
 """A server may take an eighth of the TTL to answer, so that after three that hang there is time for a fourth."""
 SLOW_HOST_PARTS: Final = 4
 """If no server has responded within HOST_TIMEOUT_MAX_S, each gets a quarter of the TTL in the next round, and for
-as long as it needs that."""
+as long as its responses are slow."""
 PAUSE_S: Final = 0.02
 IDLE_S_MAX: Final = 60.0
 """A connection that was idle for longer is not used again: load balancers may have dropped it silently."""
@@ -186,6 +186,7 @@ class SessionRequests:
             self.unsettled = False  # earlier requests are done by now, or never will be
         assert self._connection is not None
         requests = [request for call in batch for request in call.requests]
+        asked_s = asyncio.get_running_loop().time()
         try:
             async with ResponseTimeout(self._host_timeout_s * 2):
                 answers = await self._connection.ask(*requests)
@@ -195,6 +196,8 @@ class SessionRequests:
         if any(isinstance(each, OutcomeUnknown) or each.error == wire.SESSION_MOVED for each in answers):
             self.unsettled = True
             self._connection.close()
+        elif asyncio.get_running_loop().time() - asked_s > self._host_timeout_s / 2:
+            self._was_slow = True  # attaching needs two responses, and a second attempt needs three
         return answers
 
     async def _attach(self) -> SessionConnection:
