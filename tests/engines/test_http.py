@@ -74,7 +74,7 @@ async def test_a_connection_that_was_idle_is_closed_before_others_forget_it(
 async def test_a_connection_that_was_forgotten_costs_one_timeout_and_not_two() -> None:
     async with forgetful() as (client, _):
         assert await ask(client) == b"ok"
-        await asyncio.sleep(FORGETS_S)
+        await asyncio.sleep(1.5 * FORGETS_S)
         begun_s = asyncio.get_running_loop().time()
         with pytest.raises(OutcomeUnknown):
             await ask(client)
