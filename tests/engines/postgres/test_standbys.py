@@ -194,8 +194,10 @@ async def test_after_a_timeout_the_next_call_uses_a_new_connection(monkeypatch):
     monkeypatch.setattr("incumbent.net.shared_connections.WAIT_S_MAX", 0)
     with postgres(fsync="off") as server, balancer(server.addresses[PRIMARY]) as front:
         async with opened(f"postgresql://postgres@{front.host}/postgres?timeout=1") as engine:
-            # These are not batched, so each opens a connection.
+            # These are not batched, and they overlap, so each opens a connection.
+            front.delay_s = 0.05
             await asyncio.gather(*(engine.open_session(60.0, f"{n:032x}") for n in range(4)))
+            front.delay_s = 0
             assert front.forget() >= 4
             with pytest.raises(EngineUnavailable, match="no response"):
                 await engine.roster("g")
