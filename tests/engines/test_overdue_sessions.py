@@ -96,6 +96,18 @@ async def test_a_holder_whose_clock_is_behind_allows_no_marks(url):
         await asyncio.sleep(LATER_S)
 
 
+@pytest.mark.parametrize("url", ["kubernetes"], indirect=True)
+async def test_a_mark_is_void_after_a_renewal_that_keeps_the_annotation(url):
+    group, session = await silent_holder(url)
+    await asyncio.sleep(LATER_S)
+    assert await is_held(url, group)
+    async with opened(url) as engine:
+        engine._overdue.with_consent = lambda lease: lease  # as in a release without marks
+        await engine.renew(session)
+    await asyncio.sleep(LATER_S)
+    assert await is_held(url, group)
+
+
 def restart(server):
     server.kill()
     server.start()

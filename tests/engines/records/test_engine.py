@@ -106,7 +106,7 @@ async def test_a_session_has_its_own_ttl_after_an_outage_without_a_restart(world
     assert isinstance(await waiter.claim(member), Claimed)
 
 
-@pytest.mark.parametrize("noticed_by", ["a renewal", "the expiry"])
+@pytest.mark.parametrize("noticed_by", ["a renewal", "a mark", "the expiry"])
 @simulated
 async def test_a_session_has_its_own_ttl_after_writes_were_blocked(world, noticed_by):
     async def blocked(request, *arguments, **options):
@@ -114,6 +114,7 @@ async def test_a_session_has_its_own_ttl_after_writes_were_blocked(world, notice
         return await request(*arguments, **options)
 
     holder, waiter, now_s = world.engine(), world.engine(), asyncio.get_running_loop().time
+    waiter.overdue_marks.is_enabled = noticed_by != "the expiry"
     await lead(holder, ttl=20)
     await holder.close()
     member, _ = await waiter.stand(session := await waiter.open_session(600, "b"), "g", "r", b"")

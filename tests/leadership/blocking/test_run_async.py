@@ -181,8 +181,11 @@ async def test_on_stuck_raise_stops_work_that_ignores_its_cancellation(client, b
         if stopped:
             return
         try:
-            while blocks_the_loop:
-                time.sleep(0.01)
+            if blocks_the_loop:
+                for _ in range(1000):
+                    time.sleep(0.01)
+                stopped.append("not interrupted")
+                return
             with suppress(asyncio.CancelledError):
                 await forever()
             await forever()

@@ -281,12 +281,12 @@ def test_a_try_does_not_wait_for_a_waiter_that_may_be_reconnecting():
 
 def test_the_first_of_a_full_semaphore_keeps_its_place():
     async def story(crowd):
-        await crowd.add("holder", "first", "second")
-        before = crowd.lab.store.roster(crowd.queue).members
+        await crowd.add("holder", "first")
+        (first,) = crowd.lab.store.roster(crowd.queue).members
+        await crowd.add("second")
         await asyncio.sleep(3 * TTL_S)
-        assert [each.order for each in crowd.lab.store.roster(crowd.queue).members] == [
-            each.order for each in before
-        ]
+        still_first, _ = crowd.lab.store.roster(crowd.queue).members
+        assert still_first.order == first.order
 
     play(story, "semaphore")
 

@@ -176,14 +176,18 @@ GATES: Final[tuple[Mutant, ...]] = (
         "engines/zookeeper/kazoo_client.py",
         "record.levelno > logging.DEBUG",
         "True",
-        (suite("tests/security/test_logins.py"),),
+        (suite("tests/security/test_logins.py::test_no_logger_receives_the_password[url-zookeeper]"),),
     ),
     Mutant(
         "a certificate for any name is accepted",
         "engines/tls.py",
         "context.check_hostname = self.verify and self.check_hostname",
         "context.check_hostname = False",
-        (suite("tests/security/test_logins.py"),),
+        (
+            suite(
+                "tests/security/test_logins.py::test_every_kind_of_connection_rejects_a_wrong_certificate[redis-name]"
+            ),
+        ),
     ),
     Mutant(
         "a broken password function stops every login",

@@ -91,7 +91,7 @@ OVERDUE = (
         "kubernetes/overdue",
         "if state == renewed",
         "if state",
-        f"{ON_SERVERS}[kubernetes]",
+        f"{SERVERS}a_mark_is_void_after_a_renewal_that_keeps_the_annotation",
     ),
     mutant(
         "marks are used although wall clocks were ruled out",
