@@ -96,7 +96,7 @@ PROGRESS = (
         "leadership/campaign/election_wait.py",
         "            self._allow_for_expiry(ahead)\n",
         "            if self.policy.gives_up:\n                raise BehindAnother\n            self._allow_for_expiry(ahead)\n",
-        (suite("tests/torture/engines/test_slices.py::test_a_slice_of_torture_is_survived[kubernetes]"),),
+        (DEAD_ON_POSTGRES,),
         promises=("P80",),
     ),
     Mutant(
