@@ -29,7 +29,7 @@ COPIED: Final = (
     "CONTRIBUTING.md",
     "Makefile",
 )
-COMMAND_TIMEOUT_S: Final = 120.0
+COMMAND_TIMEOUT_S: Final = 300.0
 RED: Final = 1
 """The exit code of a laboratory, and of pytest, that ran and found something; others mean that it could not run."""
 

@@ -294,7 +294,7 @@ RECORDS = (
         CLEANUP,
         "if not any(place.session in live for",
         "if not group.places or not all(place.session in live for",
-        (*SIMULATION, *RARE_ORDERS),
+        (*RARE_ORDERS, *SIMULATION),
         promises=("P10",),
     ),
     Mutant(
