@@ -224,12 +224,16 @@ async def test_new_rules_begin_when_the_last_replica_has_the_new_code(tmp_path):
     """No order is applied by two rules, whichever replicas were restarted so far."""
     async with running(tmp_path, minimum=2) as replicas, replicas.client() as client:
         await client.send(b"1")
-        for name, total in zip("abc", (2, 3, None), strict=True):
+        # The first restart of c makes a replica with the new code active, while c follows with the old code.
+        for name, machine, total in zip(
+            "abcc", (Doubling, Doubling, Total, Doubling), (2, 3, 4, None), strict=True
+        ):
             await replicas.in_sync(*"abc")
             await replicas.stop(name)
-            replicas.start(name, Doubling())
+            replicas.start(name, machine())
             if total:
                 await replicas.in_sync(*"abc")
+                await asyncio.sleep(10 * active.SET_LOOK_S)
                 assert await client.send(b"1") == (b"%d" % total,)
         await replicas.in_sync(*"abc")
         await replicas.until(lambda: replicas.machines[replicas.active].factor == 2)
