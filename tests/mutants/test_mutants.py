@@ -85,7 +85,7 @@ def test_every_mutant_has_a_killer() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(20 * len(SLICE))
 @pytest.mark.long
 @pytest.mark.timing
 def test_the_laboratory_kills_a_slice_of_the_mutants() -> None:
