@@ -284,9 +284,10 @@ def test_the_first_of_a_full_semaphore_keeps_its_place():
         await crowd.add("holder", "first")
         (first,) = crowd.lab.store.roster(crowd.queue).members
         await crowd.add("second")
+        _, second = crowd.lab.store.roster(crowd.queue).members
         await asyncio.sleep(3 * TTL_S)
-        still_first, _ = crowd.lab.store.roster(crowd.queue).members
-        assert still_first.order == first.order
+        orders = [each.order for each in crowd.lab.store.roster(crowd.queue).members]
+        assert orders == [first.order, second.order]
 
     play(story, "semaphore")
 
