@@ -15,7 +15,7 @@ from incumbent.engines.zookeeper import renewal, session_connection, session_req
 from incumbent.engines.zookeeper.hosts import ZooKeeperHosts
 from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.session_requests import SessionRequests
-from incumbent.errors import ProtocolViolation
+from incumbent.errors import EngineUnavailable, ProtocolViolation
 from incumbent.sim.loop import simulate
 
 REFERENCE = ZooKeeperReference(
@@ -87,6 +87,29 @@ def test_a_renewal_waits_longer_for_a_server_whose_latest_response_was_slow(
     monkeypatch.setattr(session_requests, "THREAD_TIMEOUT_MS_MIN", math.inf)  # a thread has no virtual time
     simulate(story)
     assert len(tried) == attempts
+
+
+def test_a_server_that_refused_and_then_hangs_gets_no_extra_time(monkeypatch):
+    reference = replace(REFERENCE, timeout_ms=600_000, hosts=REFERENCE.hosts[:1])
+    tried = []
+
+    async def attach(*arguments, instead):
+        tried.append(arguments[1])
+        if len(tried) == 1:
+            raise EngineUnavailable("connection refused")
+        await asyncio.Event().wait()
+
+    async def story(_):
+        requests = SessionRequests(reference.settings, ZooKeeperHosts(reference.hosts), reference)
+        with pytest.raises(EngineUnavailable, match="timed out"):
+            async with asyncio.timeout(2 * session_requests.HOST_TIMEOUT_MAX_S):
+                await requests.do(wire.exists("/a"))
+        await requests.close()
+
+    monkeypatch.setattr(renewal, "attach", attach)
+    monkeypatch.setattr(session_requests, "THREAD_TIMEOUT_MS_MIN", math.inf)  # a thread has no virtual time
+    simulate(story)
+    assert len(tried) == 2
 
 
 def test_two_who_hold_a_session_begin_at_different_numbers() -> None:

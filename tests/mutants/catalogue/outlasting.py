@@ -163,8 +163,15 @@ OUTLASTING = (
     mutant(
         "ZooKeeper forgets that its server is slow",
         "engines/zookeeper/session_requests",
-        "(was_slow or attempt",
-        "(attempt",
+        "now_s = self._was_slow, False",
+        "now_s = False, False",
+        "tests/engines/zookeeper/test_visits.py",
+    ),
+    mutant(
+        "ZooKeeper takes a server that refuses for a slow one",
+        "engines/zookeeper/session_requests",
+        " and longest_s > timeout_s / 2",
+        "",
         "tests/engines/zookeeper/test_visits.py",
     ),
     mutant(

@@ -35,8 +35,8 @@ HOST_TIMEOUT_MAX_S: Final = 2.0
 HOST_TIMEOUT_PARTS: Final = 8
 """A server may take an eighth of the TTL to answer, so that after three that hang there is time for a fourth."""
 SLOW_HOST_PARTS: Final = 4
-"""If no server has responded within HOST_TIMEOUT_MAX_S, each gets a quarter of the TTL in the next round, and for
-as long as its responses are slow."""
+"""After a round with a slow attempt, each server gets a quarter of the TTL, and keeps it while its responses are slow.
+Quick refusals don't count: a starting server may leave the next connection open and never respond (ZOOKEEPER-5051)."""
 PAUSE_S: Final = 0.02
 IDLE_S_MAX: Final = 60.0
 """A connection that was idle for longer is not used again: load balancers may have dropped it silently."""
@@ -204,9 +204,12 @@ class SessionRequests:
         """Raises SessionGone, EngineUnavailable."""
         trouble: Exception | None = None
         was_slow, self._was_slow, now_s = self._was_slow, False, asyncio.get_running_loop().time
+        longest_s = 0.0
         for attempt in range(len(self._hosts) * ROUNDS):
             address, timeout_s, began_s = self._hosts.first, self._host_timeout_s, now_s()
-            if (was_slow or attempt >= len(self._hosts)) and timeout_s == HOST_TIMEOUT_MAX_S:
+            if attempt == len(self._hosts) and longest_s > timeout_s / 2:
+                was_slow = True
+            if was_slow and timeout_s == HOST_TIMEOUT_MAX_S:
                 timeout_s = self.reference.timeout_ms / 1000 / SLOW_HOST_PARTS
             try:
                 async with ResponseTimeout(timeout_s):
@@ -221,7 +224,7 @@ class SessionRequests:
             except SessionGone:
                 raise
             except (EngineUnavailable, TimeoutError) as error:
-                trouble = error
+                trouble, longest_s = error, max(longest_s, now_s() - began_s)
                 report_retry(error)
             else:
                 self._was_slow = now_s() - began_s > self._host_timeout_s
