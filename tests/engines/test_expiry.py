@@ -86,7 +86,7 @@ def test_an_outage_counts_from_the_last_response_if_only_its_end_was_noticed():
 
 def test_time_without_requests_is_no_outage():
     seen = watching()
-    assert (seen.is_in_contact(29), seen.is_in_contact(30)) == (True, False)
+    assert (seen.needs_probe("s", 29), seen.needs_probe("s", 30)) == (False, True)
     seen.asking(499)
     seen.responded(500)
     assert list(seen.due(500)) == ["s"]
@@ -113,3 +113,77 @@ def test_every_restart_that_the_server_reports_postpones_the_end():
     for number in range(1, 10):
         seen.restarted(number * 50)
     assert seen.next_ns == 540
+
+
+def read(seen, at_ns):
+    seen.asking(at_ns)
+    seen.responded(at_ns)
+
+
+def test_reads_do_not_end_an_outage_of_writes():
+    seen = watching()
+    seen.write_failed(10)
+    for at_ns in range(10, 500, 10):
+        read(seen, at_ns)
+        assert seen.needs_probe("s", at_ns)
+    seen.renewed(499, 500)
+    assert (seen.next_ns, seen.needs_probe("s", 500)) == (590, False)
+
+
+def test_failed_reads_during_an_outage_of_writes_do_not_use_up_the_grace():
+    seen = watching()
+    seen.write_failed(10)
+    for number in range(1, 10):
+        fail(seen, number * 50 - 1, number * 50)
+    seen.renewed(999, 1000)
+    assert seen.next_ns == 1090
+
+
+def test_a_renewal_that_hangs_beside_successful_reads_is_an_outage():
+    seen = watching()
+    for at_ns in range(10, 500, 10):
+        read(seen, at_ns)
+    seen.renewed(10, 500)
+    assert seen.next_ns == 590
+
+
+def test_an_outage_of_writes_counts_from_the_last_renewal_if_only_its_end_was_noticed():
+    seen = watching()
+    read(seen, 90)
+    seen.write_failed(91)
+    seen.renewed(92, 93)
+    assert seen.next_ns == 183
+
+
+def test_failed_writes_between_regular_renewals_do_not_postpone_the_end():
+    seen = watching()
+    for at_ns in (31, 62, 93):
+        seen.write_failed(at_ns - 1)
+        seen.renewed(at_ns, at_ns)
+    assert list(seen.due(93)) == ["s"]
+
+
+def test_outages_of_writes_postpone_the_end_only_a_few_times():
+    seen = watching()
+    for number in range(1, 10):
+        seen.write_failed(number * 50 - 1)
+        seen.renewed(number * 50, number * 50)
+    assert seen.next_ns == OUTAGES_MAX * 50 + 90
+
+
+def test_a_write_that_failed_before_the_holders_last_renewal_does_not_postpone_its_end():
+    seen = watching()
+    seen.write_failed(10)
+    read(seen, 20)
+    seen.see("s", 2, SERVER, 90, now_ns=20)
+    seen.renewed(110, 111)
+    assert list(seen.due(111)) == ["s"]
+
+
+def test_a_client_that_may_only_read_grants_time_after_an_outage_and_not_after_a_denial():
+    seen = watching()
+    seen.write_failed(90)
+    seen.write_denied(500)
+    assert seen.next_ns == 590
+    seen.write_denied(590)
+    assert list(seen.due(590)) == ["s"]

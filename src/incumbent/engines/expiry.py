@@ -9,7 +9,10 @@ from when the response arrived, however old the session is (P17). For example, w
 
 The engine must end exactly the state that was seen, so that a renewal in the meantime wins.
 
-Nobody can renew while the server is down, so the count starts again after an outage.
+Nobody can renew during an outage, so the count starts again afterwards. A server can also serve reads while it rejects
+or delays renewals, and may even accept deletions and writes that change nothing. So once a write has failed, only a
+committed renewal ends the outage. A client that has no recent one sends a probe before it ends a session: a real write
+to that session's record, which leaves its state as it is.
 
 A client may be killed before its count ends. So when a session is overdue by the server's wall clock, the client stores
 a mark with the state and the time at which its count began. A later client continues from there, by whichever has
@@ -82,14 +85,28 @@ class Sighting(Generic[S, P]):
     state: S
     place: P  # the server or its run. Renewals may have been lost on the way to another
     lasts_ns: int
+    since_ns: int  # when this state was first seen in this run of the server
     ends_ns: int  # if the state stays
     was_renewed: bool  # this client has seen the state change
     outages: int = 0
     is_abandoned: bool = False  # it has expired, but this client has no permission to end it
 
+    @property
+    def may_count_again(self) -> bool:
+        return self.outages < OUTAGES_MAX and not self.is_abandoned
+
+    def count_again_after_outage(self, now_ns: int) -> None:
+        if self.may_count_again:
+            self.outages += 1
+            self.ends_ns = now_ns + self.lasts_ns
+            self.was_renewed = False
+
 
 class Sightings(Generic[K, S, P]):
-    """All times are of one clock. Report each request with `asking`, and then `responded` or `failed`."""
+    """All times are of one clock.
+
+    Report each request with `asking`, and its result with `responded`, `renewed`, `failed`, `write_failed` or `write_denied`.
+    """
 
     def __init__(self, limit: int = SIGHTINGS_MAX) -> None:
         self._seen = Recent[K, Sighting[S, P]](limit)
@@ -98,7 +115,8 @@ class Sightings(Generic[K, S, P]):
         self._responded_ns: int | None = None
         self._silent_since_ns: int | None = None
         self._quiet = Recent[K, QuietCount](limit)
-        self._renewed_ns = 0  # one of this client's own sessions
+        self._renewed_ns = 0  # this client's last renewal or probe
+        self._write_failed_ns: int | None = None  # the latest failure since then
 
     def __len__(self) -> int:
         return len(self._seen)
@@ -108,7 +126,7 @@ class Sightings(Generic[K, S, P]):
         seen = self._seen.get(key)
         is_known = seen is not None and seen.place == place
         if seen is None or not is_known or seen.state != state:
-            seen = Sighting(state, place, lasts_ns, now_ns + lasts_ns, was_renewed=is_known)
+            seen = Sighting(state, place, lasts_ns, now_ns, now_ns + lasts_ns, was_renewed=is_known)
             self._earliest_ns = min(self._earliest_ns, seen.ends_ns)
             self._shortest_ns = min(self._shortest_ns or lasts_ns, lasts_ns)
         self._seen[key] = seen
@@ -126,13 +144,20 @@ class Sightings(Generic[K, S, P]):
         self._quiet.clear()
 
     def due(self, now_ns: int) -> dict[K, Sighting[S, P]]:
-        """The sessions whose time is up. End one only right after a response, which may have revealed an outage."""
+        """The sessions whose time is up. Check `needs_probe` before ending one."""
         if now_ns < self._earliest_ns:
             return {}
         self._earliest_ns = self.next_ns or now_ns
         return {
             key: seen for key, seen in self._seen.items() if seen.ends_ns <= now_ns and not seen.is_abandoned
         }
+
+    def needs_probe(self, key: K, now_ns: int) -> bool:
+        """Whether an outage may be keeping this session from renewing. After the probe, check again whether it is due."""
+        seen = self._seen.get(key)
+        if seen is None or self._is_in_write_outage(seen):
+            return True
+        return (now_ns - self._renewed_ns) * OUTAGE_PARTS >= seen.lasts_ns
 
     @property
     def next_ns(self) -> int | None:
@@ -155,11 +180,6 @@ class Sightings(Generic[K, S, P]):
             return None
         count.mark, count.again_ns = mark, now_ns + silence.lasts_ns // STORE_PARTS
         return mark
-
-    def renewed(self, now_ns: int) -> None:
-        """This client has renewed a session. Reads don't show that others could have done so too."""
-        self._discard_after_gap(now_ns)
-        self._renewed_ns = now_ns
 
     def may_store(self, key: K, mark: WallTimes, now_ns: int) -> bool:
         """Call this after a write. False if there may have been an outage during the mark's count."""
@@ -192,25 +212,73 @@ class Sightings(Generic[K, S, P]):
         if self._responded_ns is not None:
             self._silent_since_ns = self._responded_ns
 
+    def write_failed(self, now_ns: int) -> None:
+        """A write has failed, or a renewal or a probe was cancelled. Others may have been unable to renew too."""
+        self.failed()
+        self._write_failed_ns = now_ns
+        if not self._renewed_ns:
+            return  # only the probe of a due session will tell this client that the outage is over
+        # These counts will start again anyway. If they ran out first, every read would fail on a probe.
+        for seen in self._seen.values():
+            if self._is_long_gap(seen, now_ns) and seen.may_count_again:
+                seen.ends_ns = now_ns + seen.lasts_ns
+
+    def write_denied(self, now_ns: int) -> None:
+        """This client lacks a permission.
+
+        If it may only read, it never gets a better response, so this one ends an outage. But the holders may have lost
+        the permission too, so another outage lasts until it is granted.
+        """
+        self._write_failed_ns = None
+        self.responded(now_ns)
+        self._write_failed_ns = now_ns
+
     def responded(self, now_ns: int) -> None:
-        """Call this before `see`, for a response that shows that a holder could renew."""
-        since_ns, self._silent_since_ns, self._responded_ns = self._silent_since_ns, None, now_ns
-        limit_ns = 0 if since_ns is None else (now_ns - since_ns) * OUTAGE_PARTS
+        """Call this before `see`. It ends an outage in which no write has failed."""
+        silent_ns = 0 if self._silent_since_ns is None else now_ns - self._silent_since_ns
+        self._silent_since_ns = None
+        self._responded_ns = now_ns
+        limit_ns = silent_ns * OUTAGE_PARTS
         if self._shortest_ns is None or limit_ns < self._shortest_ns:
             return
         for seen in self._seen.values():
-            if seen.lasts_ns <= limit_ns and seen.outages < OUTAGES_MAX and not seen.is_abandoned:
-                seen.ends_ns, seen.was_renewed, seen.outages = now_ns + seen.lasts_ns, False, seen.outages + 1
+            if seen.lasts_ns <= limit_ns and not self._is_in_write_outage(seen):
+                seen.count_again_after_outage(now_ns)
 
-    def is_in_contact(self, now_ns: int) -> bool:
-        """Whether no outage that counts can have happened since the last response."""
-        if self._responded_ns is None or self._shortest_ns is None:
-            return False
-        return (now_ns - self._responded_ns) * OUTAGE_PARTS < self._shortest_ns
+    def renewed(self, asked_ns: int, now_ns: int) -> None:
+        """The server has committed a renewal or a probe, so a holder could have renewed too. This ends any outage."""
+        # Reads may have succeeded while this write hung.
+        hung_since_ns = max(asked_ns, self._renewed_ns)
+        if self._silent_since_ns is None or hung_since_ns < self._silent_since_ns:
+            self._silent_since_ns = hung_since_ns
+        self.responded(now_ns)
+        if self._write_failed_ns is not None:
+            self._end_write_outage(now_ns)
+        self._discard_after_gap(now_ns)
+        self._renewed_ns = now_ns
+
+    def _is_in_write_outage(self, seen: Sighting[S, P]) -> bool:
+        return self._write_failed_ns is not None and seen.since_ns <= self._write_failed_ns
+
+    def _is_long_gap(self, seen: Sighting[S, P], now_ns: int) -> bool:
+        """An outage of writes may have begun right after the last renewal, however late this client noticed it."""
+        return (now_ns - self._renewed_ns) * GAP_PARTS >= seen.lasts_ns
+
+    def _end_write_outage(self, now_ns: int) -> None:
+        for seen in filter(self._is_in_write_outage, self._seen.values()):
+            seen.is_abandoned = False
+            if self._is_long_gap(seen, now_ns):
+                seen.count_again_after_outage(now_ns)
+            self._earliest_ns = min(self._earliest_ns, seen.ends_ns)
+        self._write_failed_ns = None
 
     def restarted(self, now_ns: int) -> None:
-        """The server reports that it has restarted. That is certain, so it has no limit."""
-        self._silent_since_ns, self._responded_ns = None, now_ns
+        """The server reports that it has restarted. That is certain, so it has no limit, and every count is new."""
+        self._silent_since_ns = None
+        self._responded_ns = now_ns
         self._quiet.clear()
         for seen in self._seen.values():
-            seen.ends_ns, seen.was_renewed = now_ns + seen.lasts_ns, False
+            seen.since_ns = now_ns
+            seen.ends_ns = now_ns + seen.lasts_ns
+            seen.was_renewed = False
+            seen.outages = 0

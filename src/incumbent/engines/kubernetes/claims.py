@@ -132,6 +132,8 @@ class Claims:
             await _prevent_skip(leases, me)
             return await self._won(leases, member, election, token_of(election), cell)
         holder = spec(election, "holderIdentity") or ""
+        if holder and not holder_of(election):  # of another library
+            election = await ending.probe_if_expired(leases, self._observed, election)
         if holder and not self._may_take(election, snapshot, me):
             await _keep_place(leases, me, is_skippable=is_new)
             ours = bool(holder_of(election))

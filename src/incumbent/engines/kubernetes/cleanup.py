@@ -17,7 +17,7 @@ from incumbent.engines.api import GROUPS_PER_PAGE_MAX, StoredGroup
 from incumbent.engines.kubernetes import cells
 from incumbent.engines.kubernetes.calls import Calls
 from incumbent.engines.kubernetes.client import Conflict, Gone, Leases, NotThere
-from incumbent.engines.kubernetes.ending import for_each
+from incumbent.engines.kubernetes.ending import for_each, probe_if_expired
 from incumbent.engines.kubernetes.group_reader import GroupReader
 from incumbent.engines.kubernetes.informer import LISTS_MAX, Informer, UnusedLease
 from incumbent.engines.kubernetes.leases import (
@@ -110,8 +110,10 @@ class Pruning:
             if holder_of(election) and snapshot.election is None:
                 raise Conflict  # it was claimed after the snapshot
             is_foreign = spec(election, "holderIdentity") and not holder_of(election)
-            if is_foreign and self._observed.left_ns(election) > 0:
-                return False
+            if is_foreign:
+                election = await probe_if_expired(leases, self._observed, election)
+                if self._observed.left_ns(election) > 0:
+                    return False
             await self._remove(leases, election)
         await for_each(self._garbage, leases.delete)
         return True

@@ -316,6 +316,28 @@ class Leases:
             self.may_have_updated = True
             raise
 
+    async def renew(self, lease: Lease) -> Lease:
+        """Like `update`, for a renewal or a probe. Reports the result to `engines.expiry`."""
+        sightings = self._server.observed.sightings
+        now_ns = self._server.observed.now_ns
+        asked_ns = now_ns()
+        try:
+            updated = await self.update(lease)
+        except (EngineUnavailable, OutcomeUnknown, Overloaded, asyncio.CancelledError):
+            sightings.write_failed(now_ns())
+            raise
+        except NotAllowed:
+            sightings.write_denied(now_ns())
+            raise
+        except Unsupported as error:
+            # The server has accepted this Lease before, so an admission policy has changed, and may change back.
+            sightings.write_failed(now_ns())
+            raise EngineUnavailable(
+                f"an update of the Lease {name_of(lease)} was rejected: {error}"
+            ) from error
+        sightings.renewed(asked_ns, now_ns())
+        return updated
+
     async def delete(self, lease: Lease) -> None:
         """Delete this Lease, whatever its version. It may be gone already."""
         options = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid_of(lease)}}

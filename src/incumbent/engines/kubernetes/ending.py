@@ -19,6 +19,7 @@ An etcd without space accepts deletions only. Then steps 1 and 2 are left out. G
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Final
 
@@ -28,6 +29,7 @@ from incumbent.engines.kubernetes.leases import (
     JOINED,
     KIND,
     OF,
+    PROBED,
     SESSION_UID,
     Lease,
     changed,
@@ -44,11 +46,23 @@ from incumbent.engines.kubernetes.leases import (
     uid_of,
     version_of,
 )
+from incumbent.engines.kubernetes.observed import Observed
 from incumbent.engines.kubernetes.refusals import StoreFull
 from incumbent.errors import OutcomeUnknown
 
 AT_ONCE_MAX: Final = 32
 """Simultaneous requests for the Leases of one session."""
+
+
+async def probe_if_expired(leases: Leases, observed: Observed, lease: Lease) -> Lease:
+    """Call this before acting on an expiry, because it can start the count again: see `engines.expiry`.
+
+    Returns the Lease's current version. Raises Conflict, NotThere.
+    """
+    has_expired = observed.left_ns(lease) <= 0 and not is_ending(lease)
+    if has_expired and observed.sightings.needs_probe(name_of(lease), observed.now_ns()):
+        return await leases.renew(changed(lease, annotations={PROBED: secrets.token_hex(8)}))
+    return lease
 
 
 async def mark(leases: Leases, lease: Lease) -> Lease:

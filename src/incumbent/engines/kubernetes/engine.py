@@ -227,8 +227,7 @@ class KubernetesEngine:
         if lease is None or uid_of(lease) != reference.uid or self._observed.is_over(lease):
             lease = await self._live_session(leases, reference.name, reference.uid)
         try:
-            self._remember(await leases.update(self._overdue.with_consent(renewed(lease))))
-            self._observed.sightings.renewed(self._observed.now_ns())
+            self._remember(await leases.renew(self._overdue.with_consent(renewed(lease))))
         except NotThere:
             self._forget(reference.name)
             raise SessionGone("the session has ended") from None
@@ -245,7 +244,7 @@ class KubernetesEngine:
         updated = None
         while updated is None and lease is not None and holder_of(lease) == holder:
             try:
-                updated = await leases.update(renewed(lease))
+                updated = await leases.renew(renewed(lease))
             except Conflict:
                 lease = await leases.find(name)
             except NotThere:
@@ -288,6 +287,7 @@ class KubernetesEngine:
                 self._forget(name)
                 self._history.check(self._history.newest[0])
                 raise IncarnationChanged("etcd was restored after this session was last renewed")
+            lease = await ending.probe_if_expired(leases, self._observed, lease)
             if not self._observed.is_over(lease):
                 return lease
             lease = await ending.mark(leases, lease)

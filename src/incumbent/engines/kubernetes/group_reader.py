@@ -64,13 +64,17 @@ class GroupReader:
                 return snapshot
             for session in over:
                 with suppress(Conflict, NotThere):  # renewed at the last moment, or ended by another client
-                    await self._end(leases, await ending.mark(leases, session))
+                    await self._end(leases, session)
             for member in members:
                 await ending.finish_member(leases, member.lease)
             since = 0  # the next list must show what was ended here
         raise EngineUnavailable("sessions in the group ended during each attempt to read it")
 
-    async def _end(self, leases: Leases, marked: Lease) -> None:
+    async def _end(self, leases: Leases, session: Lease) -> None:
+        session = await ending.probe_if_expired(leases, self._observed, session)
+        if not self._observed.is_over(session):
+            return
+        marked = await ending.mark(leases, session)
         waited = self._ending.locked()
         async with self._ending:
             if not waited or await leases.find(name_of(marked)) is not None:

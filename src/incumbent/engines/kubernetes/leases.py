@@ -40,6 +40,7 @@ COMMON: Final = "common"
 
 DURATION: Final = "incumbent/duration-ns"  # annotations: of a session, ttl + release_delay
 OVERDUE: Final = "incumbent/overdue"  # a mark of `engines.expiry`; absent if the holder allows none
+PROBED: Final = "incumbent/probed"  # random, because an update that changes nothing doesn't reach etcd
 ENDING: Final = "incumbent/ending"
 SESSION_UID: Final = "incumbent/session-uid"
 JOINED: Final = "incumbent/joined"

@@ -177,7 +177,6 @@ class PostgresEngine:
         await self._call_to_lead(
             queries.renew(own, self._observed.get(own), self._history.need, self._stamp), self._renewals
         )
-        self._observed.renewed(self._clock.now_ns())
 
     async def retain(self, session: Session) -> None:
         own = self._session_id(session.ref)
@@ -478,20 +477,29 @@ class PostgresEngine:
         return answer
 
     async def _send(self, query: PostgresQuery[Any], pool: PostgresPool) -> PostgresReply:
-        """Reports outages. A plain read doesn't end one, because a server that rejects renewals may respond to it."""
-        needs_primary = query.writes or WITH_WRITE_CHECK in query.operation
-        if needs_primary:
-            self._observed.asking(self._clock.now_ns())
+        """Reports the result to `expiry`."""
+        observed = self._observed
+        is_write = query.writes or query.renews or WITH_WRITE_CHECK in query.operation
+        asked_ns = self._clock.now_ns()
+        observed.asking(asked_ns)
         try:
             reply = await pool.ask(query)
-        except (EngineUnavailable, OutcomeUnknown, Overloaded, LoginRejected):
-            self._observed.failed()
+        except asyncio.CancelledError:
+            if query.renews:
+                observed.write_failed(self._clock.now_ns())
             raise
-        except NotAllowed:
-            self._observed.responded(self._clock.now_ns())
+        except IncumbentError as error:
+            if isinstance(error, NotAllowed) and not isinstance(error, LoginRejected):
+                observed.write_denied(self._clock.now_ns())
+            elif is_write:
+                observed.write_failed(self._clock.now_ns())
+            else:
+                observed.failed()
             raise
-        if needs_primary:
-            self._observed.responded(self._clock.now_ns())
+        if query.renews and reply.found[0] is not None:
+            observed.renewed(asked_ns, self._clock.now_ns())
+        else:
+            observed.responded(self._clock.now_ns())
         return reply
 
     def _learn(self, reply: PostgresReply) -> None:
@@ -512,22 +520,19 @@ class PostgresEngine:
     async def _end_silent_sessions(self, own: bytes | None = None) -> None:
         """End the sessions whose counter did not change for their whole time. With `own`: only that one, before its renewal."""
         pool = self._calls if own is None else self._renewals
-        if self._due(own) and not self._observed.is_in_contact(self._clock.now_ns()):
-            try:
-                await self._ask(queries.probe(), pool)
-            except LoginRejected:
-                raise
-            except NotAllowed:
-                pass  # the next request finds that too
         if not (due := self._due(own)):
             return
         try:
-            if await self._ask(queries.end_silent(due), pool):
+            may_be_silent = True
+            if any(self._observed.needs_probe(session, self._clock.now_ns()) for session in due):
+                may_be_silent = await self._ask(queries.probe(due), pool)
+                due = {session: seen for session, seen in self._due(own).items() if session in due}
+            if due and may_be_silent and await self._ask(queries.end_silent(due), pool):
                 self._sweeper.sessions_ended()
         except LoginRejected:
             raise
         except NotAllowed:  # a read-only client leaves them out of its rosters instead
-            for seen in due.values():
+            for seen in self._due(own).values():
                 seen.is_abandoned = True
             return
         for session in due:  # ended, or renewed: then its counter is observed from the next look on

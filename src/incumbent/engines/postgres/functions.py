@@ -550,6 +550,17 @@ RETAIN: Final = (
     + select_with_header("beats, lasts", "LEFT JOIN kept ON true")
 ).encode()
 """A renewal that any server accepts, whatever it has lost."""
+PROBE: Final = (
+    """
+    WITH unchanged AS (
+        SELECT id FROM session JOIN unnest(%s::bytea[], %s::bigint[]) AS seen(id, beats) USING (id, beats)
+        ORDER BY id FOR NO KEY UPDATE OF session
+    ), probed AS (
+        UPDATE session s SET beats = beats FROM unchanged WHERE s.id = unchanged.id RETURNING beats
+    ) """
+    + select_with_header("(SELECT max(beats) FROM probed)")
+).encode()
+"""Rewrites the sessions that still have these counters. Like a renewal, it needs their locks, the disk and the standbys."""
 LEFT_PER_QUERY_MAX: Final = 256
 LEAVE_OTHERS: Final = select_with_header(
     f"""(

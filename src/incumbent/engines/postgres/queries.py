@@ -14,6 +14,7 @@ from incumbent.engines.postgres.functions import (
     IF_OWN,
     IF_SKIPPABLE,
     IF_UNCHANGED,
+    PROBE,
     RETAIN,
     WITH_GROUP_LOCK,
     WITH_PROMOTION,
@@ -127,7 +128,7 @@ def open_session(
         _check_incarnation(reply, incarnation)
         reply.seen.append(RenewalCount(session, beats, ttl_ns + found_delay_ns))
 
-    return PostgresQuery("open_session" + stamp, (session, ttl_ns, delay_ns), read)
+    return PostgresQuery("open_session" + stamp, (session, ttl_ns, delay_ns), read, renews=True)
 
 
 def renew(
@@ -147,7 +148,7 @@ def renew(
             raise IncarnationChanged("the server lost acknowledged renewals")
         reply.seen.append(RenewalCount(session, beats, lasts_ns))
 
-    return PostgresQuery("renew" + stamp, (session, *need.values), read)
+    return PostgresQuery("renew" + stamp, (session, *need.values), read, renews=True)
 
 
 def retain(session: bytes) -> PostgresQuery[None]:
@@ -156,7 +157,7 @@ def retain(session: bytes) -> PostgresQuery[None]:
             raise SessionGone("the session has ended, or the incarnation was raised")
         reply.seen.append(RenewalCount(session, *map(_number, reply.found)))
 
-    return PostgresQuery("retain", (session,), read, sql=RETAIN)
+    return PostgresQuery("retain", (session,), read, sql=RETAIN, renews=True)
 
 
 def leave_others(session: bytes, groups: Collection[str]) -> PostgresQuery[bool]:
@@ -164,9 +165,14 @@ def leave_others(session: bytes, groups: Collection[str]) -> PostgresQuery[bool]
     return PostgresQuery("leave_others", (session, list(groups)), lambda reply: _number(reply.found[0]) > 0)
 
 
-def probe() -> PostgresQuery[None]:
-    """Fails unless the server accepts writes."""
-    return PostgresQuery("peek" + WITH_WRITE_CHECK, ("",), lambda _: None, writes=False)
+def probe(silent: Mapping[bytes, Sighting[int, ServerRun]]) -> PostgresQuery[bool]:
+    """See `engines.expiry`. Returns False if it wrote nothing, because these sessions were all renewed or ended."""
+
+    def read(reply: PostgresReply) -> bool:
+        return reply.found[0] is not None
+
+    beats = [seen.state for seen in silent.values()]
+    return PostgresQuery("probe", (list(silent), beats), read, writes=False, sql=PROBE, renews=True)
 
 
 def end_session(session: bytes) -> PostgresQuery[bool]:

@@ -66,6 +66,12 @@ class SessionRecord(Struct, frozen=True):
     mark: tuple[str, int, int] | None = None  # where and when it was found overdue: see `expiry`
 
 
+class ProbedSession(SessionRecord, frozen=True):
+    """What a probe writes. MySQL commits nothing for a row that stays the same. Readers ignore the extra field."""
+
+    probe: bytes = b""
+
+
 class QueuePlace(Struct, frozen=True, array_like=True):
     session: bytes
     revision: int

@@ -19,10 +19,11 @@ alternating, and lets holders notice that the address has moved.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+import asyncio
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random, SystemRandom
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec import Struct, msgpack
 from msgspec.structs import replace
@@ -65,7 +66,6 @@ from incumbent.text import get_logger
 
 logger = get_logger(__name__)
 
-T = TypeVar("T")
 ATTEMPTS_MAX: Final = 64
 """Swaps of one call that may fail because others changed the record."""
 CONFLICT_PAUSE_S_MIN: Final = 0.001
@@ -148,7 +148,6 @@ class VerifiedStore:
         ]()  # of sessions and their versions
         self.run = b""  # of the latest response
         self._runs = Recent[bytes, None](RUNS_MAX)
-        self._is_write_open = False  # the latest one has not succeeded
         self._latest_since_ns = 0
         self._history = History()
         self._intact = self.latest.meta  # the latest before a loss of data
@@ -184,8 +183,7 @@ class VerifiedStore:
             except IncumbentError:
                 self.sightings.failed()
                 raise
-            if not self._is_write_open:  # a server can serve reads while a lock blocks every renewal
-                self.sightings.responded(self.host.clock.now_ns())
+            self.sightings.responded(self.host.clock.now_ns())
             self.run = response.run
             if response.run not in self._runs:
                 self._runs[response.run] = None
@@ -210,34 +208,34 @@ class VerifiedStore:
         *,
         urgent: bool = False,
         run: bytes | None = None,
+        renews: bool = False,
     ) -> bool:
+        """Pass `renews` for a renewal or a probe: see `engines.expiry`."""
         content = record if isinstance(record, bytes) else msgpack.encode(record)
         stored = VersionedRecord(content, version or self.new_version(), run)
-        if not await self._timed(self.raw.write(view.server, key, stored, expected, urgent=urgent)):
-            return False
-        # Not earlier: a server may show a write that a crash then loses, and that is no restore.
-        if view.is_owner:
-            self._history.learn(view.meta.uuid, view.position)
-        return True
-
-    async def probe(self, view: StoreView, key: bytes, *, urgent: bool) -> None:
-        """Send a write that changes nothing, to notice an outage of writes."""
-        await self._timed(self.raw.delete(view.server, {key: bytes(VERSION_BYTES)}, urgent=urgent))
-
-    async def _timed(self, write: Awaitable[T]) -> T:
-        self.sightings.asking(self.host.clock.now_ns())
-        self._is_write_open = True
+        now_ns = self.host.clock.now_ns
+        asked_ns = now_ns()
+        self.sightings.asking(asked_ns)
         try:
-            result = await write
+            is_written = await self.raw.write(view.server, key, stored, expected, urgent=urgent)
+        except asyncio.CancelledError:
+            if renews:
+                self.sightings.write_failed(now_ns())
+            raise
         except NotAllowed:
-            self._is_write_open = False
+            self.sightings.write_denied(now_ns())
             raise
         except IncumbentError:
-            self.sightings.failed()
+            self.sightings.write_failed(now_ns())
             raise
-        self._is_write_open = False
-        self.sightings.responded(self.host.clock.now_ns())
-        return result
+        if is_written and renews:
+            self.sightings.renewed(asked_ns, now_ns())
+        else:
+            self.sightings.responded(now_ns())
+        # Not earlier: a server may show a write that a crash then loses, and that is no restore.
+        if is_written and view.is_owner:
+            self._history.learn(view.meta.uuid, view.position)
+        return is_written
 
     async def swap_meta(self, view: StoreView, meta: MetaRecord) -> bool:
         addresses = tuple(dict.fromkeys(filter(None, (view.address, *meta.addresses))))[:ADDRESSES_MAX]

@@ -10,7 +10,14 @@ from msgspec.structs import replace
 from incumbent.engines.api import Member
 from incumbent.engines.expiry import Silence, WallTimes
 from incumbent.engines.overdue import OverdueMarks
-from incumbent.engines.records.model import REQUEST_BYTES, SESSIONS, SessionRecord, decoded, session_key
+from incumbent.engines.records.model import (
+    REQUEST_BYTES,
+    SESSIONS,
+    ProbedSession,
+    SessionRecord,
+    decoded,
+    session_key,
+)
 from incumbent.engines.records.restores import ATTEMPTS_MAX, StoreReading, StoreView, VerifiedStore, contended
 from incumbent.errors import IncarnationChanged, InvalidInput, NotAllowed, SessionGone
 from incumbent.system.recent import Recent
@@ -140,17 +147,31 @@ class RecordSessions:
             if not expired:
                 return live
             try:
-                await self._store.probe(reading.view, min(expired), urgent=urgent)
-                due = self._seen.due(reading.asked_ns).keys() & expired.keys()
-                await self._store.raw.delete(
-                    reading.view.server, {key: expired[key] for key in due}, urgent=urgent
-                )
+                await self._end_expired(reading, expired, urgent=urgent)
             except NotAllowed:
                 if to_write:
                     raise
                 return {session: seen for session, seen in live.items() if keys[session] not in expired}
             reading = None
         raise contended()
+
+    async def _end_expired(
+        self, reading: StoreReading, versions: Mapping[bytes, bytes], *, urgent: bool
+    ) -> None:
+        """This may end none of them, so the caller reads them again."""
+        needs_probe = any(self._seen.needs_probe(key, self._now_ns()) for key in versions)
+        if needs_probe and not await self._probe(reading, min(versions), urgent=urgent):
+            return
+        due = self._seen.due(reading.asked_ns).keys() & versions.keys()
+        await self._store.raw.delete(reading.view.server, {key: versions[key] for key in due}, urgent=urgent)
+
+    async def _probe(self, reading: StoreReading, key: bytes, *, urgent: bool) -> bool:
+        """See `engines.expiry`. Returns False if the session was renewed or ended."""
+        found = reading.records[key]
+        record = replace(decoded(found.content, ProbedSession), probe=self._store.new_version())
+        return await self._store.write(
+            reading.view, key, record, found.version, found.version, urgent=urgent, renews=True
+        )
 
     async def expire_own(self) -> float | None:
         """End this client's sessions that have expired. Returns the seconds until the next one can, or None."""
@@ -238,7 +259,7 @@ class RecordSessions:
         store, key, version = self._store, session_key(seen.record.id), self._store.new_version()
         record = replace(seen.record, renewals=seen.record.renewals + 1, renewed_ms=store.host.wall_ms())
         record = replace(record, server_ms=seen.server_ms if self.marks.is_enabled else 0)
-        if await store.write(seen.view, key, record, seen.version, version, urgent=True):
+        if await store.write(seen.view, key, record, seen.version, version, urgent=True, renews=True):
             store.acknowledged(seen.view, record.id, record.renewals)
         else:  # the request may have been repeated
             reading = await store.read([key], urgent=True)
@@ -246,7 +267,6 @@ class RecordSessions:
             if found is None or found.version != version or reading.view.place != seen.view.place:
                 return False
         self.own[record.id] = None
-        self._seen.renewed(self._now_ns())
         self._seen.see(key, (version, record), seen.view.place, record.lasts_ns, self._now_ns())
         return True
 
