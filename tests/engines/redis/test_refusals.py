@@ -222,7 +222,10 @@ async def test_a_server_that_takes_no_writes_now_is_waited_for(
             await asyncio.sleep(1.05)
             assert (await engine.roster("short")).members == ()
         heir = await engine.open_session(60.0, request)
-        _, answer = await engine.stand(heir, "short", "r", b"")
+        member, answer = await engine.stand(heir, "short", "r", b"")
+        if trouble is not full_memory:  # its holder could not renew, and gets another TTL
+            await asyncio.sleep(1.05)
+            answer = await engine.claim(member)
         assert isinstance(answer, Claimed)
         assert not await engine.end_session(short.ref)
 

@@ -28,6 +28,7 @@ from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.known_wait import known_wait
 from incumbent.engines.redis import scripts
 from incumbent.engines.redis.guarantees import guarantees
+from incumbent.engines.redis.outages import RedisOutages
 from incumbent.engines.redis.pool import IN_FLIGHT_MAX, Argument, RedisHeader, RedisPool
 from incumbent.engines.redis.recovery import Recovery
 from incumbent.engines.redis.replicas import ReplicaCount
@@ -85,6 +86,7 @@ class RedisEngine:
         self._renewals.share_with(self._calls)
         self._wakeups = wakeups(self._calls, settings)
         self._replicas = ReplicaCount()
+        self._outages = RedisOutages()
         self._lanes = RenewalLanes()
         self._recovery = Recovery(settings.shown)
         self._session_id = lru_cache(SESSION_IDS_MAX)(lambda ref: Reference.from_bytes(ref, SCHEME).session)
@@ -405,7 +407,7 @@ class RedisEngine:
         if guarded_write:
             recovery.check()  # older data may still have the member, and would accept the write
         history, floor = recovery.history, recovery.history.position
-        head, answer = await pool.run(script, *arguments, reads=reads)
+        head, answer = await self._outages.run(pool, script, arguments, reads=reads)
         primary, former_loss = recovery.primary, recovery.loss
         recovery.see(history, floor, head)
         if primary not in ("", recovery.primary):  # some connections may still lead to the old primary

@@ -70,7 +70,7 @@ local function lacks(commands)
     redis.call('TIME')  -- some servers forbid it in scripts, which must show before the first write
 end
 """
-_PRELUDE: Final = (
+PRELUDE: Final = (
     f"local MARKS_MAX, SWEPT_MAX, FAILOVER_MARGIN_MS = {MARKS_MAX}, {SWEPT_MAX}, {FAILOVER_MARGIN_MS}"
     """
 local P = string.sub(KEYS[1], 1, -5)
@@ -95,6 +95,22 @@ local function sessions(act)
         if string.sub(fields[at], 1, 2) == 's:' then act(fields[at], string.match(fields[at + 1], '(%S+) (%S+) (%S+)')) end
     end
 end
+local function revive_each(extend)  -- `extend` returns true for an expired session that gets its key and members back
+    local revived = {}
+    sessions(function(name, ttl, lasts, opened_in)
+        if extend(P .. name, lasts) then
+            call('HSET', P .. name, 'ttl', ttl, 'lasts', lasts, 'incarnation', opened_in, 'left', meta[4], 'revived', 1)
+            call('PEXPIRE', P .. name, lasts)
+        end
+        revived[name] = call('HGET', P .. name, 'revived') or nil
+    end)
+    for _, group in ipairs(next(revived) and call('ZRANGE', P .. 'due', 0, -1) or {}) do
+        for _, entry in ipairs(call('ZRANGE', P .. 'm:' .. group, 0, -1)) do
+            local revision, session = string.match(entry, '^0*(%d+):(.*)')
+            if revived['s:' .. session] then call('HSET', P .. 's:' .. session, 'g:' .. group, revision) end
+        end
+    end
+end
 local replication, replid, run, noticed
 local function revive()  -- after a restart, gives a new TTL to each session that no script has removed
     if replication then return end
@@ -109,21 +125,10 @@ local function revive()  -- after a restart, gives a new TTL to each session tha
     run = at and not ARGV.importing and string.sub(replication, at + 1, at + 40)
     if not run or not meta[14] or run == meta[14] then return end
     call('HDEL', KEYS[1], 'swept')  -- a server whose memory is full only allows writes after a deletion
-    local revived = {}
-    sessions(function(name, ttl, lasts, opened_in)
+    revive_each(function(key, lasts)
         -- If release 0.4.0 has recorded this failover, it may also have removed members whose terms are still valid
-        if call('PEXPIRE', P .. name, lasts) == 0 and replid ~= meta[7] then
-            call('HSET', P .. name, 'ttl', ttl, 'lasts', lasts, 'incarnation', opened_in, 'left', meta[4], 'revived', 1)
-            call('PEXPIRE', P .. name, lasts)
-        end
-        revived[name] = call('HGET', P .. name, 'revived') or nil
+        return call('PEXPIRE', key, lasts) == 0 and replid ~= meta[7]
     end)
-    for _, group in ipairs(next(revived) and call('ZRANGE', P .. 'due', 0, -1) or {}) do
-        for _, entry in ipairs(call('ZRANGE', P .. 'm:' .. group, 0, -1)) do
-            local revision, session = string.match(entry, '^0*(%d+):(.*)')
-            if revived['s:' .. session] then call('HSET', P .. 's:' .. session, 'g:' .. group, revision) end
-        end
-    end
     meta[12] = now() .. ' ' .. meta[4]
     call('HSET', KEYS[1], 'run', run, 'restart', meta[12])
 end
@@ -360,6 +365,7 @@ class Script:
     text: str
     keys: tuple[tuple[str, int], ...]
     alone: bool
+    body: str = ""  # what follows PRELUDE in the text
     digest: str = field(init=False)
 
     def __post_init__(self) -> None:
@@ -371,7 +377,9 @@ class Script:
 
 def _script(body: str, kinds: str = "", group: int = 0, *, alone: bool = False) -> Script:
     """`kinds`: the letters of the declared keys. `group`: the index of the argument that names the group; a session is always the first."""
-    return Script(_PRELUDE + body, tuple((f"{kind}:", 0 if kind == "s" else group) for kind in kinds), alone)
+    return Script(
+        PRELUDE + body, tuple((f"{kind}:", 0 if kind == "s" else group) for kind in kinds), alone, body
+    )
 
 
 # The commands that the engine needs. For `doctor`: it writes nothing, and the server refuses it whenever it would refuse an election
