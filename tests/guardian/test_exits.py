@@ -33,7 +33,7 @@ import contextlib
 async def main():
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(None) as limit, incumbent.connect(URL, ttl=TTL_S) as cluster:
-            session = await cluster._context.sessions.live(0)
+            session = await cluster._context.sessions.live(0, cluster._context.lease_ttl)
             await cluster._context.sessions.start_guardian()
             await cluster.engine.stand(session.session, "lock/x", "r", b"")
             print(flush=True)

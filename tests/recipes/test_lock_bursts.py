@@ -277,7 +277,7 @@ def test_an_outage_fails_a_whole_burst_after_one_ttl():
 def test_a_cancelled_wait_does_not_use_up_a_turn(granted):
     async def story(sim):
         async with Lab(sim).connect() as cluster:
-            lane = Turns(context_of(cluster).environment.clock, TTL_S).joins
+            lane = Turns(context_of(cluster).environment.clock, TTL_S, TTL_S).joins
             turns = [await lane.turn() for _ in range(IN_FLIGHT_START)]
             first, second = asyncio.create_task(lane.turn()), asyncio.create_task(lane.turn())
             await asyncio.sleep(1)

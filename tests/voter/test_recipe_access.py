@@ -48,7 +48,7 @@ def leading(cluster, then):
 
 
 def running_jobs(cluster, _):
-    jobs = RunningJobs(NAME, lambda: ["job"])
+    jobs = RunningJobs(NAME, lambda: ["job"], ttl=None)
     return leading(cluster, lambda term: jobs.on_term_ended(cluster, term, 0.0))
 
 

@@ -116,7 +116,7 @@ class JobLeader:
         self._waited_s, self._candidate = 0.0, ""
         self._fenced, self._setting = fenced, setting
         self._on_elected, self._running, self._obstacle = on_elected, running or tuple, obstacle
-        self._jobs = None if running is None else RunningJobs(election, running)
+        self._jobs = None if running is None else RunningJobs(election, running, self._ttl_s)
         self._scheduled, self._handover_s = scheduled, handover_s
         self._application, self._tasks, self._deployed = "", set[str](), Deployed()
         self._is_leaving = self._has_left = False

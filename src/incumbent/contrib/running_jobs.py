@@ -37,11 +37,13 @@ NAME_CHARS_MAX: Final = 250
 class RunningJobs:
     """The coroutines run on the cluster's event loop. The other members are thread-safe.
 
-    `running` returns the job of each run in this process.
+    `running` returns the job of each run in this process. `ttl` is the election's, or None if that uses the cluster's.
     """
 
-    def __init__(self, election: str, running: Callable[[], Collection[str]]) -> None:
-        self._election, self._running = election, running
+    def __init__(self, election: str, running: Callable[[], Collection[str]], ttl: float | None) -> None:
+        self._election = election
+        self._running = running
+        self._ttl = ttl
         # Named like a semaphore's slot, because the access rules for the election then cover it.
         self._group = f"semaphore/{election[:NAME_CHARS_MAX]}/running-jobs"
         self._others = Counter[str]()
@@ -100,9 +102,11 @@ class RunningJobs:
 
     async def _publish(self, cluster: Cluster, candidate: str, release_delay: float) -> None:
         context = context_of(cluster)
+        ttl = self._ttl or context.lease_ttl
         attempts = RetryReport(context.engine_status)
         while (runs := self._unfinished()) and not context.closed:
-            member = LastingMember(context, self._group, _value(candidate, runs), release_delay)
+            value = _value(candidate, runs)
+            member = LastingMember(context, self._group, value, ttl=ttl, release_delay=release_delay)
             try:
                 await member.begin()
                 attempts.worked()

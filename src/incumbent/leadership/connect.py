@@ -49,7 +49,7 @@ DRAIN_S_MAX: Final = 30.0
 """How long closing waits for cancelled work to end. After that, it waits in the background."""
 NOT_GIVEN: Final = (None,) * 6
 LEAVING_PARTS: Final = 3
-"""Closing waits up to TTL/3 for members to leave, so that the history shows why their terms ended."""
+"""Closing waits up to a third of `outage_s` for members to leave, so that the history shows why their terms ended."""
 _closing: Final = set[asyncio.Task[None]]()  # asyncio doesn't keep tasks alive
 
 
@@ -180,7 +180,7 @@ class Cluster:
         self._campaigns = campaigns
         self._candidate = candidate
         # Computed once, because each lock creates an election.
-        self._unsupervised = SupervisionOptions.of(context.ttl)
+        self._unsupervised = SupervisionOptions.of(context.lease_ttl)
 
     @property
     def guarantees(self) -> Guarantees:
@@ -336,7 +336,7 @@ def unfinished_close(cluster: Cluster) -> asyncio.Task[None] | None:
 
 def unconnected(ttl: float) -> tuple[Cluster, str]:
     """Return a cluster without an engine, on which elections and recipes can only be created, and its candidate's name."""
-    context = SimpleNamespace(ttl=ttl, lease_ttl=ttl, closed=False, engine=None, tasks=None)
+    context = SimpleNamespace(lease_ttl=ttl, closed=False, engine=None, tasks=None)
     candidate = new_candidate()
     return Cluster(cast(ClientContext, context), set(), candidate), candidate
 
@@ -348,7 +348,7 @@ def new_candidate() -> str:
 @asynccontextmanager
 async def _connected(
     url: ResolvedUrl | None,
-    ttl: float,
+    outage_s: float,
     *,
     require: tuple[str, ...],
     guardian: bool | None,
@@ -361,7 +361,9 @@ async def _connected(
     lease_ttl: float | None = None,
     strict_timeouts: bool = False,
 ) -> AsyncIterator[Cluster]:
+    """Pickles store this function's name and keywords. `connect` passes no `lease_ttl`: its `ttl` sets both times."""
     require_asyncio()
+    lease_ttl = lease_ttl or outage_s
     url = None if url is None else registry.resolve(url)  # a cluster that 0.4.0 pickled has the text
     pid = os.getpid()
     end_on_sigterm()
@@ -369,7 +371,7 @@ async def _connected(
         if world is None:
             world = _real_environment(stack)
         scheme = "" if url is None else url.scheme
-        watches = DeathWatches(stack, scheme, ttl=ttl, world=world, trees=trees)
+        watches = DeathWatches(stack, scheme, ttl=lease_ttl, world=world, trees=trees)
         session_file = None if resume is None else await watches.add_resume_file(resume)
         if engine is None:
             assert url is not None
@@ -390,11 +392,12 @@ async def _connected(
             world,
             tasks,
             engine_status,
-            ttl=ttl,
+            ttl=lease_ttl,
+            outage_s=outage_s,
             death_watches=watches.all,
             start_guardian=watches.start_guardian,
         )
-        history_writer = HistoryWriter(engine, world.rng, world.wall_ms, tasks, ttl, world.process())
+        history_writer = HistoryWriter(engine, world.rng, world.wall_ms, tasks, outage_s, world.process())
         tokens = SeenTokens() if url is None else seen_at(url.parsed or url.text)
         shown = "" if url is None else str(url)
         context = ClientContext(
@@ -402,12 +405,12 @@ async def _connected(
             world,
             sessions,
             tasks,
-            ttl,
+            outage_s,
             engine_status,
             tokens,
             history_writer,
             shown,
-            lease_ttl or ttl,
+            lease_ttl,
             strict_timeouts,
         )
         if session_file is not None:
@@ -470,7 +473,7 @@ async def _disconnect(
         continues = await context.sessions.close() and not is_final
     finally:
         with suppress(TimeoutError):
-            async with asyncio.timeout(context.ttl / LEAVING_PARTS):
+            async with asyncio.timeout(context.outage_s / LEAVING_PARTS):
                 for campaign in campaigns:
                     if not campaign.body_runs:
                         await campaign.wait_gone()  # so that the history gets the end of its term

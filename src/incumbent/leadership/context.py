@@ -36,7 +36,7 @@ TAKEN_MAX: Final = 1024
 class ClientContext(CoreContext):
     history_writer: HistoryWriter
     url: str  # without its secrets; "" if an engine object was given
-    lease_ttl: float  # for elections without their own; `ttl` limits the waits for the engine
+    lease_ttl: float  # the TTL that the user chose; an election can have its own
     strict_timeouts: bool = False  # see `campaign.strict_limit`
     closed: bool = False
     closing: asyncio.Task[None] | None = None  # disconnects after work that has outlasted `close`
@@ -46,8 +46,8 @@ class ClientContext(CoreContext):
     def __post_init__(self) -> None:
         super().__post_init__()
         # Separate, so that a burst of locks does not delay an election.
-        self.election_turns = Turns(self.environment.clock, self.ttl)
-        self.lock_turns = Turns(self.environment.clock, self.ttl)
+        self.election_turns = Turns(self.environment.clock, self.lease_ttl, self.outage_s)
+        self.lock_turns = Turns(self.environment.clock, self.lease_ttl, self.outage_s)
         self.absent_waiters = AbsentWaiters(self)
         self.dead_holders = DeadHolders(
             self.tasks, lambda group: self.ask(lambda: self.engine.roster(group)), self.engine_status.now_s

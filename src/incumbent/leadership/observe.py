@@ -19,7 +19,7 @@ from incumbent.leadership.reports.leader import (
 from incumbent.leadership.state.dead_members import before_first_live, read_without_dead
 from incumbent.leadership.state.election_state import ElectionState
 from incumbent.leadership.support.environment import log
-from incumbent.leadership.watch import follow_group, read_within_ttl
+from incumbent.leadership.watch import follow_group, read_or_give_up
 from incumbent.system.backoff import Backoff
 
 SETTLE_S: Final = 0.5
@@ -30,7 +30,7 @@ SETTLE_PAUSE_S_MIN: Final = 0.01
 async def observe(context: ClientContext, election: str) -> AsyncGenerator[Sighting, None]:
     """Yield who leads: first as of now, then after each change, the latest only (P26).
 
-    A Leader led at the revision that was read (P36), and tokens never fall (P37). UNKNOWN: the engine did not respond for a TTL,
+    A Leader led at the revision that was read (P36), and tokens never fall (P37). UNKNOWN: the engine did not respond for `outage_s`,
     or it shows a lower token than before, as a restored one does. Observing goes on after that.
     """
     last: list[Sighting] = []  # what was yielded last
@@ -58,10 +58,10 @@ async def observe(context: ClientContext, election: str) -> AsyncGenerator[Sight
 
 
 async def read_leader(context: ClientContext, election: str) -> Sighting:
-    """Return who leads now, or UNKNOWN if the engine does not answer within a TTL."""
+    """Return who leads now, or UNKNOWN if the engine does not respond within `outage_s`."""
     state = await read_without_dead(
         election,
-        lambda: read_within_ttl(context, election, lambda: _read_state(context, election)),
+        lambda: read_or_give_up(context, election, lambda: _read_state(context, election)),
         lambda state: () if state is None else before_first_live(state.roster.members),
     )
     return _sighting(state)

@@ -296,7 +296,7 @@ class Operations:
 
         code = await self._until(answered, warm_s + drain_s + OBEY_S)
         if code is ResultCode.TERM_OVER:
-            code = await wait_until(self._context, self.election, ended, self._context.ttl) or code
+            code = await wait_until(self._context, self.election, ended, self._context.outage_s) or code
         follows = _leader(await self._look(history=True))
         leads_now = "" if follows is None else follows.candidate
         return Outcome(code=code, candidate=leads_now if code is ResultCode.DONE else to or leads_now)

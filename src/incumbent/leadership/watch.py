@@ -91,7 +91,7 @@ async def wait_until(
                     watch = await renewed_watch(former, context, election, state.roster.cursor, backoff)
                     # A new watch: read again first, since the cells may have changed before it began.
                     if watch is former:
-                        await watch.wait(context.ttl)
+                        await watch.wait(context.outage_s)
     except TimeoutError:
         context.engine_status.gave_up(election)
         return None
@@ -113,14 +113,14 @@ async def renewed_watch(
     return GroupWatch(context.engine, group, cursor, context.tasks)
 
 
-async def read_within_ttl(context: ClientContext, group: str, look: Callable[[], Awaitable[T]]) -> T | None:
-    """Call `look` until it succeeds, for at most a TTL. Returns None if the engine did not respond."""
+async def read_or_give_up(context: ClientContext, group: str, look: Callable[[], Awaitable[T]]) -> T | None:
+    """Call `look` until it succeeds, for at most `outage_s`. Returns None if the engine did not respond."""
     context.check_open()
-    backoff = Backoff(context.environment.rng, max_s=context.ttl / 4)
+    backoff = Backoff(context.environment.rng, max_s=context.outage_s / 4)
     attempts = RetryReport(context.engine_status)
     with attempts.request():
         try:
-            async with asyncio.timeout(context.ttl):
+            async with asyncio.timeout(context.outage_s):
                 while True:
                     try:
                         found = await look()
@@ -143,20 +143,20 @@ async def read_within_ttl(context: ClientContext, group: str, look: Callable[[],
 async def follow_group(
     context: ClientContext, group: str, look: Callable[[], Awaitable[T]], cursor: Callable[[T], object]
 ) -> AsyncGenerator[T | None, None]:
-    """Yield what `look` finds: first as of now, then after each change, the latest only. None: the engine did not respond for a
-    TTL. The same value may come again. `cursor` returns the cursor of the roster that was read."""
+    """Yield what `look` finds: first as of now, then after each change, the latest only. None: the engine did not respond for
+    `outage_s`. The same value may come again. `cursor` returns the cursor of the roster that was read."""
     backoff = Backoff(context.environment.rng)
     watch: GroupWatch | None = None
     try:
         while True:
-            found = await read_within_ttl(context, group, look)
+            found = await read_or_give_up(context, group, look)
             yield found
             if found is None:
                 await backoff.pause()
                 continue
             watch = await renewed_watch(watch, context, group, cursor(found), backoff)
             # With a timeout, because engines differ in what they announce, and because silence does not prove contact.
-            await watch.wait(context.ttl)
+            await watch.wait(context.outage_s)
     finally:
         if watch is not None:
             watch.close()

@@ -103,13 +103,16 @@ class Membership(BlockingRecipe[membership.Membership]):
         self._remote.call(lambda inner: inner.update(metadata))
 
     def members(self) -> tuple[Peer, ...] | Unknown:
-        """Return the members in the order in which they joined, or UNKNOWN if the engine does not respond within a TTL."""
+        """Return the members in the order in which they joined, or UNKNOWN during an outage.
+
+        It waits for a response for 5 seconds on a `Client`, or the TTL passed to `connect`.
+        """
         return self._remote.read(membership.Membership.members, UNKNOWN)
 
     def watch(self) -> Generator[News | Unknown, None, None]:
         """Yield News with all members, then block until each change. Rapid changes are merged.
 
-        Yields UNKNOWN if the engine does not respond for a TTL. Raises EngineUnavailable when the cluster object is closed.
+        Yields UNKNOWN during an outage, like `members`. Raises EngineUnavailable when the cluster object is closed.
         """
         return self._remote.each_or_unknown(membership.Membership.watch)
 

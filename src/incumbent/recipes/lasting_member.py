@@ -28,7 +28,7 @@ from incumbent.text import get_logger
 logger = get_logger(__name__)
 
 LEAVE_WAIT_PARTS: Final = 3
-"""At the end of the block the caller waits up to TTL/3 for the engine to confirm. After that, leaving goes on in the background."""
+"""At the end of the block the caller waits up to a third of `outage_s` for the engine to confirm. Leaving then continues in the background."""
 
 
 def membership_id(order: int, member: str) -> str:
@@ -39,8 +39,12 @@ def membership_id(order: int, member: str) -> str:
 class LastingMember:
     """One member. A cluster object has one at a time in each group; another one waits for it."""
 
-    def __init__(self, context: ClientContext, group: str, value: bytes, release_delay: float = 0.0) -> None:
-        self._context, self._release_delay = context, release_delay
+    def __init__(
+        self, context: ClientContext, group: str, value: bytes, *, ttl: float, release_delay: float = 0.0
+    ) -> None:
+        self._context = context
+        self._ttl = ttl
+        self._release_delay = release_delay
         self._group = group
         self._queue_lock = context.queue_lock(group)
         self._value = value
@@ -78,11 +82,11 @@ class LastingMember:
         await self._until_told()
 
     async def end(self) -> None:
-        """Leave the group. Waits for at most TTL/3; the next member of this cluster object waits until it has left."""
+        """Leave the group. Waits for at most a third of `outage_s`; the next member of this cluster object waits until it has left."""
         self._ended = True
         self._wake.set()
         if self._task is not None:
-            await asyncio.wait({self._task}, timeout=self._context.ttl / LEAVE_WAIT_PARTS)
+            await asyncio.wait({self._task}, timeout=self._context.outage_s / LEAVE_WAIT_PARTS)
 
     async def _until_told(self) -> None:
         assert self._task is not None
@@ -106,7 +110,7 @@ class LastingMember:
         try:
             await self._context.sessions.start_guardian()
             while not self._is_over():
-                keepalive = await self._context.sessions.live(self._release_delay)
+                keepalive = await self._context.sessions.live(self._release_delay, self._ttl)
                 keepalive.attach(self)
                 try:
                     await self._stay(keepalive)
@@ -146,7 +150,7 @@ class LastingMember:
             keepalive.check()
             self._wake.clear()
             try:
-                async with asyncio.timeout(self._context.ttl):
+                async with asyncio.timeout(self._context.outage_s):
                     await self._wake.wait()
             except TimeoutError:
                 # An operator may have removed this member. A claim finds that out and changes nothing.

@@ -17,7 +17,7 @@ from incumbent.leadership.term import Term
 from incumbent.recipes.planned_cell import PlannedCell
 
 VALUE_CELLS: Final = "incumbent-value/"
-LOSS_CHECKS_PER_TTL: Final = 50
+LOSS_CHECK_S: Final = 0.1
 LOSS_TTLS_MAX: Final = 2
 
 
@@ -86,7 +86,9 @@ async def change_as_leader(
                 return await context.ask(attempt)
     except (NotFirst, MemberGone, IncarnationChanged):
         # The engine knew first. `Election.run` only campaigns again if the term itself reports the loss.
-        for _ in range(LOSS_TTLS_MAX * LOSS_CHECKS_PER_TTL):
-            await asyncio.sleep(context.ttl / LOSS_CHECKS_PER_TTL)
+        # It may only notice with its next renewal, so the wait depends on its own lease.
+        wait_s = LOSS_TTLS_MAX * max(term.remaining(), context.outage_s)
+        for _ in range(round(wait_s / LOSS_CHECK_S)):
+            await asyncio.sleep(LOSS_CHECK_S)
             term.check()
         raise

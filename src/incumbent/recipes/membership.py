@@ -21,7 +21,7 @@ from incumbent.leadership.hosts.hold import Hold, HoldRequest, LoopHold
 from incumbent.leadership.reports.leader import UNKNOWN, Unknown
 from incumbent.leadership.state.dead_members import read_without_dead
 from incumbent.leadership.state.member_value import member_value, read_member
-from incumbent.leadership.watch import follow_group, read_within_ttl
+from incumbent.leadership.watch import follow_group, read_or_give_up
 from incumbent.recipes.lasting_member import LastingMember, membership_id
 
 
@@ -90,7 +90,8 @@ class Membership:
     @asynccontextmanager
     async def _joined(self, metadata: bytes | str) -> AsyncGenerator[None, None]:
         self._context.check_open()
-        stay = LastingMember(self._context, self._group, member_value(self.member, _encoded(metadata)))
+        value = member_value(self.member, _encoded(metadata))
+        stay = LastingMember(self._context, self._group, value, ttl=self._context.lease_ttl)
         try:
             with self._context.engine_status.waiting(self._group):
                 await stay.begin()
@@ -124,7 +125,7 @@ class Membership:
         """Return the members in the order in which they joined, or `UNKNOWN` after a TTL without a response."""
         roster = await read_without_dead(
             self._group,
-            lambda: read_within_ttl(self._context, self._group, self._roster),
+            lambda: read_or_give_up(self._context, self._group, self._roster),
             lambda roster: () if roster is None else roster.members,
         )
         return UNKNOWN if roster is None else _peers(roster)

@@ -12,7 +12,7 @@ from incumbent.engines.api import Cell, CellWrite, Roster
 from incumbent.errors import MemberGone, NotFirst, VersionConflict
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.term import Term
-from incumbent.leadership.watch import GroupWatch, follow_group, read_within_ttl, renewed_watch
+from incumbent.leadership.watch import GroupWatch, follow_group, read_or_give_up, renewed_watch
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
@@ -56,13 +56,13 @@ class PlannedCell(Generic[T]):
         try:
             while True:
                 if watch is None or watch.lost:
-                    roster = await read_within_ttl(context, election, lambda: self._engine.roster(election))
+                    roster = await read_or_give_up(context, election, lambda: self._engine.roster(election))
                     if roster is None:
                         await backoff.pause()
                         continue
                     watch = await renewed_watch(watch, context, election, roster.cursor, backoff)
                 # Read after the watch began, so no later write is missed.
-                cell = await read_within_ttl(context, election, self._read)
+                cell = await read_or_give_up(context, election, self._read)
                 if cell is None:
                     await backoff.pause()
                     continue
@@ -70,7 +70,7 @@ class PlannedCell(Generic[T]):
                 if cell.value is not None and cell != seen:
                     seen = cell
                     yield cell
-                await watch.wait(context.ttl)
+                await watch.wait(context.outage_s)
         finally:
             if watch is not None:
                 watch.close()
@@ -93,7 +93,7 @@ class PlannedCell(Generic[T]):
             while True:
                 roster = await self._engine.roster(self._group)
                 # Nobody else writes it while the term holds. So it is read when nothing happens, to notice that it was deleted.
-                if cell is None or loop.time() > read_s + self._context.ttl:
+                if cell is None or loop.time() > read_s + self._context.outage_s:
                     cell, read_s = await self._read(), loop.time()
                     value = None if cell.value is None else self._decode(cell.value)
                 wanted = plan(value, roster)

@@ -201,7 +201,7 @@ class SlotElections:
 
         with self._using():
             for wanted in (1, len(self._slots)):
-                async with enter_within(self._spare_slots(wanted), context.ttl, patience_s) as found:
+                async with enter_within(self._spare_slots(wanted), context.outage_s, patience_s) as found:
                     if found is None:
                         raise no_answer(context.engine_status, f"semaphore/{self.name}")
                 numbers, is_complete = found
@@ -328,7 +328,7 @@ class SlotElections:
             async with AsyncExitStack() as trial:
                 # A process that was first before, and has not noticed that it lost its place, may take the slot. Then look again.
                 election = self._slots[number]
-                term = await trial.enter_async_context(try_run(election, self._context.ttl))
+                term = await trial.enter_async_context(try_run(election, self._context.outage_s))
                 if term is not None:
                     await held.enter_async_context(trial.pop_all())
                     return self._slot(number, term)
@@ -354,7 +354,7 @@ class SlotElections:
             try:
                 if expires_in is None:
                     # With a timeout, because engines differ in what they announce.
-                    await watches[0].wait(context.ttl)
+                    await watches[0].wait(context.outage_s)
                 else:
                     await watches[0].wait(poll_interval(expires_in))
             finally:

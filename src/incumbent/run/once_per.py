@@ -139,7 +139,7 @@ class OncePer:
         """Call this after giving up a due run. Logs an error unless another host starts it."""
         problem = "the engine did not report whether another host has started it"
         with suppress(TimeoutError, EngineError):
-            async with asyncio.timeout(min(WINNER_TTLS * self._context.ttl, WINNER_S_MAX)):
+            async with asyncio.timeout(min(WINNER_TTLS * self._context.lease_ttl, WINNER_S_MAX)):
                 while True:
                     record, _ = await self._read()
                     if self._has_run(record):

@@ -134,7 +134,9 @@ def test_release_without_force_sends_nothing_while_work_may_run(reason):
 def test_a_member_begins_no_term_unless_it_is_first_and_stays():
     async def scenario(lab, cluster, other):
         context = cluster._context
-        own = OwnMember(context, await context.sessions.live(0), Mock(), context.lock_turns, None)
+        own = OwnMember(
+            context, await context.sessions.live(0, context.lease_ttl), Mock(), context.lock_turns, None
+        )
         async with Lock(other, "x").hold():
             await own.join("lock/x", b"a", await context.lock_turns.joins.turn())
             await own.claim(changed=True)

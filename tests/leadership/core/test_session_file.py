@@ -38,10 +38,10 @@ def path(tmp_path: Path) -> Path:
 
 async def died(lab: Lab, path: Path, *, ttl: float = LONG_S, release_delay: float = 0.0) -> Claimed:
     """A leader that wrote its session into the file and was killed: only its lock is gone."""
-    session_file = await SessionFile.open(path, ttl=ttl, clock=lab.sim.clock)
+    session_file = await SessionFile.open(path, clock=lab.sim.clock)
     engine = lab.engine()
     session = await engine.open_session(ttl, secrets.token_hex(16), release_delay=release_delay)
-    await session_file.watch(session.ref, release_delay)
+    await session_file.watch(session.ref, release_delay, ttl)
     claimed = await engine.claim(await engine.join(session, "e", secrets.token_hex(16), b"former"))
     assert isinstance(claimed, Claimed)
     session_file._lock.release()
@@ -125,8 +125,8 @@ def test_restarts_in_quick_succession_leave_nobody_behind(path: Path) -> None:
     async def story(sim: Simulation) -> None:
         lab = Lab(sim)
         tokens = [(await died(lab, path, release_delay=1.0)).token]
-        session_file = await SessionFile.open(path, ttl=LONG_S, clock=sim.clock)
-        await session_file.watch(REF_PREFIX + b"0" * 32, 1.0)
+        session_file = await SessionFile.open(path, clock=sim.clock)
+        await session_file.watch(REF_PREFIX + b"0" * 32, 1.0, LONG_S)
         assert len(references(path)) == 2
         session_file._lock.release()
         assert await leads_after_s(lab, path, above=max(tokens)) < 1.0 + AT_ONCE_S
@@ -230,7 +230,7 @@ def test_two_processes_cannot_have_one_file(path: Path) -> None:
 def test_a_predecessor_that_is_just_ending_is_waited_for(path: Path) -> None:
     async def story(sim: Simulation) -> None:
         lab = Lab(sim)
-        session_file = await SessionFile.open(path, ttl=LONG_S, clock=sim.clock)
+        session_file = await SessionFile.open(path, clock=sim.clock)
         asyncio.get_running_loop().call_later(0.5, session_file.close)
         assert 0.5 <= await leads_after_s(lab, path) < 1.0
 
@@ -241,8 +241,8 @@ def test_a_forked_child_changes_nothing(path: Path) -> None:
     """P75: neither the file nor the lock belongs to it."""
 
     async def story(sim: Simulation) -> None:
-        session_file = await SessionFile.open(path, ttl=LONG_S, clock=sim.clock)
-        await session_file.watch(b"one", 0.0)
+        session_file = await SessionFile.open(path, clock=sim.clock)
+        await session_file.watch(b"one", 0.0, LONG_S)
         assert in_a_child(session_file.close) is None
         assert references(path) == [b"one"]
         assert ProcessLock.take(path.with_name("leader.lock")) is None
@@ -300,8 +300,8 @@ def test_a_session_that_carries_a_running_body_is_left_to_its_ttl(path: Path) ->
     """P25: closing releases the lock, so the next process must not find that session."""
 
     async def story(sim: Simulation) -> None:
-        session_file = await SessionFile.open(path, ttl=LONG_S, clock=sim.clock)
-        await session_file.watch(b"its body runs", 0.0)
+        session_file = await SessionFile.open(path, clock=sim.clock)
+        await session_file.watch(b"its body runs", 0.0, LONG_S)
         session_file.close()
         assert not path.exists()
 
@@ -312,8 +312,8 @@ def test_what_cannot_be_taken_out_keeps_the_lock(path: Path, monkeypatch: pytest
     """P25: until this process, in which a body still runs, has ended."""
 
     async def story(sim: Simulation) -> None:
-        session_file = await SessionFile.open(path, ttl=LONG_S, clock=sim.clock)
-        await session_file.watch(b"its body runs", 0.0)
+        session_file = await SessionFile.open(path, clock=sim.clock)
+        await session_file.watch(b"its body runs", 0.0, LONG_S)
         with monkeypatch.context() as patch:
             patch.setattr(Path, "unlink", full)
             session_file.close()
@@ -342,9 +342,9 @@ def test_a_full_disk_keeps_nobody_from_leading(
 
 def test_the_file_is_bounded(path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def story(sim: Simulation) -> None:
-        session_file = await SessionFile.open(path, ttl=LONG_S, clock=sim.clock)
+        session_file = await SessionFile.open(path, clock=sim.clock)
         for number in range(SESSIONS_MAX + 1):
-            await session_file.watch(bytes([number]) * 4096, 3600.0)
+            await session_file.watch(bytes([number]) * 4096, 3600.0, LONG_S)
         assert len(references(path)) == SESSIONS_MAX
         assert path.stat().st_size <= FILE_BYTES_MAX
         assert "is full" in caplog.text
@@ -429,8 +429,8 @@ def test_a_reference_of_another_engine_ends_nothing(path: Path, caplog: pytest.L
 
     async def story(sim: Simulation) -> None:
         lab = Lab(sim)
-        session_file = await SessionFile.open(path, ttl=LONG_S, clock=sim.clock)
-        await session_file.watch(b"of another engine", 0.0)
+        session_file = await SessionFile.open(path, clock=sim.clock)
+        await session_file.watch(b"of another engine", 0.0, LONG_S)
         session_file._lock.release()
         async with lab.connect(resume=path):
             await asyncio.sleep(1)

@@ -62,4 +62,25 @@ CLIENTS = (
         "pass",
         f"{DEAD}expires_without_a_second_call[mysql]",
     ),
+    mutant(
+        "a membership's lease is the limit for outages",
+        "recipes/membership",
+        "ttl=self._context.lease_ttl",
+        "ttl=self._context.outage_s",
+        "tests/test_client_ttl.py",
+    ),
+    mutant(
+        "the lease of running jobs is the limit for outages",
+        "contrib/running_jobs",
+        "context.lease_ttl",
+        "context.outage_s",
+        "tests/test_client_ttl.py",
+    ),
+    mutant(
+        "the lease of running jobs ignores the scheduler's TTL",
+        "contrib/job_leader",
+        "running, self._ttl_s)",
+        "running, None)",
+        "tests/test_client_ttl.py",
+    ),
 )

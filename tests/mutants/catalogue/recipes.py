@@ -195,7 +195,7 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the first of the queue waits for a word that does not come",
         SEMAPHORE,
-        "                await watches[0].wait(context.ttl)\n",
+        "                await watches[0].wait(context.outage_s)\n",
         "                await watches[0].wait()\n",
         (suite(OF_SEMAPHORE),),
     ),

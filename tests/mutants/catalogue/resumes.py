@@ -125,8 +125,8 @@ RESUMES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a session is written down when the next one is",
         RESUME,
-        "        self._own[ref] = SavedSession(ref, release_delay, ttl or self._ttl)\n        self._write()\n",
-        "        self._own[ref] = SavedSession(ref, release_delay, ttl or self._ttl)\n",
+        "        self._own[ref] = SavedSession(ref, release_delay, ttl)\n        self._write()\n",
+        "        self._own[ref] = SavedSession(ref, release_delay, ttl)\n",
         (suite(OF_RESUME),),
     ),
     Mutant(

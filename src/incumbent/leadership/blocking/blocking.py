@@ -82,7 +82,8 @@ class Cluster:
     _is_copy = False
 
     def __init__(self, opener: Opener, ttl: float) -> None:
-        self._connections, self._is_copy = Connections(opener, ttl), False
+        self._connections = Connections(opener, outage_s=ttl)
+        self._is_copy = False
         self._connection = self._connections.here
 
     def __copy__(self) -> Self:
@@ -381,7 +382,10 @@ class Election:
         return self._remote.each_or_unknown(elections.Election.observe)
 
     def leader(self) -> Sighting:
-        """Return the current `Leader`, None if there is none, or `UNKNOWN` after a TTL without a response."""
+        """Return the current `Leader`, None if there is none, or `UNKNOWN` during an outage.
+
+        It waits for a response for 5 seconds on a `Client`, or the TTL passed to `connect`.
+        """
         return self._remote.read(elections.Election.leader, UNKNOWN)
 
     def resign(self) -> bool:

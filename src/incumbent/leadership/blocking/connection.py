@@ -60,9 +60,10 @@ before_fork.insert(0, _before_fork)
 class Connections:
     """A cluster object's connection in each process. Copies of the cluster object share it."""
 
-    def __init__(self, opener: Opener, ttl: float, identity: bytes = b"") -> None:
+    def __init__(self, opener: Opener, outage_s: float, identity: bytes = b"") -> None:
         self.closed = False
-        self.arguments, self._identity = (opener, ttl), identity or os.urandom(16)
+        self.arguments = (opener, outage_s)
+        self._identity = identity or os.urandom(16)
         self._by_pid: dict[int, Connection] = {}  # a fork from C runs no hooks
         weakref.finalize(self, _on_dropped, self._by_pid).atexit = False
         call_in_child(self)
@@ -99,10 +100,10 @@ class Connections:
         return self._by_pid[pid]
 
 
-def _unpickled(opener: Opener, ttl: float, identity: bytes, closed: bool) -> Connections:  # noqa: FBT001
+def _unpickled(opener: Opener, outage_s: float, identity: bytes, closed: bool) -> Connections:  # noqa: FBT001
     connections = _by_identity.get(identity)
     if connections is None or connections.closed != closed:  # the original may have been closed since
-        connections = Connections(opener, ttl, identity)
+        connections = Connections(opener, outage_s, identity)
         connections.closed = closed
         _received.append(connections)
     return connections
@@ -117,12 +118,12 @@ def _on_dropped(connections: dict[int, Connection]) -> None:
 class Connection:
     """Creating it starts no thread and opens no file. Its async methods run on the portal's event loop."""
 
-    def __init__(self, opener: Opener, ttl: float) -> None:
-        self.ttl = ttl
+    def __init__(self, opener: Opener, outage_s: float) -> None:
+        self.outage_s = outage_s
         self.cluster: Cluster | None = None
         self.status = EngineStatus(BoottimeClock())
         # If the opener only reads its TTL on connecting, the limits that depend on it are checked then.
-        lease_ttl = opener.keywords.get("lease_ttl", ttl) if isinstance(opener, partial) else TTL_MAX_S
+        lease_ttl = opener.keywords.get("lease_ttl", outage_s) if isinstance(opener, partial) else TTL_MAX_S
         self.placeholder, self._candidate = unconnected(lease_ttl)
         self.closed = False
         self.closed_in: list[tuple[SharedAcquisition, Block]] = []  # the blocks that called `close`

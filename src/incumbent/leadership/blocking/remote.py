@@ -106,7 +106,7 @@ class Remote(Generic[R]):
         return here.run(connection.portal, there)
 
     def read(self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:
-        """Call a method that returns `unknown` after a TTL without a response."""
+        """Call a method that returns `unknown` after `outage_s` without a response."""
         connection = self.connection()
         return connection.portal.call(self._read(connection, read, unknown))
 
@@ -115,7 +115,7 @@ class Remote(Generic[R]):
         return await connection.portal.call_async(self._read(connection, read, unknown))
 
     async def _read(self, connection: Connection, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:
-        if connection.cluster is None and await connection.wait_for(connection.ttl, "connect") is None:
+        if connection.cluster is None and await connection.wait_for(connection.outage_s, "connect") is None:
             return unknown
         return await read(self.on(await connection.wait()))
 
@@ -133,7 +133,7 @@ class Remote(Generic[R]):
     def each_or_unknown(
         self, follow: Callable[[R], AsyncGenerator[T, None]]
     ) -> Generator[T | Unknown, None, None]:
-        """Yield from a method that yields UNKNOWN after a TTL without a response."""
+        """Yield from a method that yields UNKNOWN after `outage_s` without a response."""
         connection = self.connection()
         yield from connection.portal.each(self.follow(connection, follow))
 
@@ -141,7 +141,7 @@ class Remote(Generic[R]):
         self, connection: Connection, follow: Callable[[R], AsyncGenerator[T, None]]
     ) -> AsyncGenerator[T | Unknown, None]:
         """The same, on the portal's event loop."""
-        if connection.cluster is None and await connection.wait_for(connection.ttl, "connect") is None:
+        if connection.cluster is None and await connection.wait_for(connection.outage_s, "connect") is None:
             yield UNKNOWN
         async with aclosing(follow(self.on(await connection.wait()))) as items:
             async for item in items:
@@ -182,7 +182,9 @@ class Remote(Generic[R]):
         async def after_connecting(connection: Connection) -> AsyncGenerator[T | None, None]:
             timeout_s = seconds("timeout", timeout, least=0)
             raises = raise_on_outage or not timeout_s
-            waited_s = await connection.wait_for(timeout_s + (connection.ttl if raises else 0), request.name)
+            waited_s = await connection.wait_for(
+                timeout_s + (connection.outage_s if raises else 0), request.name
+            )
             if waited_s is None and raises:
                 raise no_answer(connection.status, request.name)
             if waited_s is None or (waited_s >= timeout_s and not raises):

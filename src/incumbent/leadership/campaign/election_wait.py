@@ -27,7 +27,7 @@ from incumbent.leadership.state.dead_members import all_expire_in, log_wait, pol
 from incumbent.leadership.state.election_state import ElectionState
 
 GIVING_UP_PARTS: Final = 3
-"""A candidate that does not want to wait allows TTL/3 for those in front to give up. Their processes may be paused."""
+"""A candidate that does not want to wait allows a third of `outage_s` for those in front to give up. Their processes may be paused."""
 LOOK_S_EACH: Final = 2.5
 """A release wakes only two waiters, which may have died together. So the next few read the queue at this interval for each member in front."""
 
@@ -74,7 +74,7 @@ class ElectionWait:
             self._looks_in_s if self._follows else None,
         ]
         if self.policy.gives_up:
-            limits.append(poll_interval(self._context.ttl / GIVING_UP_PARTS))
+            limits.append(poll_interval(self._context.outage_s / GIVING_UP_PARTS))
         if isinstance(answer, Waiting) and self._expires_in is not None:
             limits.append(poll_interval(self._expires_in))
         await self._queue.sleep(answer, *limits)
@@ -146,7 +146,9 @@ class ElectionWait:
     def _is_out_of_patience(self) -> bool:
         """Return whether it has waited long enough for others to give up. The time starts with the first call."""
         now_ns = self._context.environment.clock.now_ns()
-        self._gives_up_ns = min(self._gives_up_ns, now_ns + self._context.ttl / GIVING_UP_PARTS * NS_PER_S)
+        self._gives_up_ns = min(
+            self._gives_up_ns, now_ns + self._context.outage_s / GIVING_UP_PARTS * NS_PER_S
+        )
         return now_ns >= self._gives_up_ns
 
     def _allow_for_expiry(self, ahead: list[Entry]) -> None:

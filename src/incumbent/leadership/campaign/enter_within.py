@@ -107,7 +107,7 @@ async def campaign_at_once(
 
     async with AsyncExitStack() as stack:
         try:
-            term = await stack.enter_async_context(enter_within(campaign, context.ttl, more_s))
+            term = await stack.enter_async_context(enter_within(campaign, context.outage_s, more_s))
         except BehindAnother:
             term = None
             await campaign.wait_left()  # or its member would turn away the next process that tries
@@ -134,7 +134,7 @@ async def _is_still_taken(context: ClientContext, election: str) -> bool:
 
 
 def no_answer(status: EngineStatus, name: str) -> EngineUnavailable:
-    """The error for an attempt that the engine has not decided within a TTL."""
+    """The error for an attempt that the engine has not decided within `outage_s`."""
     cause = status.last_error
     reason = str(cause or "") or "no response in time"
     error = EngineUnavailable(f"{name}: cannot tell whether it is free: {reason}")

@@ -111,7 +111,7 @@ class HandoverProcedure:
     async def _cut_over(self, chosen: QueueEntry) -> ResultCode | None:
         """End the term, if the successor is still ready. Returns why not, or None."""
         # Example: the successor's process dies while the body finishes. Then this leader stays, and the operator is told `gone`.
-        refusal = await self._until_ready(chosen, self._context.ttl)
+        refusal = await self._until_ready(chosen, self._context.outage_s)
         if refusal is None:
             self._campaign.end(Reason.HANDED_OVER)
         if self._campaign.ended_for is Reason.HANDED_OVER:

@@ -115,7 +115,7 @@ class QueueWait:
             return await own.claim(changed=self.changed, retries=False)
         keepalive, renewed_ns = own.keepalive, own.keepalive.lease.renewed_ns
         while keepalive.over is None and keepalive.lease.renewed_ns == renewed_ns:
-            await keepalive.renew_now(self._context.ttl)
+            await keepalive.renew_now(self._context.outage_s)
         if (keepalive.disturbed_ns or 0) > renewed_ns:  # or only one request failed
             spread_s = min(RETURN_S_EACH * self.queue_length, RETURN_S_MAX)
             await asyncio.sleep(self._context.environment.rng.uniform(0, spread_s))

@@ -29,7 +29,7 @@ async def enter_strictly(
     """Enter a block that has its own timeout, and cancel that wait if it gets extended. `used_s` has already passed."""
     status = context.engine_status
     began_s = status.now_s()
-    latest_s = began_s - used_s + timeout_s + context.ttl + MARGIN_S
+    latest_s = began_s - used_s + timeout_s + context.outage_s + MARGIN_S
 
     def obstacle() -> RetryLater | None:
         if (left_s := status.known_wait_left_s(since_s=began_s)) is not None:

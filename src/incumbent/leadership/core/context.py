@@ -31,7 +31,8 @@ class CoreContext:
     environment: Environment
     sessions: SessionPool
     tasks: Tasks
-    ttl: float
+    outage_s: float
+    """How long a call waits for an unresponsive engine, and how often a quiet watch is checked. It is never a lease."""
     engine_status: EngineStatus
     tokens: SeenTokens
 

@@ -52,6 +52,7 @@ class SessionPool:
         engine_status: EngineStatus,
         *,
         ttl: float,
+        outage_s: float,
         death_watches: Sequence[DeathWatch],
         start_guardian: Callable[[], Awaitable[None]],
     ) -> None:
@@ -61,19 +62,20 @@ class SessionPool:
         self._environment = environment
         self._tasks = tasks
         self._engine_status = engine_status
-        self._ttl = ttl
+        self._ttl = ttl  # the cluster's, for which one of the TTLS_MAX is reserved
+        self._outage_s = outage_s
         self._death_watches = death_watches
         self._openings: dict[tuple[float, float], asyncio.Task[SessionKeepalive]] = {}
         self._endings = dict[SessionKeepalive, asyncio.Task[None]]()  # also of replaced sessions
         self._after_reset = self._new_pauses()
 
-    async def live(self, release_delay: float, ttl: float | None = None) -> SessionKeepalive:
+    async def live(self, release_delay: float, ttl: float) -> SessionKeepalive:
         """Return the live session with that release delay and TTL. Waits as long as the engine is unavailable.
 
         Raises Unsupported if the engine cannot keep such a session, and InvalidInput if it refuses the TTL.
         """
         # Shielded: several campaigns may wait for this session, and one that is cancelled must not stop the others.
-        return await asyncio.shield(self.opening(release_delay, ttl or self._ttl))
+        return await asyncio.shield(self.opening(release_delay, ttl))
 
     def opening(self, release_delay: float, ttl: float) -> asyncio.Task[SessionKeepalive]:
         """The task whose result `live` returns. It is shared, so do not cancel it."""
@@ -173,7 +175,7 @@ class SessionPool:
                 keepalive.end(Reason.CLOSED)
                 ending.cancel()
                 endings.append(self._tasks.spawn(self._end(keepalive), "incumbent-end-session"))
-        await asyncio.gather(*endings)  # together, because each can take a TTL during an outage
+        await asyncio.gather(*endings)  # together, because each can take `outage_s` during an outage
         return is_renewing
 
     async def wait_for_work(self) -> None:
@@ -192,7 +194,7 @@ class SessionPool:
     async def _release(self, ref: Ref, reason: ReleaseReason, workers: Collection[Workers] = ()) -> None:
         rng, status = self._environment.rng, self._engine_status
         try:
-            async with asyncio.timeout(self._ttl):
+            async with asyncio.timeout(self._outage_s):
                 await until_answered(lambda: release(self._engine, ref, reason, workers), rng, status)
         except TimeoutError:
             log.warning(
@@ -211,11 +213,9 @@ def _was_reset(opening: asyncio.Task[SessionKeepalive]) -> bool:
     if opening.cancelled():
         return False
     error = opening.exception()
-    return (
-        opening.result().over is Reason.ENGINE_RESET
-        if error is None
-        else isinstance(error, IncarnationChanged)
-    )
+    if error is not None:
+        return isinstance(error, IncarnationChanged)
+    return opening.result().over is Reason.ENGINE_RESET
 
 
 def _is_live(opening: asyncio.Task[SessionKeepalive]) -> bool:

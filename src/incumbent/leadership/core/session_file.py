@@ -55,11 +55,10 @@ LOOKS_MAX: Final = 50
 class SessionFile:
     """Implements `DeathWatch`. Made by `open`; call `close` after all sessions have ended or were left to their TTL."""
 
-    def __init__(self, path: Path, lock: ProcessLock, blank: Page, *, ttl: float, proven_ns: int) -> None:
+    def __init__(self, path: Path, lock: ProcessLock, blank: Page, *, proven_ns: int) -> None:
         self._path = path
         self._lock = lock
         self._blank = blank
-        self._ttl = ttl
         self._proven_ns = proven_ns
         self._pid = os.getpid()
         self._former = {held.ref: held for held in _former(path, blank.origin)}
@@ -67,7 +66,7 @@ class SessionFile:
 
     @classmethod
     async def open(
-        cls, path: Path, *, ttl: float, clock: Clock, scheme: str = "", supervisor: bool = False
+        cls, path: Path, *, clock: Clock, scheme: str = "", supervisor: bool = False
     ) -> SessionFile:
         """Get the lock and read what the former process left.
 
@@ -80,17 +79,17 @@ class SessionFile:
         lock = await _locked(path)
         try:
             blank = Page(Origin(boot, machine_id(), lock.inode), (), scheme=scheme, supervisor=supervisor)
-            return cls(path, lock, blank, ttl=ttl, proven_ns=clock.now_ns())
+            return cls(path, lock, blank, proven_ns=clock.now_ns())
         except BaseException:
             lock.release()
             raise
 
-    async def watch(self, ref: Ref, release_delay: float, ttl: float | None = None) -> None:
+    async def watch(self, ref: Ref, release_delay: float, ttl: float) -> None:
         """Write the session into the file before returning. Logs a warning if that fails."""
         if len(self._own) + len(self._former) >= SESSIONS_MAX:
             log.warning("%s is full: if this process dies, its successor has to wait for the TTL", self._path)
             return
-        self._own[ref] = SavedSession(ref, release_delay, ttl or self._ttl)
+        self._own[ref] = SavedSession(ref, release_delay, ttl)
         self._write()
 
     async def forget(self, ref: Ref) -> None:

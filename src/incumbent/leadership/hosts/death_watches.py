@@ -51,7 +51,6 @@ class DeathWatches:
 
         session_file = await SessionFile.open(
             path,
-            ttl=self._ttl,
             clock=self._world.clock,
             scheme=self._scheme,
             supervisor=self._trees is not None,

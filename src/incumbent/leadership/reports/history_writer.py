@@ -41,7 +41,7 @@ candidates that wait."""
 PENDING_MAX: Final = 2 * RECORDS_MAX
 """Entries that wait for one election. Older ones would fall out of the history at once."""
 CLOSE_PARTS: Final = 3
-"""Closing writes the rest for up to TTL/3."""
+"""Closing writes the rest for up to a third of `outage_s`."""
 
 
 class HistoryWriter:
@@ -53,14 +53,14 @@ class HistoryWriter:
         rng: Random,
         wall_ms: Callable[[], int],
         tasks: Tasks,
-        ttl: float,
+        outage_s: float,
         process: str | None = None,
     ) -> None:
         self._engine = engine
         self._rng = rng
         self._wall_ms = wall_ms
         self._tasks = tasks
-        self._ttl = ttl
+        self._outage_s = outage_s
         self._process = process
         self._pending: dict[str, deque[Alteration]] = {}  # by election; one task for each
         self._writing = set[asyncio.Task[None]]()
@@ -123,10 +123,10 @@ class HistoryWriter:
         self._note(election, partial(with_restart, token=token, error=error, at_ms=self._wall_ms()), GATHER_S)
 
     async def close(self, timeout_s: float | None = None) -> None:
-        """Write what is left, by default for at most TTL/3."""
+        """Write what is left, by default for at most a third of `outage_s`."""
         self._closing.set()
         if self._writing:
-            await asyncio.wait(tuple(self._writing), timeout=timeout_s or self._ttl / CLOSE_PARTS)
+            await asyncio.wait(tuple(self._writing), timeout=timeout_s or self._outage_s / CLOSE_PARTS)
         for election in self._pending:
             log.warning(
                 "%s: the history lacks this process's last entries; the engine did not respond", election

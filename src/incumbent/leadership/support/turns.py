@@ -36,7 +36,7 @@ FAILING_MAX: Final = 256
 class Turns:
     """The lanes for either the locks or the elections of one cluster object. Use it on the event loop."""
 
-    def __init__(self, clock: Clock, ttl: float) -> None:
+    def __init__(self, clock: Clock, ttl: float, outage_s: float) -> None:
         self.now_ns = clock.now_ns
         self.limit = IN_FLIGHT_START
         self.admissions = Lane(self, ADMISSION_SHARE)  # of campaigns, until they first get to join
@@ -45,13 +45,13 @@ class Turns:
         self.checks = Lane(self)  # of leaders
         self.releases = Lane(self, RELEASE_SHARE)
         self.slow_ns = round(min(ttl / SLOW_PARTS, SLOW_S_MAX) * 1e9)
-        self._ttl = ttl
+        self._outage_s = outage_s
         self._halved_ns: int | None = None
 
     def patience_s(self) -> float:
-        """Return how much longer to wait before assuming an outage: until a TTL after a burst last advanced."""
+        """Return how much longer to wait before assuming an outage: until `outage_s` after a burst last advanced."""
         times = [lane.advanced_ns for lane in (self.joins, self.claims) if lane.advanced_ns is not None]
-        return self._ttl - (self.now_ns() - max(times)) / 1e9 if times else 0.0
+        return self._outage_s - (self.now_ns() - max(times)) / 1e9 if times else 0.0
 
     def adjust(self, began_ns: int, now_ns: int, fastest_ns: float) -> None:
         """Adapt the limit to a response that other calls were waiting for."""

@@ -125,7 +125,7 @@ class CacheRing:
     @asynccontextmanager
     async def join(self) -> AsyncGenerator[None, None]:
         """Take part as a node during the ``async with`` block, and act as the coordinator when elected."""
-        self._member = LastingMember(self._context, self._group, self._value())
+        self._member = LastingMember(self._context, self._group, self._value(), ttl=self._context.lease_ttl)
         tasks = []
         try:
             await self._member.begin()

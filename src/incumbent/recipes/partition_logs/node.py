@@ -179,7 +179,7 @@ class PartitionLogs:
         )
 
     async def _serve(self, begin: Callable[[LedPartition], PartitionService]) -> None:
-        ttl_s = context_of(self._cluster).ttl
+        ttl_s = context_of(self._cluster).lease_ttl
         async with AsyncExitStack() as stack:
             self._journal = await SharedJournal.open(
                 self._directory, self._name, self._node, has_replicas=self._has_replicas

@@ -93,7 +93,10 @@ async def remove_node(context: ClientContext, name: str, node: str) -> bool:
     check_removal(table, node)
     # The request is a member, so it ends with this call, and cannot hit a later node of that name.
     request = LastingMember(
-        context, group, member_value("operator", msgspec.msgpack.encode(NodeRemoval(node)))
+        context,
+        group,
+        member_value("operator", msgspec.msgpack.encode(NodeRemoval(node))),
+        ttl=context.lease_ttl,
     )
     try:
         await request.begin()

@@ -15,7 +15,7 @@ from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.state import control
 from incumbent.leadership.state.member_value import member_value, read_member
 from incumbent.leadership.term import Term
-from incumbent.leadership.watch import read_within_ttl
+from incumbent.leadership.watch import read_or_give_up
 from incumbent.recipes.engine_needs import check_cell, check_guarantees
 from incumbent.recipes.lasting_member import LastingMember, membership_id
 from incumbent.recipes.partitions.plan import (
@@ -151,7 +151,7 @@ class Partitions:
         self._drained_by.clear()
         await self._read_drained()
         self._unsaid.clear()
-        self._member = LastingMember(self._context, self._group, self._value())
+        self._member = LastingMember(self._context, self._group, self._value(), ttl=self._context.lease_ttl)
         tasks = []
         try:
             await self._member.begin()
@@ -324,7 +324,7 @@ class Partitions:
     async def _news(self, changed: asyncio.Event) -> None:
         """Wait for the next table, or until it is time to look at the lease."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._context.ttl / LEASE_LOOKS):
+            async with asyncio.timeout(self._context.lease_ttl / LEASE_LOOKS):
                 await changed.wait()
 
     async def _say(self) -> None:
@@ -350,8 +350,8 @@ class Partitions:
         """An update that timed out may still arrive after a later one, and would hide a report permanently."""
         context = self._context
         while True:
-            await asyncio.sleep(context.ttl)
-            roster = await read_within_ttl(context, self._group, lambda: context.engine.roster(self._group))
+            await asyncio.sleep(context.lease_ttl)
+            roster = await read_or_give_up(context, self._group, lambda: context.engine.roster(self._group))
             for entry in roster.members if roster else ():
                 if membership_id(entry.order, entry.id) == self.id and entry.value != self._value():
                     self._unsaid.set()
@@ -369,7 +369,7 @@ class Partitions:
     async def _read_drained(self) -> None:
         engine, name = self._context.engine, self._election.name
         with suppress(EngineError):  # the election reads the same cell, and reports errors
-            cell = await read_within_ttl(
+            cell = await read_or_give_up(
                 self._context, name, lambda: engine.read_cell(name, control.CONTROL_CELL)
             )
             if cell is not None:
@@ -379,7 +379,7 @@ class Partitions:
         """Log each reason once, when it has lasted for a TTL."""
         why = logged = ""
         while True:
-            await asyncio.sleep(self._context.ttl)
+            await asyncio.sleep(self._context.lease_ttl)
             table = self.table
             up = [name for name, one in table.nodes.items() if one.id]
             before, why = why, table.why_blocked(up) if table.groups and table.blocked else ""
@@ -394,7 +394,7 @@ class Partitions:
         """Say once why this node leads nothing, when that lasts."""
         before = why = ""
         while not why or why != before:
-            await asyncio.sleep(self._context.ttl)
+            await asyncio.sleep(self._context.lease_ttl)
             before, why = why, self._why_idle()
         logger.warning("%s: %s leads no partitions: %s", self._election.name, self._node, why)
 

@@ -72,8 +72,8 @@ BUMP_NEEDED: Final = (
 )
 SNAPSHOT_EVERY: Final = 100_000
 BACKLOG_CHECK_S: Final = 0.1
-ENGINE_TTLS_MAX: Final = 1.5
-"""The cell is read once in each TTL. A follower that has not managed to for this long cannot take over."""
+ENGINE_READS_MAX: Final = 1.5
+"""The cell is read every `outage_s`. A follower without a successful read in this many intervals cannot take over."""
 COMPARE_S: Final = 2.0
 """How long a replica whose outputs differ gives the others to compare theirs."""
 OUTPUTS_DIFFER: Final = (
@@ -169,7 +169,7 @@ class Standby:
         self._context = context_of(cluster)
         self._election = cluster.election(f"standby/{name}", candidate=node, fenced=True)
         self._preference = self._election.preference  # while this replica can take over immediately
-        self._backlog = BacklogWatch(self._context.ttl)
+        self._backlog = BacklogWatch(self._context.lease_ttl)
         self._engine = cluster.engine
         self._known = self._last_written = StandbyCell()
         self._version, self._read_s = 0, 0.0
@@ -180,7 +180,7 @@ class Standby:
         self._stale_leader: tuple[int, str] | None = (
             None  # the epoch and name of one that lacks committed records
         )
-        self._monitor = CommitMonitor(self._election, self._context.ttl)
+        self._monitor = CommitMonitor(self._election, self._context.lease_ttl)
         self._server = ReplicaServer(name, self._host, lambda: self._known, lambda: self._elected)
         self._state: ReplicaState
         self._now_s: Callable[[], float]
@@ -206,7 +206,7 @@ class Standby:
         known, state, problem = self._known, self._state, ""
         if state.outputs.differs:
             problem = OUTPUTS_DIFFER
-        elif not self.is_active and self._now_s() - self._read_s > ENGINE_TTLS_MAX * self._context.ttl:
+        elif not self.is_active and self._now_s() - self._read_s > ENGINE_READS_MAX * self._context.outage_s:
             problem = "this replica cannot reach the engine"
         elif known.in_sync.get(self.node) != state.journal.process:
             problem = "this replica is not in sync"
@@ -556,7 +556,7 @@ class Standby:
                 logger.info("standby %s: %s is active, token %d", self.name, self.node, term.token)
                 change = partial(self._change_set, term)
                 active = ActiveReplica(
-                    self._state, self.node, known, change, self._patience_s, self._context.ttl,
+                    self._state, self.node, known, change, self._patience_s, self._context.lease_ttl,
                     batch_records=self._batch_records,
                 )  # fmt: skip
                 self._last_written = known
