@@ -179,7 +179,7 @@ def test_a_whole_cgroup_that_is_killed_blocks_the_next_job_for_the_ttl(tmp_path:
 
 def test_the_end_of_a_container_proves_nothing(tmp_path: Path) -> None:
     """`incumbent run` is its first process: after a kill the TTL decides, after SIGTERM the election is free at once."""
-    container = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
+    container = ("unshare", "--pid", "--time", "--fork", "--kill-child", "--mount-proc")
     with hosts_in(tmp_path, before=container) as hosts:
         for stop in (signal.SIGTERM, signal.SIGKILL):
             hosts.path("beats").unlink(missing_ok=True)

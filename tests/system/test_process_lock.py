@@ -138,7 +138,7 @@ def test_it_is_held_for_as_long_as_the_process_lives(path: Path) -> None:
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a pid namespace")
 def test_it_is_held_against_other_pid_namespaces(path: Path) -> None:
     """As of a container that is started again: its pids mean nothing outside, and the lock means the same."""
-    with holder(path, "assert os.getpid() == 1", "unshare", "--pid", "--fork", "--kill-child"):
+    with holder(path, "assert os.getpid() == 1", "unshare", "--pid", "--time", "--fork", "--kill-child"):
         assert ProcessLock.take(path) is None
         assert holder_of(path) == "1"
     while (lock := ProcessLock.take(path)) is None:  # what was waited for is its parent

@@ -1,4 +1,4 @@
-"""PID namespaces that stand in for containers, and a sidecar that shares a directory with them."""
+"""PID and time namespaces that stand in for containers, and a sidecar that shares a directory with them."""
 
 import os
 import shutil
@@ -12,7 +12,7 @@ from pathlib import Path
 import incumbent
 from tests.servers.packages import ROOT, NotAvailable
 
-UNSHARE = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
+UNSHARE = ("unshare", "--pid", "--time", "--fork", "--kill-child", "--mount-proc")
 PATIENCE_S = 20
 TTL_S = 40
 """No session expires while a test waits, so only the sidecar can have ended it."""
@@ -36,7 +36,7 @@ def leader(*, before="", options="", fenced=True, work="signal.pause()", ttl=TTL
 
 def need_namespaces():
     if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], check=False).returncode:
-        raise NotAvailable("this user cannot create a pid namespace")
+        raise NotAvailable("this user cannot create a pid namespace with a time namespace")
 
 
 def first_process(unshare_pid):

@@ -41,7 +41,18 @@ with incumbent.blocking.connect(sys.argv[1], ttl=60):
 
 def start(program: str, url: str) -> subprocess.Popen[str]:
     unshare = shutil.which("unshare")
-    command = [unshare, "--pid", "--fork", "--kill-child", "--mount-proc", sys.executable, "-c", program, url]
+    command = [
+        unshare,
+        "--pid",
+        "--time",
+        "--fork",
+        "--kill-child",
+        "--mount-proc",
+        sys.executable,
+        "-c",
+        program,
+        url,
+    ]
     return subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
@@ -52,7 +63,7 @@ def child_of(process: subprocess.Popen[str]) -> int:
 @pytest.fixture(autouse=True)
 def namespaces() -> None:
     if subprocess.run(
-        ["unshare", "--pid", "--fork", "--mount-proc", "true"], capture_output=True, check=False
+        ["unshare", "--pid", "--time", "--fork", "--mount-proc", "true"], capture_output=True, check=False
     ).returncode:
         pytest.skip("this user may make no pid namespace")
 

@@ -1,4 +1,4 @@
-"""Faults in how the local engine skips and wakes waiters."""
+"""Faults in how the local engine skips and wakes waiters, and compares clocks."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from tests.mutants.mutant import Mutant, suite
 
 STORE: Final = "engines/local/store.py"
 SKIPPING: Final = "tests/engines/local/test_skipping.py::test_"
+CLOCKS: Final = "tests/engines/local/test_clocks.py::test_"
 WAKING: Final = "tests/engines/local/test_waking_one.py::test_"
 
 LOCAL: Final[tuple[Mutant, ...]] = (
@@ -45,5 +46,61 @@ LOCAL: Final[tuple[Mutant, ...]] = (
         "[_Ahead.of(nearest)] if nearest else []",
         "[]",
         (suite(f"{WAKING}a_waiter_notices_at_once_that_all_in_front_have_died[0.0]"),),
+    ),
+    Mutant(
+        "local clocks: sessions expire before the comparison",
+        "engines/local/store.py",
+        "self._clock.adopt(now_ns)",
+        "self._expire(now_ns); self._clock.adopt(now_ns)",
+        (suite(f"{CLOCKS}another_clock_is_rejected_until_the_holder_expires"),),
+    ),
+    Mutant(
+        "local clocks: a read makes no comparison",
+        "engines/local/store.py",
+        " or not self._clock.is_ours()",
+        "",
+        (suite(f"{CLOCKS}another_clock_is_rejected_until_the_holder_expires"),),
+    ),
+    Mutant(
+        "local clocks: every offset is zero",
+        "engines/local/boot.py",
+        "int(seconds) * 1_000_000_000 + int(nanoseconds)",
+        "0",
+        (suite(f"{CLOCKS}another_clock_is_rejected_until_the_holder_expires"),),
+    ),
+    Mutant(
+        "local clocks: the children's offset is used",
+        "engines/local/boot.py",
+        "str(CHILDREN_TIME_NAMESPACE.readlink()) != namespace",
+        "False",
+        (suite(f"{CLOCKS}the_offset_is_unknown_after_creating_a_namespace_for_children"),),
+    ),
+    Mutant(
+        "local clocks: an unknown clock counts as ours",
+        "engines/local/clocks.py",
+        "return 0 if namespace == self._boot.time_namespace else None",
+        "return 0",
+        (suite(f"{CLOCKS}a_holder_on_an_unknown_clock_that_looks_expired_keeps_one_more_lease[no-offsets]"),),
+    ),
+    Mutant(
+        "local clocks: an old holder on the host's clock is ended",
+        "engines/local/clocks.py",
+        "(now_ns, host_ns)",
+        "(now_ns, now_ns)",
+        (suite(f"{CLOCKS}an_old_holder_in_another_container_is_not_expired"),),
+    ),
+    Mutant(
+        "local clocks: a converted session can be renewed",
+        "engines/local/clocks.py",
+        "SET dead = 1, ",
+        "SET ",
+        (suite(f"{CLOCKS}a_holder_on_an_unknown_clock_that_looks_expired_keeps_one_more_lease[no-offsets]"),),
+    ),
+    Mutant(
+        "local clocks: a converted session ends immediately",
+        "engines/local/clocks.py",
+        "= ? + ttl_ns + release_delay_ns",
+        "= ?",
+        (suite(f"{CLOCKS}a_holder_on_an_unknown_clock_that_looks_expired_keeps_one_more_lease[no-offsets]"),),
     ),
 )

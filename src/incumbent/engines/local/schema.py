@@ -51,5 +51,18 @@ ADDITIONS: Final = (
     "CREATE TABLE IF NOT EXISTS skippable (revision INTEGER PRIMARY KEY)",
     """CREATE TRIGGER IF NOT EXISTS unmark AFTER DELETE ON member
     BEGIN DELETE FROM skippable WHERE revision = old.revision; END""",
+    # See clocks.py. A session without a row belongs to the namespace in `meta`.
+    """CREATE TABLE IF NOT EXISTS session_clock (
+        secret BLOB PRIMARY KEY, namespace TEXT NOT NULL, offset_ns INTEGER NOT NULL
+    ) WITHOUT ROWID""",
+    """CREATE TRIGGER IF NOT EXISTS forget_clock AFTER DELETE ON session
+    BEGIN
+        DELETE FROM session_clock WHERE secret = old.secret;
+        UPDATE meta SET time_namespace = (SELECT namespace FROM session_clock LIMIT 1)
+        WHERE EXISTS (SELECT 1 FROM session_clock) AND NOT EXISTS (
+            SELECT 1 FROM session LEFT JOIN session_clock USING (secret)
+            WHERE namespace IS NULL OR namespace = meta.time_namespace
+        );
+    END""",
 )
-"""Applied at every opening. Earlier releases ignore the table, and the trigger cleans up after their removals too."""
+"""Applied at every opening. Earlier releases ignore the tables, and the triggers clean up after their removals too."""

@@ -29,6 +29,7 @@ from incumbent.engines.api import (
     Waiting,
 )
 from incumbent.engines.local.boot import UNKNOWN_BOOT, Boot
+from incumbent.engines.local.clocks import DirectoryClock
 from incumbent.engines.local.holder import HolderProcess
 from incumbent.engines.local.reference import LocalReference
 from incumbent.engines.local.schema import ADDITIONS
@@ -88,6 +89,7 @@ class LocalStore:
         self.directory = directory
         self._now_ns = now_ns
         self._boot = boot
+        self._clock = DirectoryClock(connection, boot)
         self._holder = holder
         self._on_change = on_change
         self._changed = set[str]()  # groups that the open transaction has changed
@@ -103,17 +105,9 @@ class LocalStore:
         and a note about that is returned. Raises Unsupported if its times cannot be compared with ours.
         """
         note, clock = None, split_token(first_revision)[1]
-        with self._write() as now_ns:
-            for statement in ADDITIONS:
-                self._connection.execute(statement)
-            boot, namespace, revision = self._one("SELECT boot, time_namespace, revision FROM meta")
+        with self._write(schema=ADDITIONS) as now_ns:
+            boot, revision = self._one("SELECT boot, revision FROM meta")
             first_revision = max(first_revision, make_token(split_token(revision)[0], clock))
-            live = self._one("SELECT count(*) FROM session")[0]
-            if boot == self._boot.id and namespace != self._boot.time_namespace and live:
-                raise Unsupported(
-                    "url: processes in another time namespace use this directory, and their clocks cannot "
-                    "be compared with this one. Use one directory per time namespace"
-                )
             if boot != self._boot.id:
                 self._end("1")  # every process of another boot is dead
                 self._connection.execute("UPDATE meta SET revision = max(revision, ?)", (first_revision,))
@@ -128,9 +122,7 @@ class LocalStore:
                 latest = "? + ttl_ns + release_delay_ns"
                 self._connection.execute(f"UPDATE session SET ends_ns = min(ends_ns, {latest})", (now_ns,))  # noqa: S608
                 self._connection.execute("UPDATE meta SET revision = max(revision, ?)", (first_revision,))
-            self._connection.execute(
-                "UPDATE meta SET boot = ?, time_namespace = ?", (self._boot.id, self._boot.time_namespace)
-            )
+            self._connection.execute("UPDATE meta SET boot = ?", (self._boot.id,))
             if tidy:
                 self._forget_empty_groups()
         return note
@@ -149,9 +141,9 @@ class LocalStore:
 
     def open_session(self, ttl: float, request_id: str, release_delay: float) -> Session:
         with self._write() as now_ns:
-            boot, namespace, uuid = self._one("SELECT boot, time_namespace, uuid FROM meta")
-            if (boot, namespace) != (self._boot.id, self._boot.time_namespace):
-                raise Unsupported("url: this directory is now used in another boot or time namespace")
+            boot, uuid = self._one("SELECT boot, uuid FROM meta")
+            if boot != self._boot.id:
+                raise Unsupported("url: this directory is now used in another boot")
             found = self._find("SELECT secret, ttl_ns, dead FROM session WHERE request_id = ?", request_id)
             ttl_ns, delay_ns = math.ceil(ttl * NS), math.ceil(release_delay * NS)
             if found is not None:
@@ -175,6 +167,7 @@ class LocalStore:
                         self._holder.pid, self._holder.start_ticks, self._holder.recorded_namespace,
                     ),
                 )  # fmt: skip
+                self._clock.record(secret)
             self._extend(secret, now_ns)
         return Session(LocalReference(uuid, secret, str(self.directory)).to_bytes(), ttl)
 
@@ -490,16 +483,21 @@ class LocalStore:
     # --- transactions ---------------------------------------------------------------------------------------------
 
     @contextmanager
-    def _write(self, *, durable: bool = True) -> Iterator[int]:
+    def _write(self, *, durable: bool = True, schema: Sequence[str] = ()) -> Iterator[int]:
         """One transaction under the write lock. Ends expired sessions first, and yields the time in ns.
 
         `durable`: must survive a power cut. That is needed for revisions, because tokens are made of them, and for cells. Sessions and
         memberships are over after a power cut anyway, because the host has booted again.
+
+        `schema` has statements to run before anything else. Raises Unsupported if live sessions use another clock.
         """
         self._connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
         self._connection.execute("BEGIN IMMEDIATE")
         try:
+            for statement in schema:
+                self._connection.execute(statement)
             now_ns = self._now_ns()
+            self._clock.adopt(now_ns)
             self._expire(now_ns)
             yield now_ns
             self._forget_older_groups()
@@ -521,7 +519,8 @@ class LocalStore:
     def _read(self) -> Iterator[None]:
         """One snapshot without sessions that had expired at the time of this call."""
         now_ns = self._now_ns()
-        if self._find("SELECT 1 FROM session WHERE ends_ns <= ? LIMIT 1", now_ns) is not None:
+        expired = self._find("SELECT 1 FROM session WHERE ends_ns <= ? LIMIT 1", now_ns)
+        if expired is not None or not self._clock.is_ours():
             with self._write(durable=False):
                 pass
         with self._snapshot():
