@@ -110,7 +110,10 @@ class LastingMember:
         try:
             await self._context.sessions.start_guardian()
             while not self._is_over():
-                keepalive = await self._context.sessions.live(self._release_delay, self._ttl)
+                keepalive = await self._open_session()
+                if keepalive is None:
+                    await backoff.pause()
+                    continue
                 keepalive.attach(self)
                 try:
                     await self._stay(keepalive)
@@ -130,6 +133,13 @@ class LastingMember:
                     await backoff.pause()
         finally:
             self._queue_lock.release()
+
+    async def _open_session(self) -> SessionKeepalive | None:
+        """Return None if the session expired while it was being opened, which can happen in a starved process."""
+        try:
+            return await self._context.sessions.live(self._release_delay, self._ttl)
+        except SessionGone:
+            return None
 
     async def _stay(self, keepalive: SessionKeepalive) -> None:
         """Be a member until the block or the session ends."""

@@ -170,6 +170,8 @@ class EtcdEngine:
                 raise
             if granted is None:  # an earlier attempt created it, perhaps with another TTL
                 granted = await self._store.granted(lease, timeout=self._call_timeout_s)
+        if granted == 0:  # the lease no longer exists
+            raise EngineUnavailable("the session ended while it was being opened")
         if granted != total_s:
             await self._revoke(lease)
             raise InvalidInput(
