@@ -68,7 +68,7 @@ if TYPE_CHECKING:
     from incumbent.leadership.term import Guard, Term
     from incumbent.net.tls import TlsFiles
 
-__version__ = "0.6.0"
+__version__ = "0.7.0.dev0"
 
 _moved.install()
 

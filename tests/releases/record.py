@@ -20,6 +20,7 @@ from tempfile import TemporaryDirectory
 from packaging.version import Version
 
 from tests.releases import (
+    clients,
     deployment,
     extensions,
     failures,
@@ -102,7 +103,9 @@ async def record_call(function, arguments, target, directory, tree):
     save_data(target, directory, expected)
 
 
-SCENARIOS = outputs.SCENARIOS | inspection.SCENARIOS | deployment.SCENARIOS | operating.SCENARIOS
+SCENARIOS = (
+    outputs.SCENARIOS | inspection.SCENARIOS | deployment.SCENARIOS | operating.SCENARIOS | clients.SCENARIOS
+)
 ENDPOINT_SLICE = {"kind": "EndpointSlice", "metadata": {"name": "web"}, "addressType": "IPv4"}
 PARTS = [  # file, first release that has it, recorder
     ("names.json", "0.1.0", record_names),
@@ -135,6 +138,8 @@ PARTS = [  # file, first release that has it, recorder
     ("bumped-cluster.tar.xz", "0.5.0", partial(record_call, extensions.write_bumped_cluster, [])),
     ("replaced-mysql.tar.xz", "0.5.0", partial(record_call, extensions.write_replaced_mysql, [])),
     ("idle-and-evicted.tar.xz", "0.5.0", partial(record_call, extensions.write_idle_and_evicted, [])),
+    ("clock-sequences.tar.xz", "0.6.0", partial(record_call, clients.next_numbers, [True])),
+    ("standby-checksums.tar.xz", "0.6.0", partial(record_call, clients.write_checksums, [])),
 ]
 
 

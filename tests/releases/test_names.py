@@ -30,14 +30,23 @@ def test_released_names_are_unchanged(version):
 
 
 def test_version_is_not_older_than_the_last_release():
-    assert releases()[:5] == ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"]
+    assert releases()[:6] == ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"]
     assert Version(incumbent.__version__) >= Version(releases()[-1])
 
 
-@pytest.mark.parametrize("name", ["ListingEngine", "AnnouncingEngine"])
-def test_engine_with_the_released_methods_implements_an_optional_protocol(name):
+@pytest.mark.parametrize(
+    ("name", "version"),
+    [
+        ("ListingEngine", "0.3.0"),
+        ("AnnouncingEngine", "0.3.0"),
+        ("SkippingEngine", "0.6.0"),
+        ("RetainingEngine", "0.6.0"),
+        ("IndependentlyRenewingEngine", "0.6.0"),
+    ],
+)
+def test_engine_with_the_released_methods_implements_an_optional_protocol(name, version):
     """A further method would turn the feature off for existing engines, since `isinstance` detects it."""
-    methods = {each.rpartition(".")[2]: print for each in recorded("0.3.0", f"{api.__name__}:{name}.")}
+    methods = {each.rpartition(".")[2]: print for each in recorded(version, f"{api.__name__}:{name}.")}
     assert methods
     assert isinstance(SimpleNamespace(**methods), getattr(api, name))
 

@@ -52,7 +52,7 @@ def passes(version, source, parts, options):
             "PYTHONPATH": str(checkout / "src"),
             "INCUMBENT_TEST_CACHE": str(CACHE.parent),
         }
-        folders = [f"tests/{each}" for each in selection.FOLDERS if (checkout / "tests" / each).is_dir()]
+        folders = [f"tests/{each}" for each in selection.FOLDERS if (checkout / "tests" / each).exists()]
         codes = set()
         for name, part in parts.items():
             print(f"The {name} tests of {version}", flush=True)

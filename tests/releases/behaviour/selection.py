@@ -24,7 +24,7 @@ from tests.releases.trees import RECORDED
 
 FOLDERS = (
     "cli", "contrib", "dashboard", "fencing", "guardian/sidecar", "hosts", "leadership", "recipes", "run",
-    "server", "sidecar", "surroundings", "testing",
+    "server", "sidecar", "surroundings", "test_client.py", "testing",
 )  # fmt: skip
 """The tests of the API, the command line and the integrations."""
 TOOLS = {"main", "simulate", "Simulation", "MemoryEngine", "children", "descendants"}
