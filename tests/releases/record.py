@@ -29,6 +29,7 @@ from tests.releases import (
     names,
     operating,
     outputs,
+    pickles,
     systems,
     workloads,
 )
@@ -129,6 +130,7 @@ PARTS = [  # file, first release that has it, recorder
     ("failures.tar.xz", "0.4.0", partial(record_call, failures.write_failures, [])),
     ("recorder.tar.xz", "0.4.0", partial(record_call, failures.write_recorder_history, [])),
     ("guard.tar.xz", "0.4.0", partial(record_call, failures.write_guard_directory, [])),
+    ("pickles.tar.xz", "0.4.0", partial(record_call, pickles.write_pickles, [])),
     (
         "sharded-standby.tar.xz",
         "0.5.0",

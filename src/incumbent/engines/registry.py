@@ -12,11 +12,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, is_dataclass
 from importlib import import_module
 from importlib.util import find_spec
 from types import ModuleType
-from typing import Final, cast
+from typing import Any, Final, cast
 from urllib.parse import urlencode
 
 from incumbent.engines.api import Ender, Engine, Guarantees
@@ -49,7 +49,7 @@ REQUIRABLE: Final = tuple(f.name for f in fields(Guarantees) if f.type in (bool,
 """The guarantees that a caller can require: those that are true or false."""
 
 
-@dataclass(frozen=True, slots=True, repr=False)
+@dataclass(frozen=True, repr=False)  # with slots, Python 3.11.2 would replace the methods for pickling
 class ResolvedUrl:
     """A URL that `resolve` has read. ``str`` hides its secrets."""
 
@@ -63,6 +63,30 @@ class ResolvedUrl:
 
     def __repr__(self) -> str:
         return f"ResolvedUrl({str(self)!r})"
+
+    def __getstate__(self) -> list[object]:
+        """This is stored data: 0.6.0 needs the settings, and APScheduler's default job ids are a digest of it."""
+        return [self.text, self.scheme, self.parsed, self.settings]
+
+    def __setstate__(self, state: list[Any]) -> None:
+        text, scheme, parsed, settings = state
+        # Complete settings are kept, because they can have paths from the writer's working directory.
+        if not _is_complete(settings):
+            settings = import_module(BUILT_IN[scheme]).read_settings(parsed)
+        ResolvedUrl.__init__(self, text, scheme, parsed, settings)
+
+
+def _is_complete(settings: object) -> bool:
+    """Whether unpickled settings have all their fields.
+
+    Fields are pickled by position. If a class has gained one since, its last field is unset, and others may have shifted.
+    """
+    if isinstance(settings, tuple):
+        return all(_is_complete(part) for part in settings)
+    if is_dataclass(settings):
+        names = [field.name for field in fields(settings)]
+        return all(hasattr(settings, name) and _is_complete(getattr(settings, name)) for name in names)
+    return True
 
 
 def resolve(url: str | ResolvedUrl, password: Callable[[], str] | None = None) -> ResolvedUrl:

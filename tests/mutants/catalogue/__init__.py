@@ -25,6 +25,7 @@ from tests.mutants.catalogue.memberships import MEMBERSHIPS
 from tests.mutants.catalogue.outlasting import OUTLASTING
 from tests.mutants.catalogue.overdue import OVERDUE
 from tests.mutants.catalogue.paxos import PAXOS
+from tests.mutants.catalogue.pickles import PICKLES
 from tests.mutants.catalogue.postgres import POSTGRES
 from tests.mutants.catalogue.programs import PROGRAMS
 from tests.mutants.catalogue.progress import PROGRESS
@@ -61,6 +62,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *WAITERS,
     *OUTLASTING,
     *CLIENTS,
+    *PICKLES,
     *OVERDUE,
     *DJANGO,
     *PROGRAMS,
