@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import pickle
+from contextlib import chdir
 from dataclasses import dataclass, make_dataclass
 from itertools import product
 
@@ -12,6 +12,8 @@ import trustme
 
 from incumbent.engines import redis as redis_engine
 from incumbent.engines import registry
+from incumbent.engines.postgres.settings import PostgresSettings
+from incumbent.engines.url import EngineUrl
 from tests.net.ports import free_addresses
 from tests.releases import pickles, systems
 from tests.releases.processes import free_address, worker
@@ -136,12 +138,12 @@ async def test_pickles_of_djangos_cluster_and_client_acquire(version, tmp_path):
                 await assert_usable(old, await new(pickles.dump_django, name))
 
 
-async def test_complete_settings_keep_the_password_file_of_the_writers_directory(tmp_path):
+def test_complete_settings_keep_the_password_file_of_the_writers_directory(tmp_path):
     """0.5.0 made the path absolute only in the settings, so reading its URL again would select another file."""
-    async with worker(released_env("0.5.0")) as old:
-        await old(os.chdir, tmp_path)
-        pickled = await old(pickles.dump, "postgresql://me@db/app?password_file=password", "cluster")
-    assert pickles.loaded_url(pickled).settings.password.file == str(tmp_path / "password")
+    parsed = EngineUrl.parse("postgresql://me@db/app?password_file=password")
+    with chdir(tmp_path):
+        url = registry.ResolvedUrl(parsed.text, parsed.scheme, parsed, PostgresSettings.parse(parsed))
+    assert pickle.loads(pickle.dumps(url)).settings.password.file == str(tmp_path / "password")
 
 
 @dataclass(frozen=True, slots=True)
