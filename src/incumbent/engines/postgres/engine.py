@@ -520,15 +520,18 @@ class PostgresEngine:
     async def _end_silent_sessions(self, own: bytes | None = None) -> None:
         """End the sessions whose counter did not change for their whole time. With `own`: only that one, before its renewal."""
         pool = self._calls if own is None else self._renewals
-        if not (due := self._due(own)):
+        due = self._due(own)
+        if not due:
             return
         try:
             may_be_silent = True
             if any(self._observed.needs_probe(session, self._clock.now_ns()) for session in due):
                 may_be_silent = await self._ask(queries.probe(due), pool)
                 due = {session: seen for session, seen in self._due(own).items() if session in due}
-            if due and may_be_silent and await self._ask(queries.end_silent(due), pool):
-                self._sweeper.sessions_ended()
+            if due and may_be_silent:
+                has_ended = await self._ask(queries.end_silent(due), pool)
+                if has_ended:
+                    self._sweeper.sessions_ended()
         except LoginRejected:
             raise
         except NotAllowed:  # a read-only client leaves them out of its rosters instead

@@ -1,0 +1,104 @@
+"""Sessions whose keys expire while Redis rejects or delays writes. The waiter's clock is moved."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from incumbent.engines.api import Claimed, Waiting
+from incumbent.errors import EngineUnavailable
+from tests.engines.kubernetes.lab import Clock
+from tests.engines.leading import lead, opened
+from tests.engines.redis.test_refusals import full_disk
+from tests.engines.redis.test_restarts import server, url  # noqa: F401 - fixtures
+from tests.servers.write_faults import redis_paused_writes, redis_without_its_replica
+
+pytestmark = pytest.mark.slow
+TTL_S = 600
+
+
+@pytest.fixture
+async def lab(server, url):  # noqa: F811
+    async with opened(url) as holder, opened(url) as waiter:
+        held, claimed = await lead(holder, ttl=TTL_S)
+        (key,) = server.ask("KEYS", "*}s:*")
+        clock = Clock()
+        waiter._outages.now_ns = clock.now_ns
+        session = await waiter.open_session(3600, "waiter")
+        member = await waiter.join(session, "g", "r", b"")
+        yield SimpleNamespace(
+            server=server,
+            url=url,
+            key=key,
+            clock=clock,
+            holder=holder,
+            held=held,
+            claimed=claimed,
+            waiter=waiter,
+            session=session,
+            member=member,
+        )
+
+
+async def outage(lab, fault=redis_without_its_replica, *, seconds=TTL_S, left_s=0):
+    """Afterwards the holder's key has `left_s`."""
+    lab.server.ask("EXPIRE", lab.key, str(left_s))
+    with fault(lab.server):
+        with pytest.raises((EngineUnavailable, TimeoutError)):
+            await asyncio.wait_for(lab.waiter.renew(lab.session), 1)
+        lab.clock.move(seconds)
+        if fault is not redis_paused_writes:
+            await lab.waiter.roster("g")  # a read doesn't end the outage
+
+
+async def holders_time_s(lab):
+    assert isinstance(await lab.waiter.claim(lab.member), Waiting)
+    return pytest.approx(int(lab.server.ask("TTL", lab.key)), abs=30)
+
+
+@pytest.mark.parametrize("fault", [redis_without_its_replica, full_disk, redis_paused_writes])
+@pytest.mark.parametrize("left_s", [0, 60])
+async def test_a_holder_has_its_own_ttl_after_an_outage_of_writes(lab, fault, left_s):
+    await outage(lab, fault, left_s=left_s)
+    assert await holders_time_s(lab) == TTL_S
+    await lab.holder.renew(lab.held)
+    assert await lab.holder.claim(lab.claimed.member) == lab.claimed
+
+
+async def test_a_short_failure_revives_no_session(lab):
+    await outage(lab, seconds=TTL_S / 4)
+    assert isinstance(await lab.waiter.claim(lab.member), Claimed)
+
+
+async def test_a_holder_that_has_renewed_during_the_waiters_outage_gets_no_more_time(lab):
+    await outage(lab, left_s=500)
+    assert await holders_time_s(lab) == 500
+
+
+async def test_a_dead_holder_is_extended_once_and_then_replaced(lab):
+    await outage(lab, left_s=60)
+    assert await holders_time_s(lab) == TTL_S
+    await outage(lab, left_s=60)
+    assert await holders_time_s(lab) == 60
+    lab.server.ask("DEL", lab.key)
+    assert isinstance(await lab.waiter.claim(lab.member), Claimed)
+
+
+async def test_a_holder_that_another_client_has_removed_stays_gone(lab):
+    await outage(lab)
+    async with opened(lab.url) as other:
+        claimed = await other.claim(lab.member)
+    assert isinstance(claimed, Claimed)
+    assert await lab.waiter.claim(lab.member) == claimed
+    assert not int(lab.server.ask("EXISTS", lab.key))
+
+
+async def test_a_client_that_may_only_read_sees_no_dead_holder_after_an_outage(lab):
+    lab.server.ask("ACL", "SETUSER", "viewer", "on", "nopass", "~*", "+@all", "-@write")
+    lab.server.ask("DEL", lab.key)
+    async with opened(f"{lab.url}&username=viewer&timeout=2") as viewer:
+        viewer._outages.now_ns = lab.clock.now_ns
+        with redis_paused_writes(lab.server), pytest.raises(EngineUnavailable):
+            await viewer.roster("g")
+        lab.clock.move(TTL_S)
+        assert [each.id for each in (await viewer.roster("g")).members] == [lab.member.id]
