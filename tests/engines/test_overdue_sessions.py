@@ -11,7 +11,7 @@ import psycopg
 import pytest
 import time_machine
 
-from incumbent.engines import overdue
+from incumbent.engines import expiry, overdue, registry
 from tests.engines.leading import lead, opened
 from tests.engines.test_short_lived_clients import OBSERVERS, holder
 from tests.releases.trees import released_env
@@ -108,6 +108,35 @@ async def test_a_mark_is_void_after_a_renewal_that_keeps_the_annotation(url):
     assert await is_held(url, group)
 
 
+@pytest.mark.parametrize("url", ["kubernetes"], indirect=True)
+@pytest.mark.parametrize(("ahead_s", "is_allowed"), [(-12, False), (-5, True), (5, True), (12, False)])
+async def test_a_holder_with_the_default_ttl_allows_marks_if_its_clock_is_a_few_seconds_wrong(
+    url, ahead_s, is_allowed
+):
+    async with opened(url) as engine:
+        engine.overdue_marks.wall_ms = lambda: (time.time() + ahead_s) * 1000
+        await engine.open_session(30, secrets.token_hex(16))
+        (lease,) = engine._sessions.values()
+    assert ("incumbent/overdue" in lease["metadata"]["annotations"]) == is_allowed
+
+
+@pytest.mark.parametrize("url", ["postgresql", "mysql"], indirect=True)
+async def test_a_retained_session_allows_marks_if_it_did_before(url):
+    groups = []
+    for options in ({}, STRICT):
+        group, session = await silent_holder(url, **options)
+        groups.append(group)
+        async with opened(url, **options) as engine:
+            await engine.retain(session)
+    for expected in ([True, True], [False, True]):
+        await asyncio.sleep(LATER_S)
+        assert [await is_held(url, group) for group in groups] == expected
+
+
+async def test_doctor_reports_that_wall_clocks_matter(url):
+    assert "keep them synchronized" in (await registry.examine(url)).clock
+
+
 def restart(server):
     server.kill()
     server.start()
@@ -120,7 +149,10 @@ def recover(server):
 
 
 @pytest.mark.parametrize(("start", "event"), [(postgres, restart), (postgres, recover), (mysql, restart)])
-async def test_a_mark_from_before_a_restart_is_void(start, event):
+async def test_a_mark_from_before_a_restart_is_void(start, event, monkeypatch):
+    monkeypatch.setattr(
+        expiry, "FIRST_MARK_LEASES", 1000
+    )  # on a busy machine, a restart can take eight leases
     with start() as server:
         group, _ = await silent_holder(url := server.url())
         await asyncio.sleep(LATER_S)
@@ -133,6 +165,26 @@ async def test_a_mark_from_before_a_restart_is_void(start, event):
         assert not await is_held(url, group)
 
 
+@pytest.mark.parametrize("start", [postgres, mysql])
+@pytest.mark.timeout(120)
+async def test_an_old_first_mark_outlasts_restarts_and_later_marks_but_no_renewal(start, monkeypatch):
+    with start() as server:
+        dead, _ = await silent_holder(url := server.url())
+        renewed, session = await silent_holder(url)
+        await asyncio.sleep(LATER_S)
+        assert [await is_held(url, group) for group in (dead, renewed)] == [True, True]
+        old_s = time.monotonic() + 8 * TTL_S
+        await renew(url, session)
+        restart(server)
+        with monkeypatch.context() as patch:
+            patch.setattr(expiry, "FIRST_MARK_LEASES", 1000)  # however long the restart has taken
+            await asyncio.sleep(LATER_S)
+            assert await is_held(url, dead)
+        restart(server)
+        await asyncio.sleep(old_s - time.monotonic())
+        assert [await is_held(url, group) for group in (dead, renewed)] == [False, True]
+
+
 @pytest.mark.long
 async def test_a_holder_of_the_previous_release_is_not_marked(url):
     with holder(url, "old", TTL_S, release="0.5.0"):
@@ -143,9 +195,10 @@ async def test_a_holder_of_the_previous_release_is_not_marked(url):
 
 
 @pytest.mark.long
-async def test_the_previous_release_replaces_a_marked_holder(url):
+@pytest.mark.parametrize("release", ["0.5.0", "0.6.0"])
+async def test_an_earlier_release_replaces_a_marked_holder(url, release):
     group, _ = await silent_holder(url)
     await asyncio.sleep(LATER_S)
     assert await is_held(url, group)
     command = [sys.executable, "-m", "incumbent", "run", "--wait", "0", url, group, "--", "true"]
-    assert subprocess.run(command, env=released_env("0.5.0"), check=False, timeout=60).returncode == 0
+    assert subprocess.run(command, env=released_env(release), check=False, timeout=60).returncode == 0

@@ -19,6 +19,9 @@ a mark with the state and the time at which its count began. A later client cont
 advanced less: the server's clock or the clients'. One step of a clock can make a live session look overdue, or a mark
 look old, but not both. A mark is void once the state has changed or the server has restarted,
 which Kubernetes doesn't reveal.
+
+A database that stops while it is unused restarts for every caller, so none would find a valid mark. The time of a state's
+first mark is therefore kept through restarts, and counts once it is `FIRST_MARK_LEASES` old.
 """
 
 from __future__ import annotations
@@ -45,11 +48,22 @@ GAP_PARTS: Final = 2
 """Renewals are up to a third of a TTL apart, so only a gap of half a session's length counts as an outage."""
 STORE_PARTS: Final = 4
 """A client tries to mark a session again after a quarter of its length."""
+FIRST_MARK_LEASES: Final = 8
+"""With the default TTL this is about four minutes: longer than most restarts, and less than Neon's five idle minutes."""
+CLOCK_USE: Final = (
+    "a client ends a session that it has seen unrenewed for a whole TTL on its own suspend-aware clock. The wall clocks of "
+    "the server and the clients let it continue an earlier client's count, so keep them synchronized"
+)
+"""For `incumbent doctor`."""
 
 
 class WallTimes(NamedTuple):
     server_ms: int
     client_ms: int
+
+    def age_ns(self, now: WallTimes) -> int:
+        """By the clock that has advanced less."""
+        return min(now.server_ms - self.server_ms, now.client_ms - self.client_ms) * 1_000_000
 
 
 class Silence(NamedTuple):
@@ -60,6 +74,18 @@ class Silence(NamedTuple):
     lasts_ns: int
     silent_ms: int  # since the last renewal, by the server's wall clock; negative after a step back
     mark: WallTimes | None  # the stored one, unless it is void
+    first_mark: WallTimes | None = None  # when this state was first marked, in any run of this server
+
+    def counts_from(self, now: WallTimes) -> WallTimes | None:
+        if self.first_mark is not None and self.first_mark.age_ns(now) >= FIRST_MARK_LEASES * self.lasts_ns:
+            return self.first_mark
+        return self.mark
+
+    def first_mark_to_store(self, now: WallTimes) -> WallTimes:
+        """One from the future is replaced, because a clock was wrong."""
+        if self.first_mark is None or self.first_mark.age_ns(now) < 0:
+            return now
+        return self.first_mark
 
     @property
     def is_quiet(self) -> bool:
@@ -193,11 +219,11 @@ class Sightings(Generic[K, S, P]):
 
     def continue_from_mark(self, key: K, silence: Silence, now: WallTimes, now_ns: int) -> None:
         """Call this after `see`. A client that has noticed an outage keeps its own count."""
-        seen, mark = self._seen.get(key), silence.mark
+        seen = self._seen.get(key)
+        mark = silence.counts_from(now)
         if seen is None or mark is None or seen.outages or (seen.state, seen.place) != silence[:2]:
             return
-        age_ms = min(now.server_ms - mark.server_ms, now.client_ms - mark.client_ms)
-        seen.ends_ns = min(seen.ends_ns, now_ns + seen.lasts_ns - age_ms * 1_000_000)
+        seen.ends_ns = min(seen.ends_ns, now_ns + seen.lasts_ns - mark.age_ns(now))
         self._earliest_ns = min(self._earliest_ns, seen.ends_ns)
 
     # --- outages --------------------------------------------------------------------------------------------------

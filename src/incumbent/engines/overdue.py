@@ -7,7 +7,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextvars import Context
 from random import Random
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from incumbent.engines.expiry import Sightings, Silence, WallTimes
 from incumbent.errors import IncumbentError, NotAllowed
@@ -23,6 +23,13 @@ LOOKERS_MAX: Final = 8
 """With more live sessions than this, their clients look less often, so that together they send no more requests."""
 DENIED_SLOWDOWN: Final = 100.0
 """Rejected logins can lock an account."""
+
+
+class NewMark(NamedTuple):
+    """What becomes a session's `Silence.mark` and `Silence.first_mark`."""
+
+    counted_from: WallTimes
+    first: WallTimes
 
 
 class OverdueMarks(Generic[K]):
@@ -46,7 +53,7 @@ class OverdueMarks(Generic[K]):
         silences: Mapping[K, Silence],
         server_ms: int,
         asked_ns: int,
-        store: Callable[[Mapping[K, WallTimes], bool], Awaitable[object]],
+        store: Callable[[Mapping[K, NewMark], bool], Awaitable[object]],
         *,
         is_wanted: bool,
     ) -> bool:
@@ -55,15 +62,15 @@ class OverdueMarks(Generic[K]):
         Only a caller that wants their places continues from their marks, so a holder can return until then. A mark only
         saves time, so a failure to store it is logged.
 
-        `store` is first called with False, to write marks that are void. A commit that hangs would otherwise appear
-        after the outage, with a time from its beginning.
+        `store` is first called with False, to write marks that are void and leave the first marks alone. A commit that
+        hangs would otherwise appear after the outage, with a time from its beginning.
         """
         sightings, now, now_ns = self._sightings, WallTimes(server_ms, self.wall_ms()), self.now_ns()
         quiet = {key: each for key, each in silences.items() if each.is_quiet and self.is_enabled}
         for key, silence in quiet.items() if is_wanted else ():
             sightings.continue_from_mark(key, silence, now, now_ns)
         marks = {
-            key: new
+            key: NewMark(new, each.first_mark_to_store(now))
             for key, each in quiet.items()
             if (new := sightings.mark(key, each, now, asked_ns, now_ns))
         }
@@ -71,7 +78,9 @@ class OverdueMarks(Generic[K]):
             if marks:
                 await store(marks, False)
             if marks := {
-                key: new for key, new in marks.items() if sightings.may_store(key, new, self.now_ns())
+                key: new
+                for key, new in marks.items()
+                if sightings.may_store(key, new.counted_from, self.now_ns())
             }:
                 await store(marks, True)
         except IncumbentError as error:

@@ -101,6 +101,60 @@ async def test_a_mark_is_void_after(world, event):
     assert await wait_s(world) == TTL_S
 
 
+def restart(world):
+    world.server.run = world.rng.randbytes(4)
+
+
+@pytest.mark.parametrize("restarts", [1, 7])
+@simulated
+async def test_restarts_void_no_mark_once_the_first_is_eight_leases_old(world, restarts):
+    await marked_holder(world)
+    for _ in range(restarts):
+        await asyncio.sleep((8 * TTL_S - 2) / restarts)
+        restart(world)
+        assert await wait_s(world) == TTL_S
+    await asyncio.sleep(2)
+    restart(world)
+    assert await wait_s(world) == 0
+
+
+@simulated
+async def test_a_client_that_noticed_the_server_sleeping_uses_an_old_first_mark(world):
+    await marked_holder(world)
+    warm = world.engine()
+    await warm.roster("g")
+    await asyncio.sleep(8 * TTL_S)
+    warm.store.sightings.failed()
+    restart(world)
+    assert not (await warm.roster("g")).members
+
+
+@pytest.mark.parametrize("event", ["renewal", "promotion", "server_offset_ms", "wall_offset_ms"])
+@simulated
+async def test_a_first_mark_does_not_count_after(world, event):
+    world.follows_promotions = True
+    session = await marked_holder(world)
+    if event == "renewal":
+        await renew(world, session)
+    elif event == "promotion":
+        world.promote(world.server.records)
+        await world.engine().store.read(to_write=True)
+    if event.endswith("_ms"):
+        setattr(world, event, HOUR_MS)
+    else:
+        await asyncio.sleep(20 * TTL_S)
+    restart(world)
+    assert await wait_s(world) == TTL_S
+
+
+@simulated
+async def test_a_holder_that_was_never_marked_has_its_ttl_after_any_downtime(world):
+    await silent_holder(world)
+    await asyncio.sleep(100 * TTL_S)
+    restart(world)
+    assert await wait_s(world) == TTL_S
+
+
 @pytest.mark.parametrize("who", ["holder", "caller", "earlier release"])
 @simulated
 async def test_marks_are_not_used_unless_both_sides_allow_them(world, who):
@@ -225,21 +279,40 @@ async def test_looking_for_overdue_sessions_does_not_hide_stalled_commits_from_a
     await close(waiter)
 
 
+@pytest.mark.parametrize("leases", [2, 10])
 @simulated
-async def test_a_write_that_hangs_leaves_no_valid_mark(world):
+async def test_a_write_that_hangs_leaves_no_valid_mark(world, leases):
     await silent_holder(world)
     await asyncio.sleep(100)
     engine = world.engine()
 
     async def hang(apply):
-        world.sim.loop.call_later(2 * TTL_S, apply)
+        world.sim.loop.call_later(leases * TTL_S, apply)
         raise OutcomeUnknown("no response")
 
     engine.store.raw.instead_of_write = hang
     await engine.roster("g")
     await engine.close()
-    await asyncio.sleep(2 * TTL_S + 1)
+    await asyncio.sleep(leases * TTL_S + 1)
     assert await wait_s(world) == TTL_S
+
+
+@simulated
+async def test_an_observer_ends_no_session_while_only_deletions_succeed(world):
+    await silent_holder(world, allows_marks=False)
+    observer = world.engine()
+    await observer.roster("g")
+    await asyncio.sleep(TTL_S)
+
+    async def reject(_apply):
+        raise EngineUnavailable("the table is full")
+
+    observer.store.raw.instead_of_write = reject
+    with pytest.raises(EngineUnavailable):
+        await observer.roster("g")
+    assert (await observer.roster("g")).members
+    await asyncio.sleep(TTL_S)
+    assert not (await observer.roster("g")).members
 
 
 @simulated

@@ -8,6 +8,7 @@ from typing import Final
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.examination import Examination, Finding, Severity, plain_text
+from incumbent.engines.expiry import CLOCK_USE
 from incumbent.engines.kubernetes import parse
 from incumbent.engines.kubernetes.access import open_access
 from incumbent.engines.kubernetes.client import ApiServer, Conflict, Leases, NotThere
@@ -44,7 +45,7 @@ async def examine(url: str) -> Examination:
         server=f"Kubernetes {version} at {server.access.host}:{server.access.port}, namespace {server.access.namespace}",
         ttl_min_s=TTL_MIN_S,
         ttl_max_s=TTL_MAX_S,
-        clock="the server's clock is not used: each client measures time itself, so wall clock changes have no effect",
+        clock=CLOCK_USE,
         findings=(*findings, *unencrypted),
     )
 

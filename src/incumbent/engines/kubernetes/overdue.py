@@ -21,11 +21,13 @@ from incumbent.engines.kubernetes.leases import (
     spec,
 )
 from incumbent.engines.kubernetes.observed import state_of
-from incumbent.engines.overdue import OverdueMarks
+from incumbent.engines.overdue import NewMark, OverdueMarks
 from incumbent.system.clock import wall_ms
 
 SKEW_MS: Final = (-500, 2500)
 """How far a holder's clock may be ahead of the header, which has whole seconds."""
+SKEW_PARTS: Final = 4
+"""It may be wrong by another quarter of the session's length. A holder renews every third, so that can't make it look overdue."""
 
 
 class OverdueLeases:
@@ -37,8 +39,7 @@ class OverdueLeases:
 
     def with_consent(self, session: Lease) -> Lease:
         """Allow marks only while this host's clock is right, because others compare renewTime with the server's."""
-        server_ms = self._server_ms()
-        is_right = server_ms is not None and SKEW_MS[0] <= self.marks.wall_ms() - server_ms <= SKEW_MS[1]
+        is_right = self._is_clock_right(duration_ns(session))
         return changed(session, annotations={OVERDUE: "" if is_right and self.marks.is_enabled else None})
 
     async def review(self, sessions: Iterable[Lease], *, is_wanted: bool) -> tuple[int, bool]:
@@ -56,8 +57,9 @@ class OverdueLeases:
                 silent_ms = max(0, server_ms - round(datetime.fromisoformat(renewed).timestamp() * 1000))
                 silences[name] = Silence(state_of(lease), None, duration_ns(lease), silent_ms, mark)
 
-        async def store(marks: Mapping[str, WallTimes], is_valid: bool) -> None:  # noqa: FBT001
-            for name, mark in marks.items():
+        async def store(marks: Mapping[str, NewMark], is_valid: bool) -> None:  # noqa: FBT001
+            for name, new in marks.items():
+                mark = new.counted_from  # no restart voids it, so the first mark isn't needed
                 with suppress(Conflict, KeyError, NotThere):  # KeyError: the first write had a conflict
                     lease = by_name.pop(name)
                     text = f"{spec(lease, 'renewTime') * is_valid},{mark.server_ms},{mark.client_ms}"
@@ -67,6 +69,14 @@ class OverdueLeases:
 
         alive = len(by_name) - sum(each.is_quiet for each in silences.values())
         return alive, await self.marks.review(silences, server_ms, asked_ns, store, is_wanted=is_wanted)
+
+    def _is_clock_right(self, lasts_ns: int) -> bool:
+        server_ms = self._server_ms()
+        if server_ms is None:
+            return False
+        ahead_ms = self.marks.wall_ms() - server_ms
+        margin_ms = lasts_ns / SKEW_PARTS / 1e6
+        return SKEW_MS[0] - margin_ms <= ahead_ms <= SKEW_MS[1] + margin_ms
 
     def _server_ms(self) -> int | None:
         """None if a proxy has removed the header."""

@@ -9,6 +9,7 @@ from typing import Final
 
 from incumbent.engines.api import CELL_BYTES_MIN, TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.examination import Examination, Finding, Severity, lowest_limit, plain_text
+from incumbent.engines.expiry import CLOCK_USE
 from incumbent.engines.inputs import NeverUsed
 from incumbent.engines.mysql import check_driver
 from incumbent.engines.mysql.guarantees import MysqlServer
@@ -20,10 +21,6 @@ from incumbent.ids import TOKEN_INCARNATION_MAX
 OLDEST: Final = {"MySQL": (8, 0), "MariaDB": (10, 11)}
 """The oldest versions that are tested."""
 _LIMITS: Final = ("max_connections", "max_user_connections")
-_CLOCK: Final = (
-    "the server's clock is not used: a client ends a session once its record has been unchanged for a whole "
-    "TTL on the client's own suspend-aware clock"
-)
 
 
 async def examine(url: str) -> Examination:
@@ -63,7 +60,7 @@ async def examine(url: str) -> Examination:
         server=name + (" with Galera" if server.cluster else ""),
         ttl_min_s=TTL_MIN_S,
         ttl_max_s=TTL_MAX_S,
-        clock=_CLOCK,
+        clock=CLOCK_USE,
         findings=tuple(findings),
         connection_limit=lowest_limit({name.decode(): int(value) for name, value in limits}),
     )

@@ -2,8 +2,8 @@
 
     postgresql://user:password@host:5432/database?schema=incumbent&sslmode=verify-full
 
-It uses no advisory locks and no sequences, which connection pools and failovers lose. No wall clock decides: a client ends a
-session when it has seen the session's renewal counter unchanged for a whole TTL, on the client's own monotonic clock.
+It uses no advisory locks and no sequences, which connection pools and failovers lose. A client ends a session when it has
+seen the session's renewal counter unchanged for a whole TTL: see `engines.expiry`.
 """
 
 from __future__ import annotations

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from incumbent.engines.api import TTL_MAX_S, TTL_MIN_S
 from incumbent.engines.examination import Examination, Finding, Severity, lowest_limit, plain_text
+from incumbent.engines.expiry import CLOCK_USE
 from incumbent.engines.postgres import cleanup_sql
 from incumbent.engines.postgres.connection import PostgresConnection
 from incumbent.engines.postgres.hosts import SHARED_POOL, PostgresHosts, short_connection
@@ -24,11 +25,6 @@ writes."""
 WAITS_FROM: Final = {13: 21, 14: 18, 15: 13, 16: 9, 17: 5}
 """By version, the first release in which commits wait for the synchronous standby also right after a start (release notes of
 17.5: "Fix race condition in handling of synchronous_standby_names immediately after startup")."""
-_CLOCK: Final = (
-    "the server's clock is not used: a client ends a session once its renewal counter has been unchanged "
-    "for a whole TTL on the client's own suspend-aware clock, so changes to the server's wall clock have "
-    "no effect"
-)
 _WAL_FILE: Final = "SELECT pg_walfile_name(pg_current_wal_flush_lsn()) AS name"
 _QUESTIONS: Final = """
 SELECT current_setting('server_version') AS shown, current_setting('server_version_num')::int AS version,
@@ -70,7 +66,7 @@ async def examine(url: str) -> Examination:
         server=server,
         ttl_min_s=TTL_MIN_S,
         ttl_max_s=TTL_MAX_S,
-        clock=_CLOCK,
+        clock=CLOCK_USE,
         findings=tuple(findings),
         connection_limit=None if link.pooled else lowest_limit(limits),  # a pool has limits of its own
     )

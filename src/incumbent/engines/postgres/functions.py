@@ -544,12 +544,14 @@ RETAIN: Final = (
         UPDATE session s SET beats = beats + 1 FROM meta
         WHERE id = %s AND s.incarnation IN (meta.incarnation, -1 - meta.incarnation) RETURNING id, beats, ttl_ns + delay_ns AS lasts
     ), stamp AS (
-        UPDATE member SET value = convert_to(extract(epoch FROM clock_timestamp())::text, 'UTF8')
+        UPDATE member SET value = convert_to(
+            regexp_replace(convert_from(value, 'UTF8'), '[0-9.]+', extract(epoch FROM clock_timestamp())::text), 'UTF8'
+        )
         FROM kept WHERE session = id AND team = ''
     ) """
     + select_with_header("beats, lasts", "LEFT JOIN kept ON true")
 ).encode()
-"""A renewal that any server accepts, whatever it has lost."""
+"""A renewal that any server accepts, whatever it has lost. The timestamp keeps its sign and ending: see `_STAMPED`."""
 PROBE: Final = (
     """
     WITH unchanged AS (

@@ -34,6 +34,8 @@ CELLS_SHARE: Final = 0.75
 
 Era: TypeAlias = tuple[int, int]
 """The incarnation and the epoch. A session can only lead in the era in which it was opened."""
+StoredMark: TypeAlias = tuple[str, int, int]
+"""Where and when a session was found overdue: see `expiry`."""
 R = TypeVar("R", bound=Struct)
 
 
@@ -63,7 +65,11 @@ class SessionRecord(Struct, frozen=True):
     renewals: int = 0
     renewed_ms: int = 0  # only a hint, for `Entry.expires_in`
     server_ms: int = 0  # the server's time at the last renewal; 0 if the holder allows no marks
-    mark: tuple[str, int, int] | None = None  # where and when it was found overdue: see `expiry`
+    mark: StoredMark | None = None
+    first_mark: StoredMark | None = None  # release 0.6.0 drops it when it writes the record
+
+    def without_marks(self) -> SessionRecord:
+        return replace(self, mark=None, first_mark=None)
 
 
 class ProbedSession(SessionRecord, frozen=True):

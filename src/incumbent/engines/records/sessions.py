@@ -9,12 +9,13 @@ from msgspec.structs import replace
 
 from incumbent.engines.api import Member
 from incumbent.engines.expiry import Silence, WallTimes
-from incumbent.engines.overdue import OverdueMarks
+from incumbent.engines.overdue import NewMark, OverdueMarks
 from incumbent.engines.records.model import (
     REQUEST_BYTES,
     SESSIONS,
     ProbedSession,
     SessionRecord,
+    StoredMark,
     decoded,
     session_key,
 )
@@ -194,26 +195,37 @@ class RecordSessions:
 
     async def _review(self, reading: StoreReading, keys: Collection[bytes], *, is_wanted: bool) -> bool:
         """A mark keeps the record's version. So it neither defeats a renewal nor restarts the counts of other clients."""
-        view, where, silences = reading.view, f"{reading.view.place} {reading.run!r}", dict[bytes, Silence]()
+        view = reading.view
+        in_any_run = str(view.place)
+        in_this_run = f"{view.place} {reading.run!r}"
+        silences = dict[bytes, Silence]()
         records = {
             key: decoded(reading.records[key].content, SessionRecord)
             for key in keys
             if key in reading.records
         }
         for key, record in records.items():
-            mark = WallTimes(*record.mark[1:]) if record.mark and record.mark[0] == where else None
-            state = (reading.records[key].version, replace(record, mark=None))
             if record.server_ms and view.is_owner:
                 silences[key] = Silence(
-                    state, view.place, record.lasts_ns, reading.server_ms - record.server_ms, mark
+                    state=(reading.records[key].version, record.without_marks()),
+                    place=view.place,
+                    lasts_ns=record.lasts_ns,
+                    silent_ms=reading.server_ms - record.server_ms,
+                    mark=_valid_mark(record.mark, in_this_run),
+                    first_mark=_valid_mark(record.first_mark, in_any_run),
                 )
 
-        async def store(marks: Mapping[bytes, WallTimes], is_valid: bool) -> None:  # noqa: FBT001
-            for key, mark in marks.items():
-                version, record = (
-                    reading.records[key].version,
-                    replace(records[key], mark=(where * is_valid, *mark)),
-                )
+        async def store(marks: Mapping[bytes, NewMark], is_valid: bool) -> None:  # noqa: FBT001
+            for key, new in marks.items():
+                if is_valid:
+                    record = replace(
+                        records[key],
+                        mark=(in_this_run, *new.counted_from),
+                        first_mark=(in_any_run, *new.first),
+                    )
+                else:
+                    record = replace(records[key], mark=("", *new.counted_from))
+                version = reading.records[key].version
                 await self._store.write(view, key, record, version, version)
 
         return await self.marks.review(
@@ -278,14 +290,16 @@ class RecordSessions:
             return None
         is_known = before is not None and before.state[0] == found.version
         record = (
-            before.state[1]
-            if before and is_known
-            else replace(decoded(found.content, SessionRecord), mark=None)
+            before.state[1] if before and is_known else decoded(found.content, SessionRecord).without_marks()
         )
         seen = self._seen.see(key, (found.version, record), view.place, record.lasts_ns, self._now_ns())
         self._store.longest_ns = max(self._store.longest_ns, record.lasts_ns)
         self._store.compare(reading, record.id, record.renewals)
         return SessionSighting(record, found.version, view, seen.ends_ns, seen.was_renewed, reading.server_ms)
+
+
+def _valid_mark(stored: StoredMark | None, where: str) -> WallTimes | None:
+    return WallTimes(*stored[1:]) if stored and stored[0] == where else None
 
 
 def _is_quiet(record: SessionRecord, server_ms: int) -> bool:
