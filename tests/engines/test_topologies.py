@@ -63,3 +63,10 @@ def test_the_scenario_catches_a_fault_of_0_5_0(topology, scenario, tmp_path):
     fault = FAULTS_OF_0_5_0.get(f"{topology.name}-{scenario}") or FAULTS_OF_0_5_0[scenario]
     with pytest.raises(ScenarioFailed, match=fault):
         play(topology, scenario, tmp_path, source_of("0.5.0"))
+
+
+@cases("fails_on_0_6_0")
+def test_the_scenario_catches_a_fault_of_0_6_0(topology, scenario, tmp_path):
+    fault = "no short-lived caller got the lock" if scenario == "sleeping" else "a waiter entered while"
+    with pytest.raises(ScenarioFailed, match=fault):
+        play(topology, scenario, tmp_path, source_of("0.6.0"), with_application=False)

@@ -1,12 +1,21 @@
-"""Every engine's servers with a plain URL, killed and started again."""
+"""Every engine's servers with a plain URL, killed and started again, or unable to write."""
 
 from contextlib import contextmanager, suppress
 from functools import partial
 
-from tests.engines.topologies.topology import RESTART, TIME_LIMIT, Servers, Topology
+from tests.engines.topologies.topology import (
+    RESTART,
+    SLEEPING,
+    TIME_LIMIT,
+    WRITES_HANG,
+    WRITES_REJECTED,
+    Servers,
+    Topology,
+)
+from tests.servers import write_faults
 from tests.servers.apiservers import ADMIN, LEASES, api_servers
 from tests.servers.etcd import etcd
-from tests.servers.mysql import mysql
+from tests.servers.mysql import MARIADB, mysql
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
 from tests.servers.zookeeper import LONG_SESSIONS, zookeeper
@@ -33,16 +42,40 @@ class Restarting(Servers):
 
 
 @contextmanager
-def single(running):
+def single(running, reject_writes, delay_writes):
     with running as server:
-        yield Restarting(server.url(), server, server.processes)
+        servers = Restarting(server.url(), server, server.processes)
+        servers.rejecting_writes = partial(reject_writes, server)
+        servers.delaying_writes = partial(delay_writes, server)
+        yield servers
+
+
+def plain_redis(directory):
+    return single(redis(directory), write_faults.redis_without_its_replica, write_faults.redis_paused_writes)
+
+
+def plain_mysql(_):
+    return single(mysql(), write_faults.mysql_read_only, write_faults.mysql_backup_lock)
+
+
+def plain_mariadb(_):
+    return single(mysql(MARIADB), write_faults.mysql_read_only, write_faults.mariadb_blocked_commits)
+
+
+def plain_postgres(_):
+    running = postgres(max_connections="200")  # each hung write of the application keeps its connection
+    return single(running, write_faults.postgres_read_only, write_faults.postgres_without_its_standby)
 
 
 @contextmanager
 def one_member(scheme, directory):
     with ENSEMBLES[scheme](directory, 1) as server:
         ((host, port),) = server.clients.values()
-        yield Restarting(f"{scheme}://{host}:{port}/app", server, server.clients, server.wait)
+        servers = Restarting(f"{scheme}://{host}:{port}/app", server, server.clients, server.wait)
+        if scheme == "etcd":
+            servers.rejecting_writes = partial(write_faults.etcd_out_of_space, server)
+        servers.delaying_writes = partial(write_faults.stalled_disks, server.processes)
+        yield servers
 
 
 @contextmanager
@@ -55,7 +88,10 @@ def control_plane(directory, *, only_etcd=False):
     with api_servers(directory) as api:
         url = f"kubernetes://default?kubeconfig={api.kubeconfig(directory / 'config')}"
         server = api.etcd if only_etcd else api
-        yield Restarting(url, server, server.clients, partial(until, serves, api.start_timeout_s))
+        servers = Restarting(url, server, server.clients, partial(until, serves, api.start_timeout_s))
+        servers.rejecting_writes = partial(write_faults.etcd_out_of_space, api.etcd)
+        servers.delaying_writes = partial(write_faults.stalled_disks, api.etcd.processes)
+        yield servers
 
 
 @contextmanager
@@ -65,7 +101,9 @@ def voters(directory, *, only_followers=False):
         leader = nodes.leader(VOTERS)
         names = VOTERS.replace(leader, "") if only_followers else VOTERS
         url = f"cluster://{','.join(map(nodes.endpoint, VOTERS))}"
-        yield Restarting(url, nodes, names, partial(nodes.leader, VOTERS))
+        servers = Restarting(url, nodes, names, partial(nodes.leader, VOTERS))
+        servers.delaying_writes = partial(write_faults.stalled_disks, nodes.running)
+        yield servers
 
 
 class Recovering(Servers):
@@ -86,11 +124,11 @@ def recovering(_):
         yield Recovering(server)
 
 
-def restarting(name, start, declares, fails_on_0_4_0=(), **expected):
+def restarting(name, start, declares, fails_on_0_4_0=(), also=(), **expected):
     return Topology(
         name,
         start,
-        RESTART + TIME_LIMIT,
+        RESTART + TIME_LIMIT + also,
         declares,
         fails_on_0_4_0=fails_on_0_4_0,
         ttl_s=DEFAULT_TTL_S,
@@ -100,15 +138,42 @@ def restarting(name, start, declares, fails_on_0_4_0=(), **expected):
 
 SINGLE = frozenset({"fenced", "survives_partition"})
 ALL = SINGLE | {"survives_failover"}
+WRITE_OUTAGES = WRITES_REJECTED + WRITES_HANG
+HALF_FAILED = WRITE_OUTAGES + SLEEPING
 TOPOLOGIES = (
-    restarting("redis-plain", lambda directory: single(redis(directory)), frozenset(), RESTART),
-    restarting("mysql-plain", lambda _: single(mysql()), SINGLE, RESTART, fails_on_0_5_0=TIME_LIMIT),
-    restarting("postgresql-plain", lambda _: single(postgres()), SINGLE, fails_on_0_5_0=RESTART),
+    restarting(
+        "redis-plain", plain_redis, frozenset(), RESTART, also=HALF_FAILED, fails_on_0_6_0=WRITE_OUTAGES
+    ),
+    restarting(
+        "mysql-plain",
+        plain_mysql,
+        SINGLE,
+        RESTART,
+        also=HALF_FAILED,
+        fails_on_0_5_0=TIME_LIMIT,
+        fails_on_0_6_0=SLEEPING,
+    ),
+    Topology("mysql-mariadb-plain", plain_mariadb, WRITES_HANG, SINGLE, ttl_s=DEFAULT_TTL_S),
+    restarting(
+        "postgresql-plain",
+        plain_postgres,
+        SINGLE,
+        also=HALF_FAILED,
+        fails_on_0_5_0=RESTART,
+        fails_on_0_6_0=SLEEPING + WRITES_HANG,
+    ),
     restarting("postgresql-crash-recovery", recovering, SINGLE, fails_on_0_5_0=RESTART),
-    restarting("etcd-plain", partial(one_member, "etcd"), ALL),
-    restarting("zookeeper-plain", partial(one_member, "zookeeper"), ALL),
-    restarting("kubernetes-api-server", control_plane, ALL, RESTART),
-    restarting("kubernetes-store", partial(control_plane, only_etcd=True), ALL, RESTART),
-    restarting("cluster-all-voters", voters, ALL),
+    restarting("etcd-plain", partial(one_member, "etcd"), ALL, also=HALF_FAILED),
+    restarting("zookeeper-plain", partial(one_member, "zookeeper"), ALL, also=WRITES_HANG + SLEEPING),
+    restarting("kubernetes-api-server", control_plane, ALL, RESTART, also=SLEEPING),
+    restarting(
+        "kubernetes-store",
+        partial(control_plane, only_etcd=True),
+        ALL,
+        RESTART,
+        also=WRITE_OUTAGES,
+        fails_on_0_6_0=WRITES_REJECTED,
+    ),
+    restarting("cluster-all-voters", voters, ALL, also=WRITES_HANG + SLEEPING),
     restarting("cluster-followers", partial(voters, only_followers=True), ALL),
 )

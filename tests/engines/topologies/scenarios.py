@@ -27,8 +27,17 @@ from tests.engines.candidate_process import ELECTION
 from tests.engines.candidates import candidates
 from tests.engines.topologies.application import CLIENT, NEW, OLD, SHORT_TTL_S
 from tests.engines.topologies.deployment import Deployment
+from tests.engines.topologies.half_failed import sleeping, write_outage
 from tests.engines.topologies.programs import Programs
-from tests.engines.topologies.topology import CRASH, DROPPED, EMPTIED, NEW_IDENTITY, SLOW, SWITCHOVER
+from tests.engines.topologies.topology import (
+    CRASH,
+    DROPPED,
+    EMPTIED,
+    NEW_IDENTITY,
+    SLEEPING,
+    SLOW,
+    SWITCHOVER,
+)
 from tests.engines.topologies.work import Bump, CutOff, Deposed, LostWrites, SlowResponses, replication_errors
 
 PROGRAM = ("-m", "tests.engines.topologies.candidate")
@@ -438,6 +447,9 @@ SCENARIOS = {
     },
     "restart": (restart, None),
     "time-limit": (time_limit, None),
+    "writes-rejected": (partial(write_outage, fault="rejecting_writes"), None),
+    "writes-hang": (partial(write_outage, fault="delaying_writes"), None),
+    "sleeping": (sleeping, None),
     "slow-responses": (slow_responses, None),
     "link-failure": (link_failure, None),
     "standby-stopped": (standby_stopped, None),
@@ -468,7 +480,7 @@ def play(topology, scenario, directory, environment=None, *, with_application=Tr
     steps, guarantee = SCENARIOS[scenario]
     long_ttl_s = LONG_TTL_WITH_DELAY_S if scenario in SLOW else LONG_TTL_S
     with _running(topology, directory, CLIENT if on_a_client else long_ttl_s, environment) as run:
-        if with_application:
+        if with_application and scenario not in SLEEPING:  # a server in use doesn't sleep
             problems = run.application.start()
             run.expect(not problems, f"the application did not start: {problems}")
         steps(run)

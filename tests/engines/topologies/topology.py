@@ -19,6 +19,9 @@ LOST_WRITES = ("lost-write", "lost-write-late-client", "lost-renewals")
 FORGETTING = ("forget-all", "forget-some")
 RESTART = ("restart",)
 TIME_LIMIT = ("time-limit",)
+WRITES_REJECTED = ("writes-rejected",)
+WRITES_HANG = ("writes-hang",)
+SLEEPING = ("sleeping",)
 SLOW = ("slow-responses",)
 LINK_FAILURE = ("link-failure",)
 STANDBY_STOPPED = ("standby-stopped",)
@@ -69,11 +72,19 @@ class Servers:
         raise NotImplementedError
 
     def kill(self):
-        """RESTART: make the service unavailable, without a loss of data."""
+        """RESTART, SLEEPING: make the service unavailable, without a loss of data."""
         raise NotImplementedError
 
     def start(self):
-        """RESTART: start what was killed, and wait until it responds."""
+        """RESTART, SLEEPING: start what was killed, and wait until it responds."""
+        raise NotImplementedError
+
+    def rejecting_writes(self):
+        """WRITES_REJECTED: a context manager in which reads work, and writes get an error."""
+        raise NotImplementedError
+
+    def delaying_writes(self):
+        """WRITES_HANG: a context manager in which connections work, and no write is committed."""
         raise NotImplementedError
 
     def switch_over(self):
@@ -132,6 +143,7 @@ class Topology:
     fails_on_0_3_0: tuple[str, ...] = ()
     fails_on_0_4_0: tuple[str, ...] = ()
     fails_on_0_5_0: tuple[str, ...] = ()
+    fails_on_0_6_0: tuple[str, ...] = ()
     response_s_max: float = math.inf
     """The client takes a slower server for unreachable, whatever the TTL. `guarantees.md` must list this."""
     ttl_s: float = 3.0

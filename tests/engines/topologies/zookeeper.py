@@ -2,11 +2,20 @@
 
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import permutations
 
 import pytest
 
 from tests.engines.topologies.balancer import RoundRobin
-from tests.engines.topologies.topology import FORGETTING, LOST_WRITES, SLOW, TAKEOVER, Servers, Topology
+from tests.engines.topologies.topology import (
+    FORGETTING,
+    LOST_WRITES,
+    SLOW,
+    TAKEOVER,
+    WRITES_REJECTED,
+    Servers,
+    Topology,
+)
 from tests.servers.spaces import apart, can_make
 from tests.servers.zookeeper import JVM, LONG_SESSIONS, ZooKeeper
 
@@ -43,6 +52,17 @@ class ThreeServers(Servers):
         self._partition(self.followers[0], cut=False)
         self.server.wait()
 
+    @contextmanager
+    def rejecting_writes(self):
+        """In read-only mode, servers without a quorum serve reads."""
+        for link in permutations(MEMBERS, 2):
+            self.spaces.one_way(*link, cut=True)
+        yield
+        assert self.server.ask(self.leader, "isro") == "ro"
+        for link in permutations(MEMBERS, 2):
+            self.spaces.one_way(*link, cut=False)
+        self.server.wait()
+
     def reunite(self):
         if self.read_only:
             assert self.server.ask(self.leader, "isro") == "ro"
@@ -77,7 +97,12 @@ def ensemble(directory, *, read_only=False, balanced=False):
 
 TOPOLOGIES = (
     Topology("zookeeper-ensemble", ensemble, TAKEOVER + LOST_WRITES, EVERY_GUARANTEE),
-    Topology("zookeeper-read-only-mode", partial(ensemble, read_only=True), TAKEOVER, EVERY_GUARANTEE),
+    Topology(
+        "zookeeper-read-only-mode",
+        partial(ensemble, read_only=True),
+        TAKEOVER + WRITES_REJECTED,
+        EVERY_GUARANTEE,
+    ),
     Topology(
         "zookeeper-balancer", partial(ensemble, balanced=True), TAKEOVER + FORGETTING + SLOW, EVERY_GUARANTEE
     ),
