@@ -17,6 +17,9 @@ SCENARIOS := \
   kubernetes-store-restart etcd-maintained-three-switchover \
   redis-sentinel-plain-switchover zookeeper-maintained-three-switchover \
   postgresql-patroni-switchover postgresql-crash-recovery-restart
+# Half-failed servers. These mostly wait for a client's TTL, so each gets a worker.
+HALF_FAILED := \
+  kubernetes-store-writes-rejected postgresql-plain-writes-hang redis-plain-writes-rejected
 # Installs one package that has no dependencies, with the version and hashes in the lock file.
 install-locked = sed -n '/^$(1)==/,/\# via/p' $(LOCK) >$(VENV)/$(1).txt && \
   $(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r $(VENV)/$(1).txt
@@ -104,6 +107,8 @@ test-current: setup  ## run conformance, process and failover tests on the curre
 	  tests/engines/kubernetes/test_conformance.py tests/engines/kubernetes/test_leadership.py
 	$(CURRENT) $(PYTEST) -n 4 --junitxml=$(REPORTS)/scenarios.xml \
 	  $(foreach each,$(SCENARIOS),"tests/engines/test_topologies.py::test_the_declared_guarantees_hold[$(each)]")
+	$(CURRENT) $(PYTEST) -n $(words $(HALF_FAILED)) --junitxml=$(REPORTS)/half-failed.xml \
+	  $(foreach each,$(HALF_FAILED),"tests/engines/test_topologies.py::test_the_declared_guarantees_hold[$(each)]")
 
 test-releases: servers  ## run the tests of earlier releases against this source: ARGS="--release 0.3.0 -k drain"
 	$(BIN)/python -m tests.releases.behaviour $(ARGS)

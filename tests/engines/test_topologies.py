@@ -65,8 +65,17 @@ def test_the_scenario_catches_a_fault_of_0_5_0(topology, scenario, tmp_path):
         play(topology, scenario, tmp_path, source_of("0.5.0"))
 
 
+def half_failed_fault(scenario):
+    return "no short-lived caller got the lock" if scenario == "sleeping" else "a waiter entered while"
+
+
 @cases("fails_on_0_6_0")
 def test_the_scenario_catches_a_fault_of_0_6_0(topology, scenario, tmp_path):
-    fault = "no short-lived caller got the lock" if scenario == "sleeping" else "a waiter entered while"
-    with pytest.raises(ScenarioFailed, match=fault):
+    with pytest.raises(ScenarioFailed, match=half_failed_fault(scenario)):
         play(topology, scenario, tmp_path, source_of("0.6.0"), with_application=False)
+
+
+@cases("known_limits")
+def test_a_documented_limit_still_applies(topology, scenario, tmp_path):
+    with pytest.raises(ScenarioFailed, match=half_failed_fault(scenario)):
+        play(topology, scenario, tmp_path)

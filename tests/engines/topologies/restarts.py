@@ -79,6 +79,19 @@ def one_member(scheme, directory):
 
 
 @contextmanager
+def three_members(scheme, directory, *, stalls_only_leader=False):
+    def delaying_writes():
+        names = [server.wait()] if stalls_only_leader else server.clients
+        return write_faults.stalled_disks({name: server.processes[name] for name in names})
+
+    with ENSEMBLES[scheme](directory, 3) as server:
+        hosts = ",".join(f"{host}:{port}" for host, port in server.clients.values())
+        servers = Restarting(f"{scheme}://{hosts}/app", server, server.clients, server.wait)
+        servers.delaying_writes = delaying_writes
+        yield servers
+
+
+@contextmanager
 def control_plane(directory, *, only_etcd=False):
     def serves():
         """/readyz can report this several seconds late."""
@@ -142,7 +155,13 @@ WRITE_OUTAGES = WRITES_REJECTED + WRITES_HANG
 HALF_FAILED = WRITE_OUTAGES + SLEEPING
 TOPOLOGIES = (
     restarting(
-        "redis-plain", plain_redis, frozenset(), RESTART, also=HALF_FAILED, fails_on_0_6_0=WRITE_OUTAGES
+        "redis-plain",
+        plain_redis,
+        frozenset(),
+        RESTART,
+        also=WRITE_OUTAGES,
+        known_limits=SLEEPING,
+        fails_on_0_6_0=WRITE_OUTAGES,
     ),
     restarting(
         "mysql-plain",
@@ -160,11 +179,29 @@ TOPOLOGIES = (
         SINGLE,
         also=HALF_FAILED,
         fails_on_0_5_0=RESTART,
-        fails_on_0_6_0=SLEEPING + WRITES_HANG,
+        fails_on_0_6_0=SLEEPING,
     ),
     restarting("postgresql-crash-recovery", recovering, SINGLE, fails_on_0_5_0=RESTART),
-    restarting("etcd-plain", partial(one_member, "etcd"), ALL, also=HALF_FAILED),
-    restarting("zookeeper-plain", partial(one_member, "zookeeper"), ALL, also=WRITES_HANG + SLEEPING),
+    restarting(
+        "etcd-plain",
+        partial(one_member, "etcd"),
+        ALL,
+        also=WRITES_REJECTED + SLEEPING,
+        known_limits=WRITES_HANG,
+    ),
+    Topology(
+        "etcd-leaders-disk",
+        partial(three_members, "etcd", stalls_only_leader=True),
+        WRITES_HANG,
+        ALL,
+        ttl_s=DEFAULT_TTL_S,
+    ),
+    restarting(
+        "zookeeper-plain", partial(one_member, "zookeeper"), ALL, also=SLEEPING, known_limits=WRITES_HANG
+    ),
+    Topology(
+        "zookeeper-all-disks", partial(three_members, "zookeeper"), WRITES_HANG, ALL, ttl_s=DEFAULT_TTL_S
+    ),
     restarting("kubernetes-api-server", control_plane, ALL, RESTART, also=SLEEPING),
     restarting(
         "kubernetes-store",

@@ -140,6 +140,8 @@ class Topology:
     """Scenarios without an overlap although no guarantee says so, because the engine's page promises it."""
     needs_command: tuple[str, ...] = ()
     """Scenarios from which the engine can't recover safely without an operator."""
+    known_limits: tuple[str, ...] = ()
+    """Further scenarios, which fail because of how the server works. The manual must list them."""
     fails_on_0_3_0: tuple[str, ...] = ()
     fails_on_0_4_0: tuple[str, ...] = ()
     fails_on_0_5_0: tuple[str, ...] = ()
