@@ -9,7 +9,7 @@ import pytest
 from incumbent.engines.api import Waiting
 from tests.engines.leading import lead, opened
 from tests.releases.processes import WAIT_S, held, worker
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import released_env
 from tests.servers.mysql import mysql
 
 pytestmark = pytest.mark.slow
@@ -53,7 +53,7 @@ async def earlier_leaves():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", releases("0.4.0"))
+@pytest.mark.parametrize("version", ["0.4.0", "0.5.0"])
 async def test_an_earlier_release_shares_a_queue_drops_marks_and_is_never_skipped(engine, url, version):
     async def marked():
         return [each.value for each in (await engine.roster("g")).members if each.is_skippable]

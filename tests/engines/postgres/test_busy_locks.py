@@ -19,7 +19,7 @@ from tests.engines.postgres import released_waiter
 from tests.engines.postgres.test_batches import batched, locked, sent, until_waiting  # noqa: F401
 from tests.engines.postgres.test_functions import RIGHTS
 from tests.releases.processes import until, worker
-from tests.releases.trees import released_env, releases
+from tests.releases.trees import WITHOUT_MARKS, released_env
 from tests.servers.postgres import STANDBY, postgres
 
 pytestmark = pytest.mark.slow
@@ -354,7 +354,7 @@ async def test_a_role_can_upgrade_before_the_owner(server, url, schema, engine):
 
 @pytest.mark.parametrize(
     "version",
-    [pytest.param(each, marks=[] if each == releases()[-1] else pytest.mark.long) for each in releases()],
+    [pytest.param(each, marks=[] if each == "0.5.0" else pytest.mark.long) for each in WITHOUT_MARKS],
 )
 async def test_an_earlier_release_ignores_marks_and_both_wake_each_other(url, engine, version):
     async with worker(released_env(version)) as old:

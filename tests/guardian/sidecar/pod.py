@@ -12,7 +12,9 @@ from pathlib import Path
 import incumbent
 from tests.servers.packages import ROOT, NotAvailable
 
-UNSHARE = ("unshare", "--pid", "--time", "--fork", "--kill-child", "--mount-proc")
+UNSHARE_PID = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
+"""For releases up to 0.6.0, which can't share a local directory between time namespaces."""
+UNSHARE = (*UNSHARE_PID, "--time")
 PATIENCE_S = 20
 TTL_S = 40
 """No session expires while a test waits, so only the sidecar can have ended it."""
@@ -56,7 +58,7 @@ class Container:
         self._log = log
         with log.open("w") as output:
             self.process = subprocess.Popen(
-                [*outside, *UNSHARE, *command], cwd=ROOT, env=environment, stdout=output, stderr=output
+                [*outside, *command], cwd=ROOT, env=environment, stdout=output, stderr=output
             )
 
     @property
@@ -82,13 +84,14 @@ class Container:
 class Pod(ExitStack):
     """Its processes are killed when the `with` block ends."""
 
-    def __init__(self, url, directory):
+    def __init__(self, url, directory, unshare=UNSHARE):
         super().__init__()
         need_namespaces()
         self.url = url
         self.volume = directory / ("volume-with-a-long-path-" * 5)
         self.volume.mkdir()
         self._directory = directory
+        self._unshare = unshare
         self._started = 0
         self._cluster = self.enter_context(incumbent.blocking.connect(url, guardian=False))
 
@@ -96,7 +99,7 @@ class Pod(ExitStack):
         environment = {"INCUMBENT_URL": self.url, "INCUMBENT_GUARD_DIR": str(self.volume), **variables}
         self._started += 1
         log = self._directory / f"container-{self._started}.log"
-        container = Container(command, os.environ | environment, log, outside)
+        container = Container(command, os.environ | environment, log, (*outside, *self._unshare))
         self.callback(container.kill)
         return container
 

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.guardian.sidecar.pod import TTL_S, leader, until
+from tests.guardian.sidecar.pod import TTL_S, UNSHARE_PID, Pod, leader, until
 from tests.hosts.hosts import gevent_if
 from tests.releases.trees import released_tree, releases
 from tests.servers.packages import ROOT
@@ -95,9 +95,10 @@ def test_the_lead_command_of_django_is_guarded(pod, tmp_path):
 
 
 @pytest.mark.parametrize("version", releases(since="0.2.0"))
-def test_the_resume_file_of_an_earlier_release_is_guarded(version, pod):
-    source, path = released_tree(version) / "src", pod.volume / "leader"
-    program = leader(before="print(incumbent.__file__)", options=f"resume={str(path)!r}")
-    guard = pod.guard(path)
-    holder = pod.start(program, PYTHONPATH=str(source)).says("leading").says(str(source))
-    assert_guarded(pod, guard, holder, 1)
+def test_the_resume_file_of_an_earlier_release_is_guarded(version, tmp_path):
+    with Pod(f"local://{tmp_path}/engine", tmp_path, UNSHARE_PID) as pod:
+        source, path = released_tree(version) / "src", pod.volume / "leader"
+        program = leader(before="print(incumbent.__file__)", options=f"resume={str(path)!r}")
+        guard = pod.guard(path)
+        holder = pod.start(program, PYTHONPATH=str(source)).says("leading").says(str(source))
+        assert_guarded(pod, guard, holder, 1)
