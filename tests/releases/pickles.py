@@ -149,3 +149,19 @@ def default_ids(directory, version):
     finally:
         scheduler.shutdown()
     return ids
+
+
+def add_stored_jobs(directory, url, kind):
+    """Add two jobs to a running scheduler, as a program does at each start. Returns the ids in the store."""
+    from incumbent.contrib.apscheduler import BackgroundScheduler
+
+    scheduler = BackgroundScheduler(systems.engine(directory), "jobs", ttl=30, fenced=True, timezone="UTC")
+    scheduler.add_jobstore("sqlalchemy", url=f"sqlite:///{directory}/jobs.sqlite")
+    scheduler.start()
+    try:
+        for tenant in "ab":
+            arguments = [create(url, kind), tenant]
+            scheduler.add_job("builtins:print", "cron", arguments, year=2101, replace_existing=True)
+        return sorted(job.id for job in scheduler.get_jobs())
+    finally:
+        scheduler.shutdown()

@@ -166,3 +166,20 @@ def test_pickle_loads_after_its_settings_have_gained_a_first_field(place, monkey
     pickled = pickle.dumps(registry.resolve("redis://cache"))
     expected = define_settings("added", "host", "port")
     assert pickle.loads(pickled).settings == expected
+
+
+@pytest.mark.parametrize(
+    ("version", "kind"),
+    [
+        ("0.4.0", "cluster"),
+        ("0.5.0", "cluster"),
+        ("0.5.0", "lock"),
+        ("0.5.0", "semaphore"),
+        ("0.6.0", "lock"),
+    ],
+)
+async def test_stored_job_that_is_added_again_after_an_upgrade_is_not_duplicated(version, kind, tmp_path):
+    async with worker(released_env(version)) as old, worker() as new:
+        before = await old(pickles.add_stored_jobs, tmp_path, "redis://cache", kind)
+        assert len(before) == 2
+        assert await new(pickles.add_stored_jobs, tmp_path, "redis://cache", kind) == before

@@ -102,7 +102,7 @@ def test_a_stored_job_is_recognized_after_a_deployment_to_another_directory(tmp_
 
     stored = {"jobs:send": job(tmp_path.parent, "app")}
     same, other = (
-        DefaultIds().add(job(tmp_path, name), stored.get, replace=False, once_at=None)
+        DefaultIds(list).add(job(tmp_path, name), stored.get, replace=False, once_at=None)
         for name in ("app", "other")
     )
     assert same == "jobs:send" != other

@@ -63,7 +63,7 @@ class _LeaderScheduler(DispatchingScheduler):
 
     @cached_property
     def _ids(self) -> DefaultIds:
-        return DefaultIds()
+        return DefaultIds(self.get_jobs)
 
     def add_job(
         self,

@@ -11,11 +11,13 @@ import pickle
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import cached_property
 from io import BytesIO
 from typing import Any, NamedTuple
 
 from apscheduler.util import obj_to_ref
 
+from incumbent.blocking import Cluster
 from incumbent.contrib.apscheduler.triggers import describe, is_one_off
 from incumbent.contrib.tick_record import digest
 from incumbent.engines.registry import ResolvedUrl
@@ -38,7 +40,8 @@ class NewJob(NamedTuple):
 class DefaultIds:
     """Chooses the ids of one scheduler. Not thread-safe."""
 
-    def __init__(self) -> None:
+    def __init__(self, stored_jobs: Callable[[], Iterable[Any]]) -> None:
+        self._stored_jobs = stored_jobs
         self._declared = dict[str, list[NewJob]]()  # by function, in the order of their numbers
         self._added = set[str]()  # functions that this process has added a job for while running
         self._warned = set[str]()
@@ -84,7 +87,8 @@ class DefaultIds:
         name = _name_of(job.func)
         is_first = name not in self._added and name not in self._declared
         self._added.add(name)
-        schedule, arguments = describe(job.trigger), digest(describe_arguments(job))
+        schedule = describe(job.trigger)
+        arguments = self._digest_of_arguments(name, job)
         # One job for each set of arguments has an id without the trigger, so that `replace` can find it.
         distinct = f"{name}@{arguments}"
         exact = f"{distinct}-{digest(schedule)}"
@@ -118,6 +122,28 @@ class DefaultIds:
             )
         return distinct
 
+    def _digest_of_arguments(self, name: str, job: NewJob) -> str:
+        """A cluster's pickle differs between releases, so a stored job with the same arguments decides."""
+        described = describe_arguments(job)
+        own = digest(described)
+        is_pickled = described != repr(_arguments(job))
+        if not (is_pickled and _has_cluster(job)):  # then the job stores need not be read
+            return own
+        by_url = digest(describe_arguments(job, by_url=True))
+        stored = self._stored_digests.get((name, by_url), {own})
+        return own if own in stored else min(stored)
+
+    @cached_property
+    def _stored_digests(self) -> dict[tuple[str, str], set[str]]:
+        """The digests in the ids of stored jobs, by function and arguments."""
+        found = dict[tuple[str, str], set[str]]()
+        for job in self._stored_jobs():
+            name, _, digests = job.id.partition("@")
+            if digests and has_default_id(job):
+                key = (name, digest(describe_arguments(job, by_url=True)))
+                found.setdefault(key, set()).add(digests.partition("-")[0])
+        return found
+
 
 def has_default_id(job: Any) -> bool:
     """Whether unrelated jobs may have had this job's id before."""
@@ -140,9 +166,26 @@ class _StablePickler(pickle.Pickler):
 
 
 class _UrlPickler(_StablePickler):
+    """Writes the same for a cluster or lock as for its copy from any release."""
+
+    has_found_url = False
+
     def persistent_id(self, value: object) -> object:
-        """Leave out a URL's settings, which depend on the release and on the working directory."""
-        return value.text.encode() if isinstance(value, ResolvedUrl) else super().persistent_id(value)
+        if isinstance(value, ResolvedUrl):  # its settings depend on the release and on the working directory
+            self.has_found_url = True
+            return value.text.encode()
+        if type(value) is str:  # otherwise the pickle shows which equal strings are one object
+            return value.encode(errors="surrogatepass")
+        if isinstance(value, Cluster):  # release 0.4.0 stored the attributes in another order
+            return type(value), sorted(value.__getstate__().items())
+        return super().persistent_id(value)
+
+
+def _has_cluster(job: NewJob) -> bool:
+    pickler = _UrlPickler(BytesIO(), protocol=4)
+    with suppress(Exception):  # jobs in memory need not be picklable
+        pickler.dump(_arguments(job))
+    return pickler.has_found_url
 
 
 def _arguments(job: Any) -> object:
