@@ -42,6 +42,7 @@ from tests.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.mutants.catalogue.transfers import TRANSFERS
 from tests.mutants.catalogue.verbs import VERBS
 from tests.mutants.catalogue.waiters import WAITERS
+from tests.mutants.catalogue.write_outages import WRITE_OUTAGES
 from tests.mutants.catalogue.zab import ZAB
 from tests.mutants.catalogue.zookeeper import ZOOKEEPER
 from tests.mutants.mutant import Mutant
@@ -64,6 +65,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *CLIENTS,
     *PICKLES,
     *OVERDUE,
+    *WRITE_OUTAGES,
     *DJANGO,
     *PROGRAMS,
     *PROGRESS,

@@ -157,8 +157,8 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "times of another boot pass for times of this one",
         "engines/local/boot.py",
-        "    return Boot(boot_id(), namespace)",
-        '    return Boot("", namespace)',
+        "    return Boot(boot_id(), namespace, ",
+        '    return Boot("", namespace, ',
         (suite(LOCAL_INPUT, LOCAL_PROCESSES),),
         promises=("P50",),
     ),
@@ -338,8 +338,8 @@ ENGINES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "silence counts from before the session was seen",
         "engines/expiry.py",
-        "Sighting(state, place, lasts_ns, now_ns + lasts_ns,",
-        "Sighting(state, place, lasts_ns, lasts_ns,",
+        "Sighting(state, place, lasts_ns, now_ns, now_ns + lasts_ns,",
+        "Sighting(state, place, lasts_ns, now_ns, lasts_ns,",
         (suite("tests/engines/test_expiry.py"),),
         promises=("P15", "P17", "P45"),
     ),

@@ -61,8 +61,8 @@ KUBERNETES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a bad connection always counts as the server's downtime",
         "engines/expiry.py",
-        "outages + 1",
-        "outages",
+        "self.outages += 1",
+        "pass",
         (suite("tests/engines/kubernetes/test_outages.py"),),
     ),
     Mutant(

@@ -128,15 +128,15 @@ OUTLASTING = (
     mutant(
         "a read ends an outage of writes to records",
         "engines/records/restores",
-        "if not self._is_write_open:",
-        "if True:",
+        "except IncumbentError:\n            self.sightings.write_failed(now_ns())",
+        "except IncumbentError:\n            self.sightings.failed()",
         "tests/engines/records/test_engine.py",
     ),
     mutant(
         "a record is deleted as soon as writes are possible again",
         "engines/records/sessions",
-        "await self._store.probe(reading.view, min(expired), urgent=urgent)",
-        "pass",
+        "if needs_probe and",
+        "if False and",
         "tests/engines/records/test_engine.py",
     ),
     mutant(
@@ -212,15 +212,15 @@ OUTLASTING = (
     mutant(
         "an outage counts against a record",
         "engines/records/restores",
-        "self.sightings.failed()\n                raise\n            if",
-        "raise\n            if",
+        "self.sightings.failed()\n                raise",
+        "raise",
         "tests/engines/records/test_engine.py",
     ),
     mutant(
         "PostgreSQL ends a session with its first request after an outage",
         "engines/postgres/engine",
-        "await self._ask(queries.probe(), pool)",
-        "pass",
+        "await self._ask(queries.probe(due), pool)",
+        "True",
         f"{OUTAGE}[rejects_connections]",
     ),
     mutant(
@@ -233,8 +233,8 @@ OUTLASTING = (
     mutant(
         "a read ends an outage of PostgreSQL",
         "engines/postgres/engine",
-        "needs_primary = query.writes or",
-        "needs_primary = True or",
+        "elif is_write:",
+        "elif False:",
         f"{OUTAGE}[only_allows_reads]",
     ),
     mutant(

@@ -4,7 +4,8 @@ from tests.mutants.mutant import Mutant, suite
 
 RULES = "tests/engines/records/test_overdue.py::test_"
 SERVERS = "tests/engines/test_overdue_sessions.py::test_"
-AGE = "min(now.server_ms - mark.server_ms, now.client_ms - mark.client_ms)"
+AGE = "min(now.server_ms - self.server_ms, now.client_ms - self.client_ms)"
+OLD_MARK = f"{RULES}restarts_void_no_mark_once_the_first_is_eight_leases_old"
 ON_SERVERS = f"{SERVERS}a_second_client_ends_the_session_unless_it_was_renewed_or_wall_clocks_are_ruled_out"
 
 
@@ -25,7 +26,7 @@ OVERDUE = (
             f"a mark ages by the {clock}'s clock alone",
             "expiry",
             AGE,
-            f"now.{clock}_ms - mark.{clock}_ms",
+            f"now.{clock}_ms - self.{clock}_ms",
             f"{RULES}a_mark_does_not_age_by_one_clock_alone",
         )
         for clock in ("server", "client")
@@ -82,8 +83,8 @@ OVERDUE = (
     mutant(
         "a mark outlasts a renewal on PostgreSQL",
         "postgres/overdue",
-        'if state == f"{beats} {run}"',
-        "if state.endswith(run)",
+        'if state == f"{beats} {where}"',
+        "if state.endswith(where)",
         f"{ON_SERVERS}[postgresql]",
     ),
     mutant(
@@ -92,6 +93,35 @@ OVERDUE = (
         "if state == renewed",
         "if state",
         f"{SERVERS}a_mark_is_void_after_a_renewal_that_keeps_the_annotation",
+    ),
+    mutant(
+        "a first mark counts after seven leases",
+        "expiry",
+        "FIRST_MARK_LEASES: Final = 8",
+        "FIRST_MARK_LEASES: Final = 7",
+        OLD_MARK,
+    ),
+    mutant("each mark replaces the first", "overdue", "each.first_mark_to_store(now)", "now", OLD_MARK),
+    mutant(
+        "a first mark outlasts a promotion of MySQL",
+        "records/sessions",
+        "in_any_run = str(view.place)",
+        'in_any_run = "any"',
+        f"{RULES}a_first_mark_does_not_count_after",
+    ),
+    mutant(
+        "a first mark outlasts a renewal on MySQL",
+        "records/model",
+        "mark=None, first_mark=None",
+        "mark=None",
+        f"{RULES}a_first_mark_does_not_count_after",
+    ),
+    mutant(
+        "a retained session on PostgreSQL allows no marks",
+        "postgres/functions",
+        "'[0-9.]+'",
+        "'.+'",
+        f"{SERVERS}a_retained_session_allows_marks_if_it_did_before[postgresql]",
     ),
     mutant(
         "marks are used although wall clocks were ruled out",

@@ -1,0 +1,88 @@
+"""Faults in how engines allow for a server that serves reads, but rejects or delays writes."""
+
+from tests.mutants.mutant import Mutant, suite
+
+RULES = "tests/engines/test_expiry.py"
+KUBERNETES = "tests/engines/kubernetes/test_outages.py"
+POSTGRES = "tests/engines/postgres/test_outages.py"
+REDIS = "tests/engines/redis/test_outages.py"
+
+
+def mutant(name, file, text, instead, test):
+    return Mutant(f"write outage: {name}", f"engines/{file}.py", text, instead, (suite(test),))
+
+
+WRITE_OUTAGES = (
+    mutant("its end gives no time", "expiry", "if self._is_long_gap(seen, now_ns):", "if False:", RULES),
+    mutant("failed reads use up the grace", "expiry", " and not self._is_in_write_outage(seen)", "", RULES),
+    mutant(
+        "reads hide a renewal that hangs", "expiry", "self._silent_since_ns = hung_since_ns", "pass", RULES
+    ),
+    mutant(
+        "Kubernetes takes a full store for a working one",
+        "kubernetes/client",
+        "OutcomeUnknown, Overloaded, asyncio.CancelledError",
+        "OutcomeUnknown, asyncio.CancelledError",
+        KUBERNETES,
+    ),
+    mutant(
+        "an admission policy ends the renewals",
+        "kubernetes/client",
+        "except Unsupported as error:",
+        "except () as error:",
+        KUBERNETES,
+    ),
+    *(
+        mutant(
+            f"Kubernetes ends {whose} without a probe",
+            f"kubernetes/{file}",
+            f"await ending.probe_if_expired(leases, self._observed, {lease})",
+            lease,
+            KUBERNETES,
+        )
+        for whose, file, lease in (
+            ("a holder's session", "group_reader", "session"),
+            ("its own session", "engine", "lease"),
+            ("another library's term", "claims", "election"),
+        )
+    ),
+    mutant(
+        "a claim on PostgreSQL counts as a renewal",
+        "postgres/engine",
+        "if query.renews and reply.found[0] is not None:",
+        "if is_write:",
+        POSTGRES,
+    ),
+    mutant(
+        "a cancelled renewal on PostgreSQL is no failure",
+        "postgres/engine",
+        "if query.renews:",
+        "if False:",
+        POSTGRES,
+    ),
+    mutant(
+        "a revoked permission is never tried again", "expiry", "seen.is_abandoned = False", "pass", POSTGRES
+    ),
+    mutant(
+        "Redis revives no expired session",
+        "redis/outages",
+        "== 0 then return true end",
+        "== 0 then return false end",
+        REDIS,
+    ),
+    mutant("a read ends one on Redis", "redis/outages", "if not continues:", "if True:", REDIS),
+    mutant(
+        "a cancelled renewal on Redis is no failure",
+        "redis/outages",
+        "if script is RENEW:",
+        "if False:",
+        REDIS,
+    ),
+    mutant(
+        "Redis extends a dead session again and again",
+        "redis/outages",
+        "if call('HGET', key, 'revived') then",
+        "if false then",
+        REDIS,
+    ),
+)
