@@ -56,3 +56,7 @@ async def remove(member_id, revision):
 
 async def join_group(group):
     await stand(own.engine, group)
+
+
+async def count_members():
+    return len((await own.engine.roster("g")).members)

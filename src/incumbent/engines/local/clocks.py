@@ -83,7 +83,8 @@ class DirectoryClock:
         live = self._connection.execute("SELECT 1 FROM session WHERE ends_ns > ?", (now_ns + ahead_ns,))
         if live.fetchall():
             raise Unsupported(DIFFERENT_CLOCK)
-        self._connection.execute("UPDATE session SET ends_ns = ends_ns - ?", (ahead_ns,))
+        # No outage may extend them, because their holders would renew them by the other clock.
+        self._connection.execute("UPDATE session SET ends_ns = ends_ns - ?, dead = 1", (ahead_ns,))
 
     def _convert_unknown(self, now_ns: int) -> None:
         """Sessions that look expired on both our clock and the host's could still be live on a third.

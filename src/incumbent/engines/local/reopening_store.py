@@ -26,6 +26,7 @@ from incumbent.engines.local.directory import (
 )
 from incumbent.engines.local.forking import Inode, close_at_forks, refuse_inherited
 from incumbent.engines.local.holder import HolderProcess
+from incumbent.engines.local.outages import notice_outage
 from incumbent.engines.local.store import LocalStore
 from incumbent.engines.local.wakeups import WakeupSender, WakeupSocket
 from incumbent.errors import EngineError, EngineUnavailable, StorageFailed
@@ -83,6 +84,7 @@ class ReopeningStore:
             except sqlite3.Error as error:
                 if self._vanished():
                     continue
+                notice_outage(self._directory, self._now_ns())
                 raise self._translated(error) from error
             except EngineError:
                 if self._vanished():

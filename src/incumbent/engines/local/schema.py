@@ -64,5 +64,7 @@ ADDITIONS: Final = (
             WHERE namespace IS NULL OR namespace = meta.time_namespace
         );
     END""",
+    # See outages.py. A row is void once its session has another `ends_ns`.
+    "CREATE TABLE IF NOT EXISTS grace (secret BLOB PRIMARY KEY, ends_ns INTEGER NOT NULL) WITHOUT ROWID",
 )
 """Applied at every opening. Earlier releases ignore the tables, and the triggers clean up after their removals too."""

@@ -31,6 +31,7 @@ from incumbent.engines.api import (
 from incumbent.engines.local.boot import UNKNOWN_BOOT, Boot
 from incumbent.engines.local.clocks import DirectoryClock
 from incumbent.engines.local.holder import HolderProcess
+from incumbent.engines.local.outages import LocalOutages
 from incumbent.engines.local.reference import LocalReference
 from incumbent.engines.local.schema import ADDITIONS
 from incumbent.errors import (
@@ -90,6 +91,7 @@ class LocalStore:
         self._now_ns = now_ns
         self._boot = boot
         self._clock = DirectoryClock(connection, boot)
+        self._outages = LocalOutages(connection, directory, now_ns)
         self._holder = holder
         self._on_change = on_change
         self._changed = set[str]()  # groups that the open transaction has changed
@@ -172,19 +174,29 @@ class LocalStore:
         return Session(LocalReference(uuid, secret, str(self.directory)).to_bytes(), ttl)
 
     def renew(self, secret: bytes) -> None:
+        began_ns = self._now_ns()
+        is_renewed = self._try_renew(secret, began_ns)
+        self._outages.notice_if_slow(began_ns)
+        if self._outages.affected_sessions():
+            self._update_sessions()
+        # This process or another may have extended the session since the first attempt.
+        if not is_renewed and not self._try_renew(secret, self._now_ns()):
+            raise SessionGone("the session has ended")
+        self._outages.renewed(began_ns)
+        self.revision_seen = max(self.revision_seen, self._revision())
+
+    def _try_renew(self, secret: bytes, now_ns: int) -> bool:
         """One statement, so that a process that waits for the GIL doesn't hold the write lock.
 
-        It can read the clock before taking the lock, because whoever acts on an expiry deletes the session first.
+        `now_ns` can be from before it takes the lock, because whoever acts on an expiry deletes the session first.
         """
         self._connection.execute("PRAGMA synchronous = NORMAL")
         renewed = self._connection.execute(
             "UPDATE session SET ends_ns = max(ends_ns, :now + ttl_ns + release_delay_ns)"
             " WHERE secret = :secret AND NOT dead AND ends_ns > :now",
-            {"now": self._now_ns(), "secret": secret},
+            {"now": now_ns, "secret": secret},
         )
-        if not renewed.rowcount:
-            raise SessionGone("the session has ended")
-        self.revision_seen = max(self.revision_seen, self._revision())
+        return renewed.rowcount > 0
 
     def end_session(self, reference: LocalReference) -> bool:
         with self._write(durable=False):
@@ -492,12 +504,15 @@ class LocalStore:
         `schema` has statements to run before anything else. Raises Unsupported if live sessions use another clock.
         """
         self._connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
+        began_ns = self._now_ns()
         self._connection.execute("BEGIN IMMEDIATE")
         try:
             for statement in schema:
                 self._connection.execute(statement)
             now_ns = self._now_ns()
             self._clock.adopt(now_ns)
+            self._outages.notice_if_slow(began_ns)
+            self._outages.extend_sessions()
             self._expire(now_ns)
             yield now_ns
             self._forget_older_groups()
@@ -510,6 +525,8 @@ class LocalStore:
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK")
             raise
+        finally:
+            self._outages.notice_if_slow(began_ns)
         self.revision_seen = max(self.revision_seen, revision)
         if self._changed:
             changed, rings, self._changed, self._rings = self._changed, self._rings, set(), {}
@@ -521,10 +538,14 @@ class LocalStore:
         now_ns = self._now_ns()
         expired = self._find("SELECT 1 FROM session WHERE ends_ns <= ? LIMIT 1", now_ns)
         if expired is not None or not self._clock.is_ours():
-            with self._write(durable=False):
-                pass
+            self._update_sessions()
         with self._snapshot():
             yield
+
+    def _update_sessions(self) -> None:
+        """Extend and expire sessions, as every write does first."""
+        with self._write(durable=False):
+            pass
 
     @contextmanager
     def _snapshot(self) -> Iterator[None]:
