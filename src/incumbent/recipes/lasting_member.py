@@ -21,6 +21,7 @@ from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.keepalive import SessionKeepalive
 from incumbent.leadership.core.release import ReleaseReason, release
 from incumbent.leadership.reasons import Reason
+from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
@@ -47,6 +48,7 @@ class LastingMember:
         self._release_delay = release_delay
         self._group = group
         self._queue_lock = context.queue_lock(group)
+        self._rejections = RetryReport(context.engine_status)
         self._value = value
         self._wanted = 1  # the number of the value that the others should see
         self._told = 0  # the number of the value that the engine has
@@ -135,11 +137,23 @@ class LastingMember:
             self._queue_lock.release()
 
     async def _open_session(self) -> SessionKeepalive | None:
-        """Return None if the session expired while it was being opened, which can happen in a starved process."""
+        """Return None if the caller should try again."""
         try:
-            return await self._context.sessions.live(self._release_delay, self._ttl)
+            keepalive = await self._context.sessions.live(self._release_delay, self._ttl)
         except SessionGone:
+            return None  # it expired while a starved process was opening it
+        except IncumbentError as error:
+            if not self._told:
+                raise  # `begin` reports it
+            # An operator can repair this while the block runs.
+            fix = self._context.fix_of_reset(error) if isinstance(error, IncarnationChanged) else ""
+            self._rejections.failed(
+                error, lasting_s=0.0, about=f"{self._group}: cannot join again: ", fix=fix
+            )
             return None
+        if self._rejections.error is not None:
+            self._rejections.worked()
+        return keepalive
 
     async def _stay(self, keepalive: SessionKeepalive) -> None:
         """Be a member until the block or the session ends."""
