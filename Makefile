@@ -19,7 +19,7 @@ SCENARIOS := \
   postgresql-patroni-switchover postgresql-crash-recovery-restart
 # Half-failed servers. These mostly wait for a client's TTL, so each gets a worker.
 HALF_FAILED := \
-  kubernetes-store-writes-rejected postgresql-plain-writes-hang redis-plain-writes-rejected
+  kubernetes-store-writes-rejected postgresql-plain-writes-hang redis-plain-writes-rejected local-plain-writes-hang
 # Installs one package that has no dependencies, with the version and hashes in the lock file.
 install-locked = sed -n '/^$(1)==/,/\# via/p' $(LOCK) >$(VENV)/$(1).txt && \
   $(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r $(VENV)/$(1).txt

@@ -14,8 +14,8 @@ INSERT = "INSERT INTO orders VALUES (%s)"
 
 
 def has_data(url):
-    """The built-in cluster stores nothing for applications."""
-    return urlsplit(url).scheme != "cluster"
+    """The built-in cluster and a local directory store nothing for applications."""
+    return urlsplit(url).scheme not in ("cluster", "local")
 
 
 def write(url, key):
