@@ -130,7 +130,7 @@ OUTLASTING = (
         "engines/records/restores",
         "except IncumbentError:\n            self.sightings.write_failed(now_ns())",
         "except IncumbentError:\n            self.sightings.failed()",
-        "tests/engines/records/test_engine.py",
+        "tests/engines/records/test_overdue.py",
     ),
     mutant(
         "a record is deleted as soon as writes are possible again",

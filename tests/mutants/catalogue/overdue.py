@@ -26,7 +26,7 @@ OVERDUE = (
             f"a mark ages by the {clock}'s clock alone",
             "expiry",
             AGE,
-            f"now.{clock}_ms - self.{clock}_ms",
+            f"(now.{clock}_ms - self.{clock}_ms)",
             f"{RULES}a_mark_does_not_age_by_one_clock_alone",
         )
         for clock in ("server", "client")
