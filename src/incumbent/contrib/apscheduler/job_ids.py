@@ -17,11 +17,11 @@ from typing import Any, NamedTuple
 
 from apscheduler.util import obj_to_ref
 
-from incumbent.blocking import Cluster
 from incumbent.contrib.apscheduler.triggers import describe, is_one_off
 from incumbent.contrib.tick_record import digest
 from incumbent.engines.registry import ResolvedUrl
 from incumbent.errors import InvalidInput
+from incumbent.leadership.blocking.blocking import Cluster
 from incumbent.leadership.blocking.connection import Connections
 from incumbent.text import get_logger
 
