@@ -5,7 +5,7 @@ from contextlib import contextmanager
 import pytest
 
 from incumbent.engines.expiry import OUTAGES_MAX
-from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
+from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded, Unsupported
 from incumbent.testing.kubernetes import Fault, Harm
 from tests.engines.kubernetes.lab import TTL_S, claimed, joined, kubernetes_lab, leading, waits
 
@@ -122,3 +122,14 @@ async def test_a_holder_of_another_library_has_its_duration_after_rejected_updat
     assert (await waits(engine, member)).retry_after == 15
     lab.clock.move(15)
     await claimed(engine, member)
+
+
+async def test_a_client_that_could_not_open_a_session_gives_a_holder_its_ttl(lab):
+    await leading(await lab.engine())
+    engine = await lab.engine()
+    lab.clock.move(TTL_S)
+    lab.api.faults.append(Fault(Harm.STATUS, "create", status=422))
+    with pytest.raises(Unsupported):
+        await joined(engine)
+    _, member = await joined(engine, ttl=3600)
+    assert (await waits(engine, member)).retry_after == TTL_S

@@ -77,6 +77,7 @@ from incumbent.engines.kubernetes.settings import KubernetesSettings
 from incumbent.engines.kubernetes.snapshot import GroupSnapshot
 from incumbent.errors import (
     IncarnationChanged,
+    IncumbentError,
     InvalidInput,
     NotAllowed,
     NotFirst,
@@ -168,6 +169,9 @@ class KubernetesEngine:
                 return await leases.create(self._overdue.with_consent(new_session(name, duration)))
             except Exists:
                 found = await self._live_session(leases, name, None)
+            except IncumbentError:  # a client without a session has no renewals that would fail
+                self._observed.sightings.write_failed(self._observed.now_ns())
+                raise
             if duration_ns(found) != duration:
                 raise InvalidInput(
                     "request_id",
