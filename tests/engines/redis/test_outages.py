@@ -1,10 +1,13 @@
 """Sessions whose keys expire while Redis rejects or delays writes. The waiter's clock is moved."""
 
 import asyncio
+import re
+from contextlib import AsyncExitStack
 from types import SimpleNamespace
 
 import pytest
 
+from incumbent.engines import registry
 from incumbent.engines.api import Claimed, Waiting
 from incumbent.errors import EngineUnavailable
 from tests.engines.kubernetes.lab import Clock
@@ -65,8 +68,8 @@ async def test_a_holder_has_its_own_ttl_after_an_outage_of_writes(lab, fault, le
     assert await lab.holder.claim(lab.claimed.member) == lab.claimed
 
 
-async def test_a_short_failure_revives_no_session(lab):
-    await outage(lab, seconds=TTL_S / 4)
+async def test_a_short_timeout_revives_no_session(lab):
+    await outage(lab, redis_paused_writes, seconds=TTL_S / 4)
     assert isinstance(await lab.waiter.claim(lab.member), Claimed)
 
 
@@ -102,3 +105,38 @@ async def test_a_client_that_may_only_read_sees_no_dead_holder_after_an_outage(l
             await viewer.roster("g")
         lab.clock.move(TTL_S)
         assert [each.id for each in (await viewer.roster("g")).members] == [lab.member.id]
+
+
+async def test_a_client_that_noticed_only_the_last_rejection_revives_a_holder(lab):
+    lab.server.ask("DEL", lab.key)
+    with redis_without_its_replica(lab.server), pytest.raises(EngineUnavailable):
+        await lab.waiter.renew(lab.session)
+    assert await holders_time_s(lab) == TTL_S
+
+
+async def test_a_process_that_failed_to_connect_during_the_outage_revives_a_holder(server, url):  # noqa: F811
+    impatient = f"{url}&timeout=2"
+    async with opened(url) as holder:
+        session, _ = await lead(holder, ttl=5)
+        server.ask("DEL", *server.ask("KEYS", "*}s:*"))
+        with redis_paused_writes(server), pytest.raises(EngineUnavailable):
+            await registry.connect(impatient)
+        async with opened(impatient):
+            await holder.renew(session)
+
+
+async def test_only_the_first_of_many_clients_revives_sessions_after_one_outage(lab):
+    async with AsyncExitStack() as stack:
+        first, *others = [await stack.enter_async_context(opened(lab.url)) for _ in range(10)]
+        lab.server.ask("DEL", lab.key)
+        with redis_without_its_replica(lab.server):
+            for engine in (first, *others):
+                with pytest.raises(EngineUnavailable):
+                    await engine.open_session(60, "rejected")
+        await asyncio.sleep(1)  # more than a request takes, which makes a failure look later
+        lab.server.ask("CONFIG", "RESETSTAT")
+        assert len((await first.roster("g")).members) == 2
+        lab.server.ask("DEL", lab.key)
+        for engine in others:
+            assert len((await engine.roster("g")).members) == 1
+    assert re.search(rb"cmdstat_hgetall:calls=(\d+)", lab.server.ask("INFO", "commandstats"))[1] == b"1"

@@ -86,7 +86,7 @@ class RedisEngine:
         self._renewals.share_with(self._calls)
         self._wakeups = wakeups(self._calls, settings)
         self._replicas = ReplicaCount()
-        self._outages = RedisOutages()
+        self._outages = RedisOutages(settings.url)
         self._lanes = RenewalLanes()
         self._recovery = Recovery(settings.shown)
         self._session_id = lru_cache(SESSION_IDS_MAX)(lambda ref: Reference.from_bytes(ref, SCHEME).session)
@@ -106,6 +106,7 @@ class RedisEngine:
                     f"reads format {scripts.FORMAT}; use the same version everywhere"
                 )
         except BaseException:
+            engine._outages.open_failed()
             await engine.close()
             raise
         engine.idle.start()

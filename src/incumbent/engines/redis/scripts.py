@@ -6,7 +6,8 @@
                     replid and epoch (the signs that revealed it), inherited (the revision that the new primary began with), noticed
                     (when it was recorded) and wait_until (no term starts before this time, in ms). For restarts: run (the
                     replication ID), restart (when the last one was noticed, and the revision then), s:<id> (what `revive` needs to
-                    create that session's key again) and swept (when those fields of expired sessions were deleted, in ms)
+                    create that session's key again) and swept (when those fields of expired sessions were deleted, in ms). For
+                    the last outage after which sessions were revived: outage_from and outage_until (in ms)
     {ns}s:<id>      hash of a session: ttl, lasts (ms), incarnation. For each group that it is in: g:<group> = its join revision. For the
                     last groups that it left: l:<group> = the revision at that time; a join that was sent before it is void. These
                     marks form a ring (marks, r:<place> = group), and `left` stands in for those that were evicted from it. The server
@@ -95,15 +96,11 @@ local function sessions(act)
         if string.sub(fields[at], 1, 2) == 's:' then act(fields[at], string.match(fields[at + 1], '(%S+) (%S+) (%S+)')) end
     end
 end
-local function revive_each(extend)  -- `extend` returns true for an expired session that gets its key and members back
-    local revived = {}
-    sessions(function(name, ttl, lasts, opened_in)
-        if extend(P .. name, lasts) then
-            call('HSET', P .. name, 'ttl', ttl, 'lasts', lasts, 'incarnation', opened_in, 'left', meta[4], 'revived', 1)
-            call('PEXPIRE', P .. name, lasts)
-        end
-        revived[name] = call('HGET', P .. name, 'revived') or nil
-    end)
+local function create_again(name, ttl, lasts, opened_in)
+    call('HSET', P .. name, 'ttl', ttl, 'lasts', lasts, 'incarnation', opened_in, 'left', meta[4], 'revived', 1)
+    call('PEXPIRE', P .. name, lasts)
+end
+local function restore_members(revived)  -- of these sessions. Reads every group
     for _, group in ipairs(next(revived) and call('ZRANGE', P .. 'due', 0, -1) or {}) do
         for _, entry in ipairs(call('ZRANGE', P .. 'm:' .. group, 0, -1)) do
             local revision, session = string.match(entry, '^0*(%d+):(.*)')
@@ -125,10 +122,13 @@ local function revive()  -- after a restart, gives a new TTL to each session tha
     run = at and not ARGV.importing and string.sub(replication, at + 1, at + 40)
     if not run or not meta[14] or run == meta[14] then return end
     call('HDEL', KEYS[1], 'swept')  -- a server whose memory is full only allows writes after a deletion
-    revive_each(function(key, lasts)
+    local revived = {}
+    sessions(function(name, ttl, lasts, opened_in)
         -- If release 0.4.0 has recorded this failover, it may also have removed members whose terms are still valid
-        return call('PEXPIRE', key, lasts) == 0 and replid ~= meta[7]
+        if call('PEXPIRE', P .. name, lasts) == 0 and replid ~= meta[7] then create_again(name, ttl, lasts, opened_in) end
+        revived[name] = call('HGET', P .. name, 'revived') or nil
     end)
+    restore_members(revived)
     meta[12] = now() .. ' ' .. meta[4]
     call('HSET', KEYS[1], 'run', run, 'restart', meta[12])
 end
