@@ -111,6 +111,7 @@ DEFERRED = (
     "recipes/test_partition_chance.py::*[1000]",
     # The same checks run with other releases.
     "engines/*[0.3.0]",
+    "engines/test_overdue_sessions.py::*_a_marked_holder[*0.5.0]",
     "engines/*[0.4.0]",
     *(f"releases/test_listing.py::*[{version}" for version in ("0.2.0", "0.3.0", "0.4.0", "0.5.0")),
     "releases/test_lock_names_etcd_zookeeper.py::*0.2.0]",

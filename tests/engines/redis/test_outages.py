@@ -140,3 +140,19 @@ async def test_only_the_first_of_many_clients_revives_sessions_after_one_outage(
         for engine in others:
             assert len((await engine.roster("g")).members) == 1
     assert re.search(rb"cmdstat_hgetall:calls=(\d+)", lab.server.ask("INFO", "commandstats"))[1] == b"1"
+
+
+@pytest.mark.parametrize("call", ["renew", "join", "stand", "claim", "update"])
+async def test_no_call_tells_a_holder_during_the_outage_that_it_has_expired(lab, call):
+    """It would stop renewing, although its block may still be running."""
+    arguments = {
+        "renew": [lab.held],
+        "join": [lab.held, "other", "r", b""],
+        "stand": [lab.held, "other", "r", b""],
+        "claim": [lab.claimed.member],
+        "update": [lab.claimed.member, b"value"],
+    }
+    lab.server.ask("DEL", lab.key)
+    with redis_without_its_replica(lab.server), pytest.raises(EngineUnavailable):
+        await getattr(lab.holder, call)(*arguments[call])
+    assert await lab.holder.claim(lab.claimed.member) == lab.claimed

@@ -113,4 +113,11 @@ WRITE_OUTAGES = (
         "pass",
         KUBERNETES,
     ),
+    mutant(
+        "a join on Redis ends the holder's renewals",
+        "redis/scripts",
+        "call('HDEL', KEYS[1], 's:' .. session)\n        return 'session'",
+        "return 'session'",
+        REDIS,
+    ),
 )

@@ -273,7 +273,11 @@ local lasts
 local function found(session, group, since)
     revive()
     local fields = call('HMGET', P .. 's:' .. session, 'incarnation', 'g:' .. group, 'l:' .. group, 'left', 'lasts')
-    if not fields[1] then return 'session' end
+    if not fields[1] then
+        -- Its client will stop renewing. In an outage of writes this fails instead, and the session can still be revived
+        call('HDEL', KEYS[1], 's:' .. session)
+        return 'session'
+    end
     if fields[1] ~= incarnation then return 'incarnation' end
     -- The client may have given up this join and left since. A member now would block the group: no process would claim for it
     if not fields[2] and pad(fields[3] or fields[4] or '0') > pad(since) then return 'left' end
