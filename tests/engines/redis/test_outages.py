@@ -43,7 +43,7 @@ async def lab(server, url):  # noqa: F811
         )
 
 
-async def outage(lab, fault=redis_without_its_replica, *, seconds=TTL_S, left_s=0):
+async def outage(lab, fault=full_disk, *, seconds=TTL_S, left_s=0):
     """Afterwards the holder's key has `left_s`."""
     lab.server.ask("EXPIRE", lab.key, str(left_s))
     with fault(lab.server):
@@ -62,6 +62,8 @@ async def holders_time_s(lab):
 @pytest.mark.parametrize("fault", [redis_without_its_replica, full_disk, redis_paused_writes])
 @pytest.mark.parametrize("left_s", [0, 60])
 async def test_a_holder_has_its_own_ttl_after_an_outage_of_writes(lab, fault, left_s):
+    if fault is redis_without_its_replica and lab.server.version < "Redis 7":
+        pytest.skip("before 6.2.7, Redis ignores min-replicas-to-write in scripts")
     await outage(lab, fault, left_s=left_s)
     assert await holders_time_s(lab) == TTL_S
     await lab.holder.renew(lab.held)
@@ -109,7 +111,7 @@ async def test_a_client_that_may_only_read_sees_no_dead_holder_after_an_outage(l
 
 async def test_a_client_that_noticed_only_the_last_rejection_revives_a_holder(lab):
     lab.server.ask("DEL", lab.key)
-    with redis_without_its_replica(lab.server), pytest.raises(EngineUnavailable):
+    with full_disk(lab.server), pytest.raises(EngineUnavailable):
         await lab.waiter.renew(lab.session)
     assert await holders_time_s(lab) == TTL_S
 
@@ -129,7 +131,7 @@ async def test_only_the_first_of_many_clients_revives_sessions_after_one_outage(
     async with AsyncExitStack() as stack:
         first, *others = [await stack.enter_async_context(opened(lab.url)) for _ in range(10)]
         lab.server.ask("DEL", lab.key)
-        with redis_without_its_replica(lab.server):
+        with full_disk(lab.server):
             for engine in (first, *others):
                 with pytest.raises(EngineUnavailable):
                     await engine.open_session(60, "rejected")
@@ -153,6 +155,6 @@ async def test_no_call_tells_a_holder_during_the_outage_that_it_has_expired(lab,
         "update": [lab.claimed.member, b"value"],
     }
     lab.server.ask("DEL", lab.key)
-    with redis_without_its_replica(lab.server), pytest.raises(EngineUnavailable):
+    with full_disk(lab.server), pytest.raises(EngineUnavailable):
         await getattr(lab.holder, call)(*arguments[call])
     assert await lab.holder.claim(lab.claimed.member) == lab.claimed
