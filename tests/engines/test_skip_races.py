@@ -41,17 +41,23 @@ def clients(url):
         yield [stack.enter_context(incumbent.Client(url, ttl=TTL_S, guardian=False)) for _ in range(3)]
 
 
-def check(record):
+def check_overlaps(record):
     running = set()
-    highest = 0
     for event, token in record:
         if event == "out":
             running.remove(token)
             continue
         assert not running, f"overlap: {token} entered beside {running}"
-        assert token > highest, f"the token fell from {highest} to {token}"
         running.add(token)
-        highest = token
+
+
+def check(record):
+    check_overlaps(record)
+    highest = 0
+    for event, token in record:
+        if event == "in":
+            assert token > highest, f"the token fell from {highest} to {token}"
+            highest = token
 
 
 class SkipRace:
@@ -63,14 +69,14 @@ class SkipRace:
         self.group = f"lock/{self.name}"
         self.record = []
 
-    async def run(self):
+    async def run(self, check_record=check):
         outcomes = Counter()
         delay_s = 0.0
         step_s = STEP_S_MIN
         previous = None
         for _ in range(ROUNDS_MAX):
             outcome = await self.round(delay_s)
-            check(self.record)
+            check_record(self.record)
             outcomes[outcome] += 1
             if min(outcomes["accepted"], outcomes["refused"]) >= OUTCOMES_MIN:
                 break
@@ -131,8 +137,9 @@ async def test_skips_that_race_with_claims_cause_no_overlap(clients, engine):
 
 
 async def test_the_checker_finds_an_overlap_if_remove_replaces_skip(clients, engine):
+    """Tokens aren't checked, because a removed holder can also enter after its successor has left."""
     with pytest.raises(AssertionError, match="overlap: "):
-        await SkipRace(clients, engine, engine.remove).run()
+        await SkipRace(clients, engine, engine.remove).run(check_overlaps)
 
 
 def test_the_checker_rejects_a_falling_token():
