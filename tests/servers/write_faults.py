@@ -52,8 +52,10 @@ def mariadb_blocked_commits(server):
 @contextmanager
 def redis_without_its_replica(server):
     server.ask("CONFIG", "SET", "min-replicas-to-write", "1")
-    yield
-    server.ask("CONFIG", "SET", "min-replicas-to-write", "0")
+    try:
+        yield
+    finally:
+        server.ask("CONFIG", "SET", "min-replicas-to-write", "0")
 
 
 @contextmanager

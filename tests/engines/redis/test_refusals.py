@@ -32,6 +32,7 @@ from incumbent.net.pool import IDLE_S_MAX
 from incumbent.recipes import Lock
 from tests.engines.leading import ended_by_the_guardian, lead, opened, until_reached
 from tests.servers.redis import PRIMARY, Redis, redis
+from tests.servers.write_faults import redis_without_its_replica
 
 pytestmark = pytest.mark.slow
 PAGE = Path(__file__).parents[3] / "docs" / "engines" / "redis.md"
@@ -181,15 +182,13 @@ def full_disk(server: Redis) -> Iterator[None]:
             save(b"rdb_last_bgsave_status:ok")
 
 
-@contextmanager
-def no_replica(server: Redis) -> Iterator[None]:
-    with setting(server, "min-replicas-to-write", "1"):
-        yield
-
-
 @pytest.mark.parametrize(
     ("trouble", "error"),
-    [(full_memory, Overloaded), (full_disk, EngineUnavailable), (no_replica, EngineUnavailable)],
+    [
+        (full_memory, Overloaded),
+        (full_disk, EngineUnavailable),
+        (redis_without_its_replica, EngineUnavailable),
+    ],
 )
 async def test_a_server_that_takes_no_writes_now_is_waited_for(
     trouble: Callable[[Redis], Iterator[None]], error: type[IncumbentError], server: Redis, url: str
