@@ -13,7 +13,7 @@ from typing import Final
 
 from incumbent.errors import Unsupported
 from incumbent.guardian.tree_proofs import TreeProofs, TreeState, say
-from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport
+from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport, receive
 from incumbent.run.tree import children, end_orphans, is_suspended
 from incumbent.system.cgroup import Cgroup
 from incumbent.system.helper_call import call_of
@@ -181,7 +181,7 @@ class CommandTree:
     def _hear(self) -> None:
         while True:
             try:
-                message = self._channel.recv(MESSAGE.size)
+                message = receive(self._channel)
             except BlockingIOError:
                 return
             except OSError:

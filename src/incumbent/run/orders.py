@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 from dataclasses import asdict, dataclass
 from enum import IntEnum
 from struct import Struct
@@ -59,6 +60,15 @@ class TreePlan:
     @classmethod
     def from_bytes(cls, data: bytes) -> TreePlan:
         return cls(**json.loads(data))
+
+
+def receive(channel: socket.socket) -> bytes:
+    """Return the next message, or nothing after the last one. Raises OSError, such as BlockingIOError."""
+    try:
+        return channel.recv(MESSAGE.size)
+    except ConnectionResetError:
+        # The other side closed with an unread message. Linux reports that once, before the messages that it had sent.
+        return channel.recv(MESSAGE.size)
 
 
 def exit_code(status: int) -> int:

@@ -17,7 +17,7 @@ from typing import Final
 
 from incumbent.guardian.tree_proofs import TreeState, say
 from incumbent.run.isolation import isolate_children
-from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport, exit_code
+from incumbent.run.orders import MESSAGE, TreeOrder, TreePlan, TreeReport, exit_code, receive
 from incumbent.run.tree import become_subreaper, children, descendants, has_children, send, terminate
 from incumbent.run.waiting_command import WaitingCommand
 from incumbent.system.cgroup import Cgroup
@@ -150,7 +150,7 @@ class TreeWatchdog:
         """Carry out the orders that have arrived. Returns False when no more can come."""
         while True:
             try:
-                message = self._channel.recv(MESSAGE.size)
+                message = receive(self._channel)
             except BlockingIOError:
                 return True
             except OSError:
