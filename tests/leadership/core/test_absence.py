@@ -171,6 +171,48 @@ def test_a_new_process_gets_past_30_frozen_waiters_and_a_healthy_one_keeps_its_p
     play(story, kind)
 
 
+@pytest.mark.parametrize("engine", [DistantEngine, SkippingStranger])
+@pytest.mark.parametrize("expires_in_s", [0.1, 0.7, 1.4])
+@pytest.mark.parametrize("kind", [*KINDS, "election"])
+def test_a_new_process_gets_past_dead_waiters_although_the_first_expires_before_its_skip(
+    kind, expires_in_s, engine
+):
+    """If callers are killed at regular intervals, this can happen to every one of them."""
+
+    async def story(crowd):
+        holder, *dead = await crowd.add("holder", "one", "two", "three")
+        holder_session, first_session, *_ = crowd.lab.store.sessions
+        for process in (holder, *dead):
+            process.freeze()
+        await crowd.lab.engine().end_session(holder_session)
+        caller = await crowd.connect("caller", engine(crowd.lab.store))
+        crowd.start(caller.work())
+        await asyncio.sleep(expires_in_s)
+        await crowd.lab.engine().end_session(first_session)
+        await until(lambda: crowd.turns == ["holder", "caller"], within_s=FREE_WITHIN_S - expires_in_s)
+
+    play(story, kind)
+
+
+def test_a_skip_that_the_engine_always_refuses_is_not_repeated_by_the_former_holder():
+    class Refusing(SkippingStranger):
+        async def skip(self, *_):
+            self.calls.append("skip")
+            return False
+
+    async def story(crowd):
+        holder = await crowd.connect("holder", Refusing(crowd.lab.store))
+        crowd.start(holder.work())
+        await until(lambda: crowd.turns)
+        (frozen,) = await crowd.add("frozen")
+        frozen.freeze()
+        holder.release.set()
+        await asyncio.sleep(10)
+        assert holder.engine.calls.count("skip") == 1
+
+    play(story)
+
+
 def test_an_established_process_leaves_a_slow_waiter_its_place_behind_three_frozen_ones():
     async def story(crowd):
         holder, *frozen, slow, _ = await crowd.add("holder", "one", "two", "three", "slow", "quick")

@@ -34,6 +34,20 @@ WAITERS = (
         f"{ABSENCE}a_frozen_waiter_loses_its_place_and_later_joins_again",
     ),
     mutant(
+        "the wait starts again when the first dead waiter expires",
+        "leadership/core/absence",
+        "max(FOLLOWING_S[0], stall.since_s + ABSENT_S - now_s)",
+        "ABSENT_S",
+        f"{ABSENCE}a_new_process_gets_past_dead_waiters_although_the_first_expires_before_its_skip",
+    ),
+    mutant(
+        "a refused skip is repeated without end",
+        "leadership/core/absence",
+        "roster is None or _is_first(target, roster)",
+        "roster is None",
+        f"{ABSENCE}a_skip_that_the_engine_always_refuses_is_not_repeated_by_the_former_holder",
+    ),
+    mutant(
         "a slow process is skipped every time",
         "leadership/core/absence",
         "return info is None or not info.was_skipped",

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -33,6 +34,14 @@ GUARDS_NOTHING: Final = b"incumbent: waits for a slot"
 HasFreeSlot: TypeAlias = Callable[[], Awaitable[bool]]
 
 
+@dataclass(slots=True)
+class Stall:
+    """A time in which no first member of a queue was seen to begin."""
+
+    since_s: float
+    skips: int = 0
+
+
 class AbsentWaiters:
     """At most one timer for each election."""
 
@@ -40,7 +49,7 @@ class AbsentWaiters:
         self.can_skip = isinstance(context.engine, SkippingEngine)
         self._context = context
         self._timers: dict[str, tuple[OtherMember | None, asyncio.Task[None]]] = {}
-        self._skips: dict[str, int] = {}  # in a row; only while there is a timer
+        self._stalls: dict[str, Stall] = {}  # only while there is a timer
         self._new_until_s = context.engine_status.now_s() + NEW_S
 
     def saw(
@@ -53,17 +62,27 @@ class AbsentWaiters:
         first = roster.members[0]
         target = OtherMember(election, first.id, first.order)
         if self.may_be_absent(first):
-            skips = (
-                self._skips.get(election, 0) if self._context.engine_status.now_s() < self._new_until_s else 0
-            )
-            wait_s = (ABSENT_S, *FOLLOWING_S)[min(skips, len(FOLLOWING_S))]
+            wait_s = self._wait_s(self._stall(election))
             self._start(
                 election, target, partial(self._remove, target, first, ReleaseReason.ABSENT, wait_s), own
             )
         elif has_free_slot is not None and self.can_skip and read_member(first)[2] == GUARDS_NOTHING:
-            self._start(election, target, partial(self._end_turn, target, first, has_free_slot))
+            self._start(election, target, partial(self._end_turn, target, first, has_free_slot), own)
         else:
             self.forget(election)
+
+    def _stall(self, election: str) -> Stall:
+        return self._stalls.setdefault(election, Stall(self._context.engine_status.now_s()))
+
+    def _wait_s(self, stall: Stall) -> float:
+        """How long the member that has become first may take to begin."""
+        now_s = self._context.engine_status.now_s()
+        if now_s >= self._new_until_s:
+            return ABSENT_S
+        if stall.skips:
+            return FOLLOWING_S[min(stall.skips, len(FOLLOWING_S)) - 1]
+        # The wait for a member that expired before its skip counts too.
+        return max(FOLLOWING_S[0], stall.since_s + ABSENT_S - now_s)
 
     def may_be_absent(self, first: Entry) -> bool:
         """One that has come back after a skip keeps its place, so that even a slow process gets its turn."""
@@ -84,7 +103,7 @@ class AbsentWaiters:
             self._start(election, None, lambda: asyncio.sleep(LOOK_S, result=True))
 
     def forget(self, election: str) -> None:
-        self._skips.pop(election, None)
+        self._stalls.pop(election, None)
         self._cancel(election)
 
     def _cancel(self, election: str) -> None:
@@ -108,8 +127,8 @@ class AbsentWaiters:
             roster = await self._read(election) if await step() else None
         except IncumbentError as error:
             log.warning("%s: cannot check for an absent waiter: %s", election, error)
-        del self._timers[election]
-        if roster is None:
+        target, _ = self._timers.pop(election)
+        if roster is None or _is_first(target, roster):  # the engine would refuse to skip it again
             self.forget(election)
         else:
             self.saw(election, roster, own=own)
@@ -118,16 +137,26 @@ class AbsentWaiters:
         return await self._context.ask(lambda: self._context.engine.roster(election))
 
     async def _end_turn(self, target: OtherMember, first: Entry, has_free_slot: HasFreeSlot) -> bool:
+        self._stalls[target.group] = Stall(self._context.engine_status.now_s())
         await asyncio.sleep(LOOK_S)  # a busy semaphore has another first member by then
         roster = await self._read(target.group)
-        if [each.order for each in roster.members[:1]] != [first.order] or not await has_free_slot():
+        if not _is_first(target, roster):
+            return bool(roster.members) and self.may_be_absent(roster.members[0])
+        if not await has_free_slot():
             return False
         return await self._remove(target, first, ReleaseReason.GUARDS_NOTHING, ABSENT_S)
 
     async def _remove(self, target: OtherMember, first: Entry, reason: ReleaseReason, wait_s: float) -> bool:
         await asyncio.sleep(wait_s)
         await asyncio.sleep(self.grace_s)
-        if removed := await self._context.ask(lambda: release(self._context.engine, target, reason)):
-            self._skips[target.group] = self._skips.get(target.group, 0) + 1
+        if await self._context.ask(lambda: release(self._context.engine, target, reason)):
+            self._stall(target.group).skips += 1
             log.warning("%s: skipped %s, which did not take its turn", target.group, candidate_of(first))
-        return bool(removed)
+        return True  # it may have expired instead, which wakes only the next two waiters
+
+
+def _is_first(target: OtherMember | None, roster: Roster) -> bool:
+    if target is None or not roster.members:
+        return False
+    first = roster.members[0]
+    return target == OtherMember(target.group, first.id, first.order)
