@@ -57,8 +57,8 @@ WAITERS = (
     mutant(
         "the first waiter of a full semaphore loses its place",
         "leadership/core/absence",
-        " or not await has_free_slot()",
-        "",
+        "if not await has_free_slot():",
+        "if False:",
         f"{ABSENCE}the_first_of_a_full_semaphore_keeps_its_place",
     ),
     mutant(
