@@ -101,9 +101,18 @@ class Redis:
 
     def catch_up(self, primary: Redis | None = None, name: str = REPLICA) -> None:
         """Wait until the replica `name` has everything that the primary has acknowledged. By default that is this object's."""
-        wanted = _offset((primary or self)._info(PRIMARY))
+        primary = primary or self
+        wanted = _offset(primary._info(PRIMARY))
+
+        def has_caught_up() -> bool:
+            info = self._info(name)
+            if b"master_link_status:up" not in info or _offset(info) < wanted:
+                return False
+            # The primary notices the end of the transfer later. Until then, clients miss a replica and reconnect.
+            return b"state=wait_bgsave" not in primary._info(PRIMARY)
+
         end = time.monotonic() + START_TIMEOUT_S
-        while b"master_link_status:up" not in (info := self._info(name)) or _offset(info) < wanted:
+        while not has_caught_up():
             if time.monotonic() > end:
                 raise TimeoutError("the replica does not catch up")
             time.sleep(0.01)
