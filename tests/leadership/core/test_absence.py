@@ -194,6 +194,24 @@ def test_a_new_process_gets_past_dead_waiters_although_the_first_expires_before_
     play(story, kind)
 
 
+def test_a_new_process_leaves_a_slow_waiter_its_place_behind_one_that_expires():
+    async def story(crowd):
+        holder, dead, slow = await crowd.add("holder", "dead", "slow")
+        holder_session, dead_session, _ = crowd.lab.store.sessions
+        holder.freeze()
+        dead.freeze()
+        slow.stall_s = 0.25
+        await crowd.lab.engine().end_session(holder_session)
+        caller = await crowd.connect("caller")
+        crowd.start(caller.work())
+        await asyncio.sleep(1.45)
+        await crowd.lab.engine().end_session(dead_session)
+        await until(lambda: len(crowd.turns) == 2)
+        assert crowd.turns == ["holder", "slow"]
+
+    play(story)
+
+
 def test_a_skip_that_the_engine_always_refuses_is_not_repeated_by_the_former_holder():
     class Refusing(SkippingStranger):
         async def skip(self, *_):

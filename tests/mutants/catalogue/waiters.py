@@ -41,6 +41,13 @@ WAITERS = (
         f"{ABSENCE}a_new_process_gets_past_dead_waiters_although_the_first_expires_before_its_skip",
     ),
     mutant(
+        "the waiter behind an expired one gets no time",
+        "leadership/core/absence",
+        "max(FOLLOWING_S[0], ",
+        "max(0.0, ",
+        f"{ABSENCE}a_new_process_leaves_a_slow_waiter_its_place_behind_one_that_expires",
+    ),
+    mutant(
         "a refused skip is repeated without end",
         "leadership/core/absence",
         "roster is None or _is_first(target, roster)",
