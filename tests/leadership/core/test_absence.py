@@ -200,11 +200,11 @@ def test_a_new_process_leaves_a_slow_waiter_its_place_behind_one_that_expires():
         holder_session, dead_session, _ = crowd.lab.store.sessions
         holder.freeze()
         dead.freeze()
-        slow.stall_s = 0.25
         await crowd.lab.engine().end_session(holder_session)
         caller = await crowd.connect("caller")
         crowd.start(caller.work())
         await asyncio.sleep(1.45)
+        slow.stall_s = 0.25  # only now, so that no earlier claim is still on its way
         await crowd.lab.engine().end_session(dead_session)
         await until(lambda: len(crowd.turns) == 2)
         assert crowd.turns == ["holder", "slow"]
