@@ -16,9 +16,17 @@ from incumbent.cli import main
 from incumbent.engines import cluster, registry
 from incumbent.engines.api import Session
 from incumbent.engines.cluster import doctor as cluster_doctor
-from incumbent.engines.examination import Examination, Finding, Severity
-from incumbent.errors import InvalidInput
-from incumbent.leadership.reports.doctor import Measured, ProbedTtl, Spread, diagnose, findings_of, propose
+from incumbent.engines.examination import TRIAL_ATTEMPTS, Examination, Finding, Severity
+from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, SessionGone
+from incumbent.leadership.reports.doctor import (
+    Measured,
+    ProbedTtl,
+    Spread,
+    diagnose,
+    findings_of,
+    measure,
+    propose,
+)
 from incumbent.system.clock import BoottimeClock
 from incumbent.testing.kubernetes import KubernetesFake
 from tests.engines.stranger import GUARANTEES, StrangerEngine, StrangerStore
@@ -81,6 +89,31 @@ def test_weak_guarantees_and_slow_answers_are_told() -> None:
     assert {"slow-answers", "not-linearizable", "not-fenced", "splits", "wall-clock", "no-failover"} <= set(
         codes
     )
+
+
+@pytest.mark.parametrize("error", [EngineUnavailable, OutcomeUnknown, SessionGone])
+async def test_a_trial_session_that_expires_while_it_opens_is_tried_again(monkeypatch, error):
+    stranger = engine()
+    expected = await measure(stranger)
+    open_session = stranger.open_session
+    errors = [error("the session ended") for _ in range(TRIAL_ATTEMPTS - 1)]
+
+    async def short_ones_fail(ttl, request_id):
+        if ttl < 1 and errors:
+            raise errors.pop()
+        return await open_session(ttl, request_id)
+
+    monkeypatch.setattr(stranger, "open_session", short_ones_fail)
+    assert (await measure(stranger)).ttls == expected.ttls
+    assert not errors
+
+
+async def test_a_trial_session_that_always_fails_raises_the_engines_error(monkeypatch):
+    stranger = engine()
+    monkeypatch.setattr(stranger, "open_session", AsyncMock(side_effect=EngineUnavailable("read-only")))
+    with pytest.raises(EngineUnavailable, match="read-only"):
+        await measure(stranger)
+    assert stranger.open_session.await_count == TRIAL_ATTEMPTS
 
 
 @pytest.mark.parametrize("write", [False, True])

@@ -11,8 +11,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import Final
 
 from incumbent.net.address import is_loopback
+
+TRIAL_ATTEMPTS: Final = 3
+"""One failed trial session proves nothing: after a brief stall, a short one can expire while it is being opened."""
 
 
 class Severity(StrEnum):

@@ -1,14 +1,16 @@
 """A server that opens a new session when it is asked to continue one, as ClickHouse Keeper is reported to do."""
 
 import asyncio
+import itertools
 import json
 import subprocess
 import sys
+from unittest.mock import AsyncMock
 
 import pytest
 
 import incumbent
-from incumbent.engines.zookeeper import renewal, wire
+from incumbent.engines.zookeeper import doctor, renewal, wire
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Unsupported
 from incumbent.recipes import Lock
 from tests.engines.leading import opened
@@ -62,9 +64,38 @@ async def test_no_term_begins_on_a_server_that_cannot_continue_a_session(url, tt
 def test_the_doctor_finds_a_server_that_cannot_continue_a_session(url, options):
     command = [sys.executable, "-m", "incumbent", "doctor", "--json", *options, url]
     done = subprocess.run(command, capture_output=True, check=False)
+    assert done.stdout, done.stderr
     report = json.loads(done.stdout)
     assert (done.returncode, report["fit"]) == (1, False)
     assert [each["code"] for each in report["findings"] if each["severity"] == "fault"] == ["cannot-renew"]
+
+
+@pytest.mark.parametrize("fault", ["closed", "silent"])
+@pytest.mark.parametrize("position", range(4))
+async def test_the_doctor_reports_the_same_if_one_handshake_fails(url, monkeypatch, position, fault):
+    """A server that stalls for longer than a new session's timeout closes the connection."""
+    expected = await doctor.examine(url)
+    attach = doctor.attach
+    handshakes = itertools.count()
+
+    async def fails_once(*arguments):
+        if next(handshakes) != position:
+            return await attach(*arguments)
+        if fault == "silent":
+            raise TimeoutError
+        raise EngineUnavailable("closed by the server")
+
+    monkeypatch.setattr(doctor, "attach", fails_once)
+    assert await doctor.examine(url) == expected
+    assert next(handshakes) > position
+
+
+async def test_the_doctor_gives_up_on_a_server_that_opens_no_session(url, monkeypatch):
+    attach = AsyncMock(side_effect=EngineUnavailable("closed by the server"))
+    monkeypatch.setattr(doctor, "attach", attach)
+    with pytest.raises(EngineUnavailable, match="not serving clients"):
+        await doctor.examine(url)
+    assert attach.await_count == doctor.TRIAL_ATTEMPTS
 
 
 async def test_only_the_first_session_of_an_engine_is_renewed_on_trial(running, monkeypatch):

@@ -5,19 +5,21 @@ from __future__ import annotations
 import asyncio
 import re
 import secrets
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeVar
 
 from incumbent.engines.api import TTL_MAX_S
-from incumbent.engines.examination import Examination, Finding, Severity, plain_text
+from incumbent.engines.examination import TRIAL_ATTEMPTS, Examination, Finding, Severity, plain_text
 from incumbent.engines.zookeeper import wire
 from incumbent.engines.zookeeper.refusals import refusal
 from incumbent.engines.zookeeper.session_connection import attach, dial
 from incumbent.engines.zookeeper.settings import ZooKeeperSettings, parse
 from incumbent.errors import EngineUnavailable, SessionGone, Unsupported
 from incumbent.net.address import Address
+
+T = TypeVar("T")
 
 ASK_TIMEOUT_S: Final = 3.0
 ANSWER_BYTES_MAX: Final = 65536
@@ -204,6 +206,7 @@ async def _ask(settings: ZooKeeperSettings, address: Address) -> ServerReport:
     mode = re.search(r"^Mode: (\w+)", said, re.MULTILINE)
     limit = re.search(r"^maxClientCnxns=(\d+)", await _word(settings, address, b"conf") or "", re.MULTILINE)
     granted_ms, local_sessions, delete_denied = await _sessions_of(settings, address)
+    cannot_renew = await _run_trial(_why_no_renewal, settings, address) if granted_ms else None
     return ServerReport(
         address,
         reached=True,
@@ -214,23 +217,32 @@ async def _ask(settings: ZooKeeperSettings, address: Address) -> ServerReport:
         granted_ms=granted_ms,
         local_sessions=local_sessions,
         delete_denied=delete_denied,
-        cannot_renew=await _why_no_renewal(settings, address) if granted_ms else "",
+        cannot_renew=cannot_renew or "",
     )
+
+
+async def _run_trial(
+    trial: Callable[[ZooKeeperSettings, Address], Awaitable[T]], settings: ZooKeeperSettings, address: Address
+) -> T | None:
+    """Return the trial's result, or None if every attempt failed."""
+    for _ in range(TRIAL_ATTEMPTS):
+        with suppress(EngineUnavailable, SessionGone, TimeoutError):
+            async with asyncio.timeout(ASK_TIMEOUT_S):
+                return await trial(settings, address)
+    return None
 
 
 async def _why_no_renewal(settings: ZooKeeperSettings, address: Address) -> str:
     """Continue an empty session on a new connection, as a renewal does. Returns "" unless the server cannot do that."""
     timeout_ms = int(TTL_USUAL_S * 1000)
-    with suppress(EngineUnavailable, SessionGone, TimeoutError):
-        async with asyncio.timeout(ASK_TIMEOUT_S):
-            first = await attach(settings, address, timeout_ms, 0, wire.NOBODY)
-            try:
-                granted = first.attached
-                (await attach(settings, address, timeout_ms, granted.session, granted.password)).end()
-            except Unsupported as error:
-                return str(error)
-            finally:
-                first.end()
+    first = await attach(settings, address, timeout_ms, 0, wire.NOBODY)
+    try:
+        granted = first.attached
+        (await attach(settings, address, timeout_ms, granted.session, granted.password)).end()
+    except Unsupported as error:
+        return str(error)
+    finally:
+        first.end()
     return ""
 
 
@@ -256,28 +268,41 @@ async def _sessions_of(
 ) -> tuple[tuple[int, int] | None, bool, bool]:
     """The shortest and the longest session that a server grants, whether its sessions are local, and whether it denies deletions.
 
-    A server grants the nearest timeout that it allows. It refuses ephemeral nodes of local sessions before it looks for their parent,
-    so the attempt to create one below a missing node shows it without leaving anything. Likewise it checks the permission to
-    delete before it looks for the node. Both sessions are ended again.
+    A server grants the nearest timeout that it allows.
     """
-    granted, local, denied = list[int](), False, False
-    for asked_ms in (1, int(TTL_MAX_S * 1000)):
-        try:
-            async with asyncio.timeout(ASK_TIMEOUT_S):
-                connection = await attach(settings, address, asked_ms, 0, wire.NOBODY)
-                granted.append(connection.attached.timeout_ms)
-                try:
-                    nowhere = f"/incumbent-doctor-{secrets.token_hex(8)}/node"
-                    create = wire.create(nowhere, b"", sequential=False, owned=False)
-                    delete = wire.delete(f"{settings.root}/incumbent-doctor-{secrets.token_hex(8)}")
-                    made, deleted = await connection.ask(create, delete)
-                    local = getattr(made, "error", None) == wire.EPHEMERAL_ON_LOCAL_SESSION
-                    denied = getattr(deleted, "error", None) == wire.NO_AUTH
-                finally:
-                    connection.end()
-        except (EngineUnavailable, SessionGone, TimeoutError):
-            return None, False, False
-    return (granted[0], granted[1]), local, denied
+    longest = await _run_trial(_try_longest_session, settings, address)
+    if longest is None:
+        return None, False, False
+    longest_ms, local, denied = longest
+    shortest_ms = await _run_trial(_shortest_session_ms, settings, address)
+    if shortest_ms is None:
+        return None, local, denied
+    return (shortest_ms, longest_ms), local, denied
+
+
+async def _shortest_session_ms(settings: ZooKeeperSettings, address: Address) -> int:
+    connection = await attach(settings, address, 1, 0, wire.NOBODY)
+    connection.end()
+    return connection.attached.timeout_ms
+
+
+async def _try_longest_session(settings: ZooKeeperSettings, address: Address) -> tuple[int, bool, bool]:
+    """Return its timeout in ms, whether it is local, and whether it is denied deletions.
+
+    A server refuses ephemeral nodes of local sessions before it looks for their parent, so the attempt to create one below a
+    missing node shows it without leaving anything. Likewise it checks the permission to delete before it looks for the node.
+    """
+    connection = await attach(settings, address, int(TTL_MAX_S * 1000), 0, wire.NOBODY)
+    try:
+        nowhere = f"/incumbent-doctor-{secrets.token_hex(8)}/node"
+        create = wire.create(nowhere, b"", sequential=False, owned=False)
+        delete = wire.delete(f"{settings.root}/incumbent-doctor-{secrets.token_hex(8)}")
+        made, deleted = await connection.ask(create, delete)
+    finally:
+        connection.end()
+    local = getattr(made, "error", None) == wire.EPHEMERAL_ON_LOCAL_SESSION
+    denied = getattr(deleted, "error", None) == wire.NO_AUTH
+    return connection.attached.timeout_ms, local, denied
 
 
 def _numbers(version: str) -> tuple[int, ...]:

@@ -16,9 +16,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from incumbent.engines.api import CellWrite, Engine, Guarantees
-from incumbent.engines.examination import Examination, Finding, Severity
+from incumbent.engines.examination import TRIAL_ATTEMPTS, Examination, Finding, Severity
 from incumbent.engines.inputs import NeverUsed
-from incumbent.errors import IncumbentError, InvalidInput
+from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, OutcomeUnknown, SessionGone
 from incumbent.guardian import container
 from incumbent.leadership.core.lease import (
     FRESH_PARTS,
@@ -220,6 +220,14 @@ async def _some_ttl(engine: Engine) -> float:
 
 
 async def _probe(engine: Engine, ttl: float) -> ProbedTtl:
+    """Find out whether the engine grants this TTL. Raises the last attempt's error."""
+    for _ in range(TRIAL_ATTEMPTS - 1):
+        with suppress(EngineUnavailable, OutcomeUnknown, SessionGone):
+            return await _probe_once(engine, ttl)
+    return await _probe_once(engine, ttl)
+
+
+async def _probe_once(engine: Engine, ttl: float) -> ProbedTtl:
     try:
         session = await engine.open_session(ttl, secrets.token_hex(16))
     except InvalidInput:
