@@ -59,6 +59,13 @@ def redis_without_its_replica(server):
 
 
 @contextmanager
+def redis_revoked_writes(server):
+    server.ask("ACL", "SETUSER", "default", "-@write")
+    yield
+    server.ask("ACL", "SETUSER", "default", "+@all")
+
+
+@contextmanager
 def redis_paused_writes(server):
     server.ask("CLIENT", "PAUSE", "600000", "WRITE")
     yield

@@ -2,19 +2,20 @@
 
 import asyncio
 import re
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, contextmanager
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
 from incumbent.engines import registry
 from incumbent.engines.api import Claimed, Waiting
-from incumbent.errors import EngineUnavailable
+from incumbent.errors import EngineUnavailable, NotAllowed
 from tests.engines.kubernetes.lab import Clock
-from tests.engines.leading import lead, opened
+from tests.engines.leading import lead, opened, until_reached
 from tests.engines.redis.test_refusals import full_disk
 from tests.engines.redis.test_restarts import server, url  # noqa: F401 - fixtures
-from tests.servers.write_faults import redis_paused_writes, redis_without_its_replica
+from tests.servers.write_faults import redis_paused_writes, redis_revoked_writes, redis_without_its_replica
 
 pytestmark = pytest.mark.slow
 TTL_S = 600
@@ -47,7 +48,7 @@ async def outage(lab, fault=full_disk, *, seconds=TTL_S, left_s=0):
     """Afterwards the holder's key has `left_s`."""
     lab.server.ask("EXPIRE", lab.key, str(left_s))
     with fault(lab.server):
-        with pytest.raises((EngineUnavailable, TimeoutError)):
+        with pytest.raises((EngineUnavailable, NotAllowed, TimeoutError)):
             await asyncio.wait_for(lab.waiter.renew(lab.session), 1)
         lab.clock.move(seconds)
         if fault is not redis_paused_writes:
@@ -59,7 +60,9 @@ async def holders_time_s(lab):
     return pytest.approx(int(lab.server.ask("TTL", lab.key)), abs=30)
 
 
-@pytest.mark.parametrize("fault", [redis_without_its_replica, full_disk, redis_paused_writes])
+@pytest.mark.parametrize(
+    "fault", [redis_without_its_replica, full_disk, redis_paused_writes, redis_revoked_writes]
+)
 @pytest.mark.parametrize("left_s", [0, 60])
 async def test_a_holder_has_its_own_ttl_after_an_outage_of_writes(lab, fault, left_s):
     if fault is redis_without_its_replica and lab.server.version < "Redis 7":
@@ -107,6 +110,54 @@ async def test_a_client_that_may_only_read_sees_no_dead_holder_after_an_outage(l
             await viewer.roster("g")
         lab.clock.move(TTL_S)
         assert [each.id for each in (await viewer.roster("g")).members] == [lab.member.id]
+    if lab.server.version > "Redis 7":
+        assert lab.server.ask("ACL", "LOG") == []
+
+
+@pytest.fixture
+def app_url(lab):
+    lab.server.ask("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all")
+    return lab.url.replace("//", "//app:secret@")
+
+
+@contextmanager
+def changed_password(lab):
+    """The holder's key expires meanwhile."""
+    lab.server.ask("ACL", "SETUSER", "app", "resetpass", ">another")
+    lab.server.ask("CLIENT", "KILL", "USER", "app")
+    lab.server.ask("DEL", lab.key)
+    yield
+    lab.server.ask("ACL", "SETUSER", "app", ">secret")
+
+
+async def test_a_client_whose_password_was_rejected_revives_a_holder(lab, app_url):
+    async with opened(app_url) as engine:
+        with changed_password(lab), pytest.raises(NotAllowed):
+            await until_reached(partial(engine.roster, "g"))
+        await engine.roster("g")
+    assert await holders_time_s(lab) == TTL_S
+
+
+async def test_a_process_whose_first_login_was_rejected_revives_a_holder(lab, app_url):
+    with changed_password(lab), pytest.raises(NotAllowed):
+        await registry.connect(app_url)
+    async with opened(app_url):
+        assert await holders_time_s(lab) == TTL_S
+
+
+async def test_a_client_that_was_denied_a_session_revives_a_holder(lab):
+    lab.server.ask("DEL", lab.key)
+    with redis_revoked_writes(lab.server), pytest.raises(NotAllowed):
+        await lab.waiter.open_session(60, "denied")
+    assert await holders_time_s(lab) == TTL_S
+
+
+async def test_a_client_that_may_not_list_elections_revives_no_session(lab):
+    lab.server.ask("DEL", lab.key)
+    lab.server.ask("ACL", "SETUSER", "default", "-scan")
+    with pytest.raises(NotAllowed):
+        await anext(lab.waiter.list_groups())
+    assert isinstance(await lab.waiter.claim(lab.member), Claimed)
 
 
 async def test_a_client_that_noticed_only_the_last_rejection_revives_a_holder(lab):

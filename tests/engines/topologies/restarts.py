@@ -54,6 +54,10 @@ def plain_redis(directory):
     return single(redis(directory), write_faults.redis_without_its_replica, write_faults.redis_paused_writes)
 
 
+def redis_with_revoked_writes(directory):
+    return single(redis(directory), write_faults.redis_revoked_writes, write_faults.redis_paused_writes)
+
+
 def plain_mysql(_):
     return single(mysql(), write_faults.mysql_read_only, write_faults.mysql_backup_lock)
 
@@ -162,6 +166,14 @@ TOPOLOGIES = (
         also=WRITE_OUTAGES,
         known_limits=SLEEPING,
         fails_on_0_6_0=WRITE_OUTAGES,
+    ),
+    Topology(
+        "redis-permissions",
+        redis_with_revoked_writes,
+        WRITES_REJECTED,
+        frozenset(),
+        ttl_s=DEFAULT_TTL_S,
+        fails_on_0_6_0=WRITES_REJECTED,
     ),
     restarting(
         "mysql-plain",

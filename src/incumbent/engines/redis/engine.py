@@ -129,6 +129,7 @@ class RedisEngine:
                 "request_id", "was already used for a session with a different ttl", "use a new request id"
             )
         if said == b"right":
+            self._outages.denied()
             raise NotAllowed(
                 f"{self._settings.shown}: the user lacks permission for {rest[0].decode()}; grant these "
                 f"permissions: {recommended(self._settings)}"

@@ -20,8 +20,8 @@ from typing import Any, Final, NamedTuple
 
 from incumbent.engines.expiry import OUTAGE_PARTS, QUIET_SHARE
 from incumbent.engines.redis.pool import Argument, RedisHeader, RedisPool
-from incumbent.engines.redis.scripts import HELLO, PRELUDE, RENEW, Script
-from incumbent.errors import EngineUnavailable, OutcomeUnknown
+from incumbent.engines.redis.scripts import HELLO, LIST, PRELUDE, RENEW, Script
+from incumbent.errors import EngineUnavailable, NotAllowed, OutcomeUnknown
 from incumbent.system.clock import BoottimeClock
 from incumbent.system.recent import Recent
 
@@ -59,20 +59,17 @@ local function revive_after_outage()
     restore_members(created)
     call('HSET', KEYS[1], 'outage_from', began, 'outage_until', time)
 end
-local _, problem = pcall(revive_after_outage)
-if type(problem) == 'table' then problem = problem.err end
--- A user who may only read gets another error, and has nothing to wait for
-local continues = 0
-for code in string.gmatch('{" ".join(REJECTIONS)}', '%S+') do
-    if string.find(problem or '', code, 1, true) then continues = 1 end
-end
+-- Checking first keeps a user who may only read out of the server's ACL log
+local can_check, may_write = pcall(redis.acl_check_cmd, 'hdel', KEYS[1], 'field')
+local continues = 1
+if (may_write or not can_check) and pcall(revive_after_outage) then continues = 0 end
 local plain_answer = answer
 answer = function(...) return plain_answer(continues, ...) end
 """
 
 
 class NoticedOutage(NamedTuple):
-    began_ns: int | None  # when the first request that failed was sent; None after one of the REJECTIONS
+    began_ns: int | None  # when the first request that failed was sent; None after a rejection or denial
     failed_ns: int  # the latest failure
 
     def ages_ms(self, now_ns: int) -> tuple[int, int]:
@@ -96,6 +93,10 @@ class RedisOutages:
         if self._outage is not None:
             _failed_opens[self._url] = self._outage
 
+    def denied(self) -> None:
+        """The server has rejected this client's credentials or permissions. The holders probably have the same ones."""
+        self._failed(None)
+
     async def run(
         self, pool: RedisPool, script: Script, arguments: Sequence[Argument], *, reads: bool
     ) -> tuple[RedisHeader, list[Any]]:
@@ -106,6 +107,10 @@ class RedisOutages:
                 return await pool.run(script, *arguments, reads=reads)
             ages_ms = self._outage.ages_ms(asked_ns)
             head, (continues, *answer) = await pool.run(_reviving(script), *arguments, *ages_ms, reads=reads)
+        except NotAllowed:
+            if script is not LIST:  # holders don't need its permission
+                self.denied()
+            raise
         except (EngineUnavailable, OutcomeUnknown) as error:
             is_rejection = any(code in str(error) for code in REJECTIONS)
             self._failed(None if is_rejection else asked_ns)
