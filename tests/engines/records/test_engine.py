@@ -6,6 +6,7 @@ import json
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec import msgpack
@@ -18,6 +19,7 @@ from incumbent.errors import (
     EngineUnavailable,
     IncarnationChanged,
     InvalidInput,
+    NotAllowed,
     NotFirst,
     OutcomeUnknown,
     SessionGone,
@@ -66,7 +68,7 @@ async def test_a_session_has_its_own_ttl_after_a_restart(world, first):
         await holder.renew(session)
     elif first == "patrol":
         await waiter._cleanup.patrol()
-    for pause_s in (19, 2):
+    for pause_s in (10, 9, 2):  # too short for the waiter to become idle
         assert isinstance(await waiter.claim(member), Waiting)
         await asyncio.sleep(pause_s)
     assert isinstance(await waiter.claim(member), Claimed)
@@ -125,6 +127,34 @@ async def test_a_session_has_its_own_ttl_after_writes_were_blocked(world, notice
         await asyncio.sleep(1)
     assert 20 <= now_s() - until_s <= 22
     await renewal
+
+
+async def idle_observer(world):
+    """It has seen the holder once, more than a TTL ago."""
+    holder = world.engine()
+    await lead(holder, ttl=30)
+    await holder.close()
+    observer = world.engine()
+    assert (await observer.roster("g")).members
+    await asyncio.sleep(40)
+    return observer
+
+
+@simulated
+async def test_an_observer_that_was_idle_gives_a_session_its_own_ttl(world):
+    """Writes may have been blocked for all that time."""
+    observer = await idle_observer(world)
+    for _ in range(3):
+        assert (await observer.roster("g")).members
+        await asyncio.sleep(11)
+    assert not (await observer.roster("g")).members
+
+
+@simulated
+async def test_an_observer_that_was_idle_and_may_only_read_sees_no_dead_holder(world):
+    observer = await idle_observer(world)
+    observer.store.raw.write = observer.store.raw.delete = AsyncMock(side_effect=NotAllowed("SELECT only"))
+    assert not (await observer.roster("g")).members
 
 
 @simulated

@@ -87,6 +87,8 @@ class RecordEngine:
 
     def _disconnect(self) -> None:
         self._cleanup.stop()
+        # An outage of writes would go unnoticed now. Unlike `failed`, this doesn't delay a client that may only read.
+        self.store.sightings.write_failed(self.store.host.clock.now_ns())
         self.store.raw.disconnect()
 
     async def close(self) -> None:
