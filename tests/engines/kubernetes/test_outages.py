@@ -5,7 +5,8 @@ from contextlib import contextmanager
 import pytest
 
 from incumbent.engines.expiry import OUTAGES_MAX
-from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded, Unsupported
+from incumbent.engines.kubernetes.leases import KIND, OVERDUE, changed
+from incumbent.errors import EngineUnavailable, NotAllowed, OutcomeUnknown, Overloaded, Unsupported
 from incumbent.testing.kubernetes import Fault, Harm
 from tests.engines.kubernetes.lab import TTL_S, claimed, joined, kubernetes_lab, leading, waits
 
@@ -94,6 +95,21 @@ async def test_an_observer_without_a_session_deletes_no_holder_from_a_full_store
         lab.clock.move(TTL_S)
         with pytest.raises(Overloaded):
             await observer.roster("e")
+    assert (await observer.roster("e")).members
+    lab.clock.move(TTL_S)
+    assert not (await observer.roster("e")).members
+
+
+@pytest.mark.parametrize("cause", ["webhook-denies", "forbidden"])
+async def test_an_observer_whose_mark_was_rejected_gives_a_holder_its_ttl(lab, cause):
+    await leading(await lab.engine())
+    observer = await lab.engine()
+    await observer.roster("e")
+    lab.clock.move(TTL_S - 1)
+    (session,) = (await lab.leases.list(f"{KIND}=session")).leases
+    with rejected_updates(lab, cause), pytest.raises((NotAllowed, Unsupported)):
+        await observer._calls.leases().update(changed(session, annotations={OVERDUE: ",1,1"}))
+    lab.clock.move(1)
     assert (await observer.roster("e")).members
     lab.clock.move(TTL_S)
     assert not (await observer.roster("e")).members

@@ -5,6 +5,7 @@ from tests.mutants.mutant import Mutant, suite
 RULES = "tests/engines/test_expiry.py"
 KUBERNETES = "tests/engines/kubernetes/test_outages.py"
 POSTGRES = "tests/engines/postgres/test_outages.py"
+RECORDS = "tests/engines/records/test_engine.py"
 REDIS = "tests/engines/redis/test_outages.py"
 
 
@@ -21,9 +22,27 @@ WRITE_OUTAGES = (
     mutant(
         "Kubernetes takes a full store for a working one",
         "kubernetes/client",
-        "OutcomeUnknown, Overloaded, asyncio.CancelledError",
-        "OutcomeUnknown, asyncio.CancelledError",
+        "Overloaded, Unsupported) as error:",
+        "Unsupported) as error:",
         KUBERNETES,
+    ),
+    mutant(
+        "an update that a policy rejects is no failure",
+        "kubernetes/client",
+        "Overloaded, Unsupported) as error:",
+        "Overloaded) as error:",
+        KUBERNETES,
+    ),
+    mutant(
+        "an idle client of MySQL keeps its counts",
+        "records/engine",
+        "self.store.sightings.write_failed(self.store.host.clock.now_ns())",
+        "pass",
+        RECORDS,
+    ),
+    mutant("a rejected login on Redis is no failure", "redis/outages", "self.denied()", "pass", REDIS),
+    mutant(
+        "a denied session on Redis is no failure", "redis/engine", "self._outages.denied()", "pass", REDIS
     ),
     mutant(
         "an admission policy ends the renewals",

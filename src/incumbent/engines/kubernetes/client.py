@@ -309,29 +309,32 @@ class Leases:
         return await self._call("create", "POST", self._server.path(), lease)
 
     async def update(self, lease: Lease) -> Lease:
-        """Replace the Lease, if it still has the version in `lease`."""
+        """Replace the Lease, if it still has the version in `lease`. Reports a failure to `engines.expiry`."""
+        observed = self._server.observed
         try:
             return await self._call("update", "PUT", self._server.path(name_of(lease)), lease)
-        except (OutcomeUnknown, StoreFull):  # etcd applies the write that fills it, and reports an error
-            self.may_have_updated = True
+        except (EngineUnavailable, OutcomeUnknown, Overloaded, Unsupported) as error:
+            # etcd applies the write that fills it, and reports an error.
+            if isinstance(error, OutcomeUnknown | StoreFull):
+                self.may_have_updated = True
+            observed.sightings.write_failed(observed.now_ns())
+            raise
+        except NotAllowed:
+            observed.sightings.write_denied(observed.now_ns())
             raise
 
     async def renew(self, lease: Lease) -> Lease:
-        """Like `update`, for a renewal or a probe. Reports the result to `engines.expiry`."""
+        """Like `update`, for a renewal or a probe. Its success ends an outage."""
         sightings = self._server.observed.sightings
         now_ns = self._server.observed.now_ns
         asked_ns = now_ns()
         try:
             updated = await self.update(lease)
-        except (EngineUnavailable, OutcomeUnknown, Overloaded, asyncio.CancelledError):
+        except asyncio.CancelledError:
             sightings.write_failed(now_ns())
-            raise
-        except NotAllowed:
-            sightings.write_denied(now_ns())
             raise
         except Unsupported as error:
             # The server has accepted this Lease before, so an admission policy has changed, and may change back.
-            sightings.write_failed(now_ns())
             raise EngineUnavailable(
                 f"an update of the Lease {name_of(lease)} was rejected: {error}"
             ) from error
