@@ -59,7 +59,7 @@ local function revive_after_outage()
     restore_members(created)
     call('HSET', KEYS[1], 'outage_from', began, 'outage_until', time)
 end
--- Checking first keeps a user who may only read out of the server's ACL log
+-- From Redis 7 on, checking first keeps a user who may only read out of the server's ACL log
 local can_check, may_write = pcall(redis.acl_check_cmd, 'hdel', KEYS[1], 'field')
 local continues = 1
 if (may_write or not can_check) and pcall(revive_after_outage) then continues = 0 end
