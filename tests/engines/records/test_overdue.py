@@ -301,18 +301,19 @@ async def test_a_write_that_hangs_leaves_no_valid_mark(world, leases):
 async def test_an_observer_ends_no_session_while_only_deletions_succeed(world):
     await silent_holder(world, allows_marks=False)
     observer = world.engine()
-    await observer.roster("g")
-    await asyncio.sleep(TTL_S)
 
     async def reject(_apply):
         raise EngineUnavailable("the table is full")
 
-    observer.store.raw.instead_of_write = reject
-    with pytest.raises(EngineUnavailable):
+    with observer.idle:  # as during a watch; otherwise each pause would restart its count
         await observer.roster("g")
-    assert (await observer.roster("g")).members
-    await asyncio.sleep(TTL_S)
-    assert not (await observer.roster("g")).members
+        await asyncio.sleep(TTL_S)
+        observer.store.raw.instead_of_write = reject
+        with pytest.raises(EngineUnavailable):
+            await observer.roster("g")
+        assert (await observer.roster("g")).members
+        await asyncio.sleep(TTL_S)
+        assert not (await observer.roster("g")).members
 
 
 @simulated
