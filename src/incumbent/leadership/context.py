@@ -37,7 +37,7 @@ class ClientContext(CoreContext):
     history_writer: HistoryWriter
     url: str  # without its secrets; "" if an engine object was given
     lease_ttl: float  # the TTL that the user chose; an election can have its own
-    strict_timeouts: bool = False  # see `campaign.strict_limit`
+    strict_timeouts: bool = False  # true for a `Client`; see `campaign.timed_wait`
     closed: bool = False
     closing: asyncio.Task[None] | None = None  # disconnects after work that has outlasted `close`
     _watchdog: asyncio.Task[WatchdogClient] | None = None

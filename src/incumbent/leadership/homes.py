@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Generic, Protocol, TypeVar, cast
 
-from incumbent.durations import Duration
 from incumbent.leadership.blocking import blocking
-from incumbent.leadership.blocking.remote import BeforeBlock, Remote, TryBlock
+from incumbent.leadership.blocking.remote import BeforeBlock, Remote, TimedBlock
 from incumbent.leadership.campaign.campaign import CampaignRun
+from incumbent.leadership.campaign.timed_wait import TimedWait
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.election import Campaign
 from incumbent.leadership.hosts.hold import Hold, HoldRequest, LoopHold
@@ -28,7 +28,7 @@ class Home(Protocol[R_co]):
     ) -> Hold[T]: ...
 
     def try_hold(
-        self, request: HoldRequest, block: TryBlock[R_co, T], timeout: Duration, *, raise_on_outage: bool
+        self, request: HoldRequest, block: TimedBlock[R_co, T], wait: TimedWait
     ) -> Hold[T | None]: ...
 
     async def read_async(self, read: Callable[[R_co], Awaitable[T]], unknown: U) -> T | U: ...
@@ -52,10 +52,8 @@ class _Local(Generic[R]):
         kind: Any = Campaign if issubclass(type(manager), CampaignRun) else LoopHold
         return cast("Hold[T]", kind(self._context, request, manager))
 
-    def try_hold(
-        self, request: HoldRequest, block: TryBlock[R, T], timeout: Duration, *, raise_on_outage: bool
-    ) -> Hold[T | None]:
-        return LoopHold(self._context, request, block(self.inner, timeout, raise_on_outage=raise_on_outage))
+    def try_hold(self, request: HoldRequest, block: TimedBlock[R, T], wait: TimedWait) -> Hold[T | None]:
+        return LoopHold(self._context, request._replace(waits=False), block(self.inner, wait))
 
     async def read_async(self, read: Callable[[R], Awaitable[T]], unknown: U) -> T | U:  # noqa: ARG002
         return await read(self.inner)

@@ -22,8 +22,8 @@ from incumbent.durations import Duration
 from incumbent.errors import LeadershipLost, LockTaken, Unsupported
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.blocking.blocking import connection_of
-from incumbent.leadership.blocking.remote import Remote, TryBlock
-from incumbent.leadership.campaign.enter_within import or_taken
+from incumbent.leadership.blocking.remote import Remote, TimedBlock
+from incumbent.leadership.campaign.timed_wait import TimedWait
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.homes import home_of
 from incumbent.leadership.hosts.body import body_in
@@ -66,7 +66,7 @@ class Lockable(Generic[T]):
         request: HoldRequest,
         *,
         block: Callable[[Any], AbstractAsyncContextManager[T]],
-        try_block: TryBlock[Any, T],
+        try_block: TimedBlock[Any, T],
     ) -> None:
         if self._is_blocking:
             self._connection = connection_of(cluster)
@@ -98,8 +98,8 @@ class Lockable(Generic[T]):
         """
         if timeout is None:
             return self._home.hold(self._request, self._block)
-        request, block = self._request._replace(waits=False), partial(or_taken, self.name, self._try_block)
-        return cast("Hold[T]", self._home.try_hold(request, block, timeout, raise_on_outage=True))
+        wait = TimedWait(timeout, taken_error=partial(LockTaken, self.name))
+        return cast("Hold[T]", self._home.try_hold(self._request, self._try_block, wait))
 
     def try_hold(self, timeout: Duration, *, raise_on_outage: bool = False) -> Hold[T | None]:
         """Like `hold`, but **the block also runs if the timeout expires**, with None instead of a term or slot.
@@ -112,13 +112,13 @@ class Lockable(Generic[T]):
             EngineUnavailable: The engine is unreachable, and `timeout` is 0 or `raise_on_outage` is set.
             InvalidInput: `timeout` is negative.
         """
-        request = self._request._replace(waits=False)
-        return self._home.try_hold(request, self._try_block, timeout, raise_on_outage=raise_on_outage)
+        wait = TimedWait(timeout, raise_on_outage=raise_on_outage)
+        return self._home.try_hold(self._request, self._try_block, wait)
 
     def _hold_unless_taken(self) -> Hold[T | None]:
         """Like ``try_hold(0)``, but even a `Client` waits for a dead holder, because the caller would not retry."""
-        request = self._request._replace(waits=False, outlasts_dead=True)
-        return self._home.try_hold(request, self._try_block, 0, raise_on_outage=True)
+        wait = TimedWait(0, outlasts_dead=True)
+        return self._home.try_hold(self._request, self._try_block, wait)
 
     def acquire(self, blocking: bool = True, timeout: Duration | None = -1) -> bool:
         """Acquire it as with `threading.Lock`, and hold it until `release` is called or the process ends.

@@ -26,14 +26,15 @@ from incumbent.durations import Duration
 from incumbent.engines.api import Cell, CellWrite, Roster
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, LeadershipLost, VersionConflict
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
-from incumbent.leadership.campaign.enter_within import enter_within, no_answer, try_enter
+from incumbent.leadership.campaign.contest import no_answer
 from incumbent.leadership.campaign.giving_up import is_taken
 from incumbent.leadership.campaign.queue_wait import CLAIM_AGAIN_S
-from incumbent.leadership.campaign.wait_limit import extend_waits
+from incumbent.leadership.campaign.timed_wait import TimedWait, enter_timed, try_enter
+from incumbent.leadership.campaign.wait_limit import TimeIsUp, extend_waits, within
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.core.absence import GUARDS_NOTHING
 from incumbent.leadership.core.lease import NS_PER_S
-from incumbent.leadership.election import as_lock, new_run, try_run
+from incumbent.leadership.election import as_lock, contest_of, new_run
 from incumbent.leadership.hosts.hold import HoldRequest
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting
 from incumbent.leadership.state.dead_members import all_expire_in, poll_interval
@@ -140,7 +141,10 @@ class Semaphore(BaseSemaphore):
 
 
 class SlotElections:
-    """A semaphore's elections, on the cluster's event loop."""
+    """A semaphore's elections, on the cluster's event loop. It is the `Contest` for a slot.
+
+    Pickled semaphores contain the constructor's keywords, and the names of `hold` and `try_hold`.
+    """
 
     def __init__(
         self,
@@ -153,8 +157,9 @@ class SlotElections:
         history: bool,
         ttl: Duration | None,
     ) -> None:
-        self.name = name
-        self._context = context_of(cluster)
+        self._short_name = name
+        self.name = f"semaphore/{name}"
+        self.context = context_of(cluster)
         # One TTL and release delay for all, so that they share a session. A process whose session ended loses its place in the
         # queue and its candidacy for a slot together.
         election = partial(cluster.election, candidate=holder, fenced=fenced, ttl=ttl)
@@ -163,84 +168,79 @@ class SlotElections:
             as_lock(election(f"semaphore/{name}/{number}"), history=history, continues=True)
             for number in range(slots)
         )
+        self.queue = self._queue.name
+        self.groups = (self.queue, *(slot.name for slot in self._slots))
         self._idle = idle_semaphores(cluster)
         self._agreed_until_ns: int | None = None
 
     @asynccontextmanager
     async def hold(self) -> AsyncGenerator[Slot, None]:
-        self._context.check_open()
+        self.context.check_open()
         async with AsyncExitStack() as held:
             held.enter_context(self._using())
-            with self._context.engine_status.waiting(self._queue.name):
+            with self.context.engine_status.waiting(self.queue):
                 await self._agree()
                 slot = await self._enter(held)
             yield slot
 
-    def try_hold(
-        self, timeout: Duration, *, raise_on_outage: bool
-    ) -> AbstractAsyncContextManager[Slot | None]:
-        return try_enter(
-            self._context,
-            self._queue.name,
-            self.hold,
-            self._hold_at_once,
-            timeout,
-            raise_on_outage=raise_on_outage,
-        )
+    def try_hold(self, wait: TimedWait) -> AbstractAsyncContextManager[Slot | None]:
+        return enter_timed(self, wait)
 
     async def holders(self) -> tuple[Sighting, ...]:
         return tuple(await asyncio.gather(*(slot.leader() for slot in self._slots)))
 
-    @asynccontextmanager
-    async def _hold_at_once(self) -> AsyncGenerator[Slot | None, None]:
+    async def try_once(self, held: AsyncExitStack) -> Slot | None:
         """Take a slot that no waiting process needs. This bypasses the queue, where others may only be passing through."""
-        context = self._context
-
-        def patience_s() -> float:
-            return max(context.lock_turns.patience_s(), context.engine_status.known_wait_s())
-
-        with self._using():
+        async with AsyncExitStack() as trial:
+            trial.enter_context(self._using())
             for wanted in (1, len(self._slots)):
-                async with enter_within(self._spare_slots(wanted), context.outage_s, patience_s) as found:
-                    if found is None:
-                        raise no_answer(context.engine_status, f"semaphore/{self.name}")
-                numbers, is_complete = found
+                numbers, is_complete = await self._spare_slots_in_time(wanted)
                 for number in numbers:
-                    async with try_run(self._slots[number], 0) as term:
-                        if term is not None:
-                            yield self._slot(number, term)
-                            return
+                    term = await contest_of(self._slots[number]).try_once(trial)
+                    if term is not None:
+                        held.push_async_exit(trial.pop_all())
+                        return self._slot(number, term)
                 if is_complete:
                     break
             await self._report_refusal()
-        yield None
+        return None
 
-    @asynccontextmanager
-    async def _spare_slots(self, wanted: int) -> AsyncGenerator[tuple[list[int], bool], None]:
-        """Give slots that are free or may be about to be, minus one for each process in the queue, and whether those are all."""
-        context = self._context
+    async def _spare_slots_in_time(self, wanted: int) -> tuple[list[int], bool]:
+        """Raises EngineUnavailable."""
+        context = self.context
+
+        def more_s() -> float:
+            return max(context.lock_turns.patience_s(), context.engine_status.known_wait_s())
+
+        with suppress(TimeIsUp):
+            return await within(self._spare_slots(wanted), context.outage_s, more_s)
+        raise no_answer(context.engine_status, self.name)
+
+    async def _spare_slots(self, wanted: int) -> tuple[list[int], bool]:
+        """Return slots that are free or may be about to be, minus one for each process in the queue, and whether those are all."""
+        context = self.context
         context.check_open()
         await self._agree()
-        for election in (self._queue, *self._slots):
-            await context.queue_lock(election.name).is_busy()  # let our own former members leave first
-        queue = await self._ask(lambda: context.engine.roster(self._queue.name))
-        context.absent_waiters.saw(self._queue.name, queue, self._has_free_slot)
+        for group in self.groups:
+            await context.queue_lock(group).is_busy()  # let our own former members leave first
+        queue = await self._ask(lambda: context.engine.roster(self.queue))
+        context.absent_waiters.saw(self.queue, queue, self._has_free_slot)
         waiting = sum(member.expires_in is None for member in queue.members)
         rosters = await self._look(wanted=waiting + wanted)
         free = [number for number, roster in enumerate(rosters) if not roster.members]
         clearing = [
             number for number, roster in enumerate(rosters) if roster.members and not is_taken(roster.members)
         ]
-        yield [*free, *clearing][waiting:], len(rosters) == len(self._slots)
+        return [*free, *clearing][waiting:], len(rosters) == len(self._slots)
 
     async def _ask(self, act: Callable[[], Awaitable[T]], *, continues: bool = True) -> T:
-        context, lane = self._context, self._context.lock_turns.claims
+        context, lane = self.context, self.context.lock_turns.claims
         return await context.after_known_wait(lambda: context.ask_in(lane, act, continues=continues))
 
     def _using(self) -> AbstractContextManager[None]:
-        if not self._idle.has_kept(self._queue.name):
+        if not self._idle.has_kept(self.queue):
             self._agreed_until_ns = None
-        return self._idle.using(self._queue.name)
+        return self._idle.using(self.queue)
 
     def _slot(self, number: int, term: Term) -> Slot:
         version: int | None = None
@@ -248,22 +248,24 @@ class SlotElections:
         async def is_wanted() -> bool:
             """Whether somebody waits or was turned away. This is only called for a generator's block."""
             nonlocal version
-            before, engine, queue = version, self._context.engine, self._queue.name
+            before, engine, queue = version, self.context.engine, self.queue
             try:
                 version = (await self._ask(lambda: engine.read_cell(queue, CELL))).version
                 return before not in (None, version) or bool(
                     (await self._ask(lambda: engine.roster(queue))).members
                 )
             except IncumbentError as error:
-                logger.info("semaphore %s: cannot tell whether anybody is waiting: %r", self.name, error)
+                logger.info(
+                    "semaphore %s: cannot tell whether anybody is waiting: %r", self._short_name, error
+                )
                 return False
 
         body_of(term).is_wanted = is_wanted
-        return Slot(number, term, f"{self.name}#{number}")
+        return Slot(number, term, f"{self._short_name}#{number}")
 
     async def _report_refusal(self) -> None:
         """Raise the version of the semaphore's cell, because a caller that only reads is invisible to the holders."""
-        engine, queue, now_s = self._context.engine, self._queue.name, self._context.engine_status.now_s()
+        engine, queue, now_s = self.context.engine, self.queue, self.context.engine_status.now_s()
         if now_s - self._idle.refused_s.get(queue, -REFUSAL_S) >= REFUSAL_S:
             self._idle.refused_s[queue] = now_s
             try:
@@ -271,14 +273,16 @@ class SlotElections:
                     if (cell := await engine.read_cell(queue, CELL)).value is not None:
                         await engine.write_cells(queue, [CellWrite(CELL, cell.value, cell.version)], None)
             except (IncumbentError, TimeoutError) as error:  # a later refusal tries again
-                logger.info("semaphore %s: the holders were not notified of a caller: %r", self.name, error)
+                logger.info(
+                    "semaphore %s: the holders were not notified of a caller: %r", self._short_name, error
+                )
 
     async def _agree(self) -> None:
         """Check that all processes use the same number of slots."""
-        now_ns = self._context.environment.clock.now_ns
+        now_ns = self.context.environment.clock.now_ns
         if self._agreed_until_ns is not None and now_ns() < self._agreed_until_ns:
             return
-        engine, group, mine = self._context.engine, self._queue.name, b"%d" % len(self._slots)
+        engine, group, mine = self.context.engine, self.queue, b"%d" % len(self._slots)
 
         async def ask() -> Cell:
             cell = await engine.read_cell(group, CELL)
@@ -287,7 +291,9 @@ class SlotElections:
             try:
                 (cell,) = await engine.write_cells(group, [CellWrite(CELL, mine, cell.version)], None)
             except VersionConflict:
-                logger.info("semaphore %s: another process has already stored the number of slots", self.name)
+                logger.info(
+                    "semaphore %s: another process has already stored the number of slots", self._short_name
+                )
                 cell = await engine.read_cell(group, CELL)
             if cell.value is None:
                 raise EngineUnavailable("the semaphore was pruned while it was being created")  # retried
@@ -298,15 +304,15 @@ class SlotElections:
             there = (cell.value or b"nothing").decode(errors="replace")[:40]
             raise InvalidInput(
                 "slots",
-                f"is {len(self._slots)}, but {self.name!r} was created with {there}",
+                f"is {len(self._slots)}, but {self._short_name!r} was created with {there}",
                 "use that number, or another name",
             )
         self._agreed_until_ns = now_ns() + round(AGREED_S * NS_PER_S)
 
     async def _enter(self, held: AsyncExitStack) -> Slot:
         """Wait in the queue, take a slot, and leave the queue in any case."""
-        backoff, value = Backoff(self._context.environment.rng), GUARDS_NOTHING
-        queue_lock = self._context.queue_lock(self._queue.name)
+        backoff, value = Backoff(self.context.environment.rng), GUARDS_NOTHING
+        queue_lock = self.context.queue_lock(self.queue)
         queue_lock.has_free_slot = self._has_free_slot
         while True:
             slot: Slot | None = None
@@ -314,7 +320,7 @@ class SlotElections:
                 async with new_run(self._queue, value):
                     slot = await self._take(held)
             except LeadershipLost as error:
-                logger.info("semaphore %s: no longer first in the queue: %s", self.name, error.reason)
+                logger.info("semaphore %s: no longer first in the queue: %s", self._short_name, error.reason)
                 value = b""  # a slow process loses its turn only once
             if slot is not None:
                 return slot
@@ -325,18 +331,16 @@ class SlotElections:
         start = 0
         while True:
             number = await self._free(start)
-            async with AsyncExitStack() as trial:
-                # A process that was first before, and has not noticed that it lost its place, may take the slot. Then look again.
-                election = self._slots[number]
-                term = await trial.enter_async_context(try_run(election, self._context.outage_s))
-                if term is not None:
-                    await held.enter_async_context(trial.pop_all())
-                    return self._slot(number, term)
+            # A process that was first before, and has not noticed that it lost its place, may take the slot. Then look again.
+            contest = contest_of(self._slots[number])
+            term = await try_enter(contest, held, self.context.outage_s, raise_on_outage=False)
+            if term is not None:
+                return self._slot(number, term)
             start = number + 1
 
     async def _free(self, start: int) -> int:
         """Return a slot without candidates, searched from `start` on, as soon as there is one."""
-        context = self._context
+        context = self.context
         backoff = Backoff(context.environment.rng)
         while True:
             rosters = await self._look(start)
@@ -365,7 +369,7 @@ class SlotElections:
 
     async def _has_free_slot(self) -> bool:
         """The second member of the queue waits for one, because the first may be dead."""
-        queue_lock = self._context.queue_lock(self._queue.name)
+        queue_lock = self.context.queue_lock(self.queue)
         while queue_lock.is_next and queue_lock.blocks_others():
             with suppress(TimeoutError):
                 return await asyncio.wait_for(self._free(0), CLAIM_AGAIN_S) >= 0
@@ -373,13 +377,13 @@ class SlotElections:
 
     async def _look(self, start: int = 0, wanted: int = 1) -> list[Roster]:
         """Read the slots in growing batches, until `wanted` of those from `start` on are free."""
-        engine, rosters = self._context.engine, list[Roster]()
+        engine, rosters = self.context.engine, list[Roster]()
 
         async def read() -> list[Roster]:
             batch = self._slots[len(rosters) : max(wanted, BATCH_GROWTH * len(rosters))]
             found = await asyncio.gather(*(engine.roster(slot.name) for slot in batch))
             for slot, roster in zip(batch, found, strict=True):
-                self._context.saw_holder(slot.name, roster)
+                self.context.saw_holder(slot.name, roster)
             return found
 
         while len(rosters) < len(self._slots) and sum(not each.members for each in rosters[start:]) < wanted:

@@ -50,8 +50,8 @@ CLIENTS = (
     ),
     mutant(
         "a skip yields to a waiter that gives up",
-        "leadership/campaign/strict_limit",
-        " or context.dead_holders.expires_in(name) is None:",
+        "leadership/campaign/timed_wait",
+        " or contest.context.dead_holders.expires_in(contest.groups) is None:",
         " or True:",
         RAISES,
     ),

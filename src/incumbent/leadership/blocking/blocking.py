@@ -17,15 +17,15 @@ from typing import Final, Literal, Self, TypeVar, cast
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Engine, Guarantees
-from incumbent.errors import InvalidInput, Unsupported
+from incumbent.errors import InvalidInput, LockTaken, Unsupported
 from incumbent.leadership import connect as asynchronous
 from incumbent.leadership import election as elections
 from incumbent.leadership import operations as operate
 from incumbent.leadership.blocking.connection import Connection, Connections, Opener, open_connections
 from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
 from incumbent.leadership.blocking.shared_campaign import SharedCampaign
-from incumbent.leadership.campaign.enter_within import or_taken
 from incumbent.leadership.campaign.preference import Preference
+from incumbent.leadership.campaign.timed_wait import TimedWait
 from incumbent.leadership.campaign.work import AsyncWork, BlockingWork, LeaderWork
 from incumbent.leadership.events import Listener
 from incumbent.leadership.hosts.block import Block
@@ -307,9 +307,8 @@ class Election:
                 block.
         """
         if timeout is not None:
-            block = partial(or_taken, self.name, partial(elections.try_run, value=value))
-            request = HoldRequest(self.name, waits=False)
-            return cast("Hold[Term]", self._remote.try_hold(request, block, timeout, raise_on_outage=True))
+            wait = TimedWait(timeout, taken_error=partial(LockTaken, self.name))
+            return cast("Hold[Term]", self._timed(wait, value))
         return self._remote.hold(HoldRequest(self.name), lambda election: elections.new_run(election, value))
 
     def try_campaign(
@@ -319,12 +318,10 @@ class Election:
 
         See `incumbent.Election.try_campaign` for a timeout of 0 and for `raise_on_outage`.
         """
-        return self._remote.try_hold(
-            HoldRequest(self.name, waits=False),
-            partial(elections.try_run, value=value),
-            timeout,
-            raise_on_outage=raise_on_outage,
-        )
+        return self._timed(TimedWait(timeout, raise_on_outage=raise_on_outage), value)
+
+    def _timed(self, wait: TimedWait, value: bytes | str) -> Hold[Term | None]:
+        return self._remote.try_hold(HoldRequest(self.name), partial(elections.try_run, value=value), wait)
 
     def run(
         self,

@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol, Self
 
 from incumbent.engines.api import TTL_MAX_S
 from incumbent.errors import EngineUnavailable
-from incumbent.leadership.campaign.wait_limit import POSTPONE_S_MIN, WaitLimit
+from incumbent.leadership.campaign.wait_limit import POSTPONE_S_MIN, TimeIsUp, within
 from incumbent.leadership.connect import Cluster, is_in_use, is_working, unconnected, unfinished_close
 from incumbent.leadership.hosts.block import Block
 from incumbent.leadership.hosts.shared_hold import SharedAcquisition
@@ -183,16 +183,18 @@ class Connection:
 
         The rest of connecting, such as starting the guardian, is not the engine's delay and doesn't count.
         """
-        began_s, limit = self.status.now_s(), asyncio.timeout(None)
+        began_s = self.status.now_s()
+
+        async def connect() -> None:
+            with self.status.waiting(name):
+                await self.wait()
 
         def more_s() -> float:
             return POSTPONE_S_MIN if self._responded_s < math.inf else 0.0
 
         try:
-            async with limit:
-                with WaitLimit(timeout_s, lambda: limit.reschedule(0), more_s), self.status.waiting(name):
-                    await self.wait()
-        except TimeoutError:
+            await within(connect(), timeout_s, more_s)
+        except TimeIsUp:
             return None
         return max(0.0, self._responded_s - began_s)
 

@@ -8,13 +8,12 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial, wraps
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeAlias, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar
 
-from incumbent.durations import Duration, seconds
 from incumbent.leadership.blocking.connection import Connection
-from incumbent.leadership.campaign.enter_within import no_answer
-from incumbent.leadership.campaign.strict_limit import enter_past_dead, enter_strictly
-from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.campaign.contest import no_answer
+from incumbent.leadership.campaign.timed_wait import TimedWait
+from incumbent.leadership.connect import Cluster
 from incumbent.leadership.hosts.calling_thread import CallingThread
 from incumbent.leadership.hosts.hold import HoldRequest
 from incumbent.leadership.hosts.shared_hold import SharedHold
@@ -22,18 +21,11 @@ from incumbent.leadership.reports.leader import UNKNOWN, Unknown
 
 P = ParamSpec("P")
 R = TypeVar("R")
-R_contra = TypeVar("R_contra", contravariant=True)
 T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 U = TypeVar("U")
 
 BeforeBlock: TypeAlias = Callable[[], Callable[[], None] | None]
-
-
-class TryBlock(Protocol[R_contra, T_co]):
-    def __call__(
-        self, inner: R_contra, timeout: Duration, /, *, raise_on_outage: bool
-    ) -> AbstractAsyncContextManager[T_co | None]: ...
+TimedBlock: TypeAlias = Callable[[R, TimedWait], AbstractAsyncContextManager[T | None]]
 
 
 class Remote(Generic[R]):
@@ -164,41 +156,39 @@ class Remote(Generic[R]):
         return self._shared(request, make)
 
     def try_hold(
-        self, request: HoldRequest, block: TryBlock[R, T], timeout: Duration, *, raise_on_outage: bool
+        self, request: HoldRequest, block: TimedBlock[R, T], wait: TimedWait
     ) -> SharedHold[T | None]:
-        """Return the context manager for a block with the rules of `Election.try_campaign`."""
-
-        def limited(
-            cluster: Cluster, timeout_s: float, used_s: float
-        ) -> AbstractAsyncContextManager[T | None]:
-            left_s, context = max(0.0, timeout_s - used_s), context_of(cluster)
-            attempt = partial(block, self.on(cluster), left_s, raise_on_outage=raise_on_outage)
-            if not context.strict_timeouts:
-                return attempt()
-            if request.outlasts_dead:
-                return enter_past_dead(context, request.name, attempt)
-            return enter_strictly(context, request.name, attempt(), timeout_s, used_s)
+        """Return the context manager for a block with a timeout. Connecting uses up a part of that."""
 
         async def after_connecting(connection: Connection) -> AsyncGenerator[T | None, None]:
-            timeout_s = seconds("timeout", timeout, least=0)
-            raises = raise_on_outage or not timeout_s
-            waited_s = await connection.wait_for(
-                timeout_s + (connection.outage_s if raises else 0), request.name
-            )
-            if waited_s is None and raises:
-                raise no_answer(connection.status, request.name)
-            if waited_s is None or (waited_s >= timeout_s and not raises):
+            used_s = await _connect_in_time(connection, request.name, wait)
+            if used_s is None:
                 yield None
                 return
-            async with limited(await connection.wait(), timeout_s, waited_s) as value:
+            inner = self.on(await connection.wait())
+            async with block(inner, wait._replace(used_s=used_s)) as value:
                 yield value
 
         def make(connection: Connection) -> AbstractAsyncContextManager[T | None]:
             if connection.cluster is None:
                 return asynccontextmanager(after_connecting)(connection)
-            return limited(connection.cluster, seconds("timeout", timeout, least=0), 0.0)
+            return block(self.on(connection.cluster), wait)
 
-        return self._shared(request, make)
+        return self._shared(request._replace(waits=False), make)
+
+
+async def _connect_in_time(connection: Connection, name: str, wait: TimedWait) -> float | None:
+    """Return how long the engine took to respond. If it was too slow, raise or return None, as the caller has chosen."""
+    timeout_s = wait.timeout_s()
+    if wait.raise_on_outage or timeout_s == 0:
+        used_s = await connection.wait_for(timeout_s + connection.outage_s, name)
+        if used_s is None:
+            raise no_answer(connection.status, name)
+        return used_s
+    used_s = await connection.wait_for(timeout_s, name)
+    if used_s is None or used_s >= timeout_s:
+        return None
+    return used_s
 
 
 class BlockingWrapper(Generic[R]):

@@ -1,16 +1,21 @@
-"""A timeout for a campaign that is extended while only dead holders are in the way: see `dead_members`."""
+"""A timeout that the code below it can extend.
+
+A waiter extends it while only dead holders are in its way (see `dead_members`), to `SLACK_S` after their expiry. A
+candidate that has won extends it while it prepares its term. Both find their caller's limits in a context variable.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import Context, ContextVar
-from typing import Final
+from typing import Final, TypeVar
 
 from incumbent.leadership.state.dead_members import SLACK_S
 
+T = TypeVar("T")
 EXPIRIES_MAX: Final = 2
 """Consecutive expiries that one limit allows for. A semaphore may need two: in its queue and in a slot."""
 POSTPONE_S_MIN: Final = 0.01
@@ -33,9 +38,12 @@ class WaitLimit:
         *,
         strict: bool = False,
     ) -> None:
-        self._more_s, self._strict = more_s, strict
+        self._more_s = more_s
+        self._strict = strict
         self._loop = asyncio.get_running_loop()
-        self._deadline = self._latest = self._when = self._loop.time() + seconds
+        self._deadline = self._loop.time() + seconds  # without an extension
+        self._latest = self._deadline  # no extension goes beyond this
+        self._when = self._deadline  # with the current extension
         self._on_expired = on_expired
         self._timer: asyncio.TimerHandle | None = None
 
@@ -77,6 +85,25 @@ class WaitLimit:
             return
         self._timer = None
         self._on_expired()
+
+
+class TimeIsUp(Exception):
+    """The limit of `within` has expired. It isn't a TimeoutError, because the step itself may raise one."""
+
+
+async def within(
+    step: Awaitable[T], timeout_s: float, more_s: Callable[[], float], *, strict: bool = False
+) -> T:
+    """Await `step` under a `WaitLimit`. If that expires, cancel the step and raise TimeIsUp."""
+    limit = asyncio.timeout(None)
+    try:
+        async with limit:
+            with WaitLimit(timeout_s, lambda: limit.reschedule(0), more_s, strict=strict):
+                return await step
+    except TimeoutError:
+        if not limit.expired():
+            raise
+    raise TimeIsUp
 
 
 def time_left_s() -> float:

@@ -58,7 +58,7 @@ class HoldRequest(NamedTuple):
     waits: bool = True  # without a time limit
     slots: int = 1
     reentrant: bool = False
-    outlasts_dead: bool = False  # whether a dead holder extends its timeout even on a `Client`
+    reserved: bool = False  # a pickled lock has five fields here
 
 
 class Hold(Generic[T_co]):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
 from incumbent.engines.api import Roster
@@ -32,15 +32,10 @@ class DeadHolders:
             if is_new:
                 self._tasks.spawn(self._watch(group), "incumbent-dead-holder")
 
-    def expires_in(self, name: str) -> float | None:
-        """Return the time until this election, or a part of this semaphore, gets rid of a dead holder."""
-        is_semaphore = name.startswith("semaphore/")
-        times = [
-            at_s - self._now_s()
-            for group, at_s in self._expiry_s.items()
-            if at_s is not None and name == (group.rpartition("/")[0] if is_semaphore else group)
-        ]
-        return min(times, default=None)
+    def expires_in(self, groups: Iterable[str]) -> float | None:
+        """Return the time until the first of these groups gets rid of a dead holder, or None if they have none."""
+        times = [at_s for group in groups if (at_s := self._expiry_s.get(group)) is not None]
+        return min(times) - self._now_s() if times else None
 
     async def _watch(self, group: str) -> None:
         try:

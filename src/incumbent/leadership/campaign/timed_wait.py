@@ -1,0 +1,143 @@
+"""The wait with a timeout, for locks, semaphores and campaigns.
+
+1. Wait in the queue until the timeout.
+2. If the timeout is 0, or an outage must not look like a taken lock, try once without waiting for others. That waits
+   up to `outage_s` for the engine.
+
+A dead holder or a promotion extends both steps (see `wait_limit`), so on a cluster from ``connect()`` there is no fixed
+bound. A `Client` adds a `ClientLimit`, which ends the wait at the latest after::
+
+    timeout + outage_s + MARGIN_S + RECHECK_S
+
+Its `outage_s` is 5 s, so ``hold(timeout=2)`` has a result within 7.55 s. That includes the wait for the engine in a
+process's first call, but not the local work of connecting (see `Connection.wait_for`).
+
+This module only ends waits and reads queues, so a wrong guess costs time and never safety.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+
+from incumbent.durations import Duration, seconds
+from incumbent.errors import LockTaken, RetryLater
+from incumbent.leadership.campaign.contest import BRIEFLY_S, Contest, no_answer
+from incumbent.leadership.campaign.wait_limit import TimeIsUp, within
+from incumbent.system.timers import Timeout
+
+T = TypeVar("T")
+SOON_S: Final = 2.0
+"""A `Client` waits for an obstacle that ends within this time, because an outage would take longer to report."""
+RECHECK_S: Final = 0.05
+"""After the timeout, a `Client` checks this often whether to stop waiting."""
+MARGIN_S: Final = 0.5
+"""Lets the attempt reach its own result, which is more precise. It is also the shortest pause before a retry."""
+
+
+class TimedWait(NamedTuple):
+    """The caller's choices."""
+
+    timeout: Duration
+    raise_on_outage: bool = True
+    """If False, a wait that times out counts as taken, whatever the cause. A timeout of 0 raises anyway."""
+    taken_error: Callable[[], LockTaken] | None = None
+    """Creates the error for a taken lock. Without it, the block runs with None."""
+    outlasts_dead: bool = False
+    """Whether even a `Client` waits until a dead holder has expired."""
+    used_s: float = 0.0
+    """How much of the timeout has passed while connecting."""
+
+    def timeout_s(self) -> float:
+        """Raises InvalidInput."""
+        return seconds("timeout", self.timeout, least=0)
+
+
+@asynccontextmanager
+async def enter_timed(contest: Contest[T], wait: TimedWait) -> AsyncGenerator[T | None, None]:
+    """Hold the term or slot during the block. Raises LockTaken, RetryLater and EngineUnavailable."""
+    left_s = wait.timeout_s() - wait.used_s
+    async with AsyncExitStack() as held:
+        attempt = partial(try_enter, contest, held, left_s, raise_on_outage=wait.raise_on_outage)
+        if not contest.context.strict_timeouts:
+            value = await attempt()
+        elif wait.outlasts_dead:
+            value = await _repeat_past_dead_holder(contest, attempt)
+        else:
+            value = await ClientLimit(contest, left_s).run(attempt())
+        if value is None and wait.taken_error is not None:
+            raise wait.taken_error()
+        yield value
+
+
+async def try_enter(
+    contest: Contest[T], held: AsyncExitStack, timeout_s: float, *, raise_on_outage: bool
+) -> T | None:
+    """Make the two steps, and return None if it stays taken. Closing `held` releases the result."""
+    if timeout_s <= 0:
+        return await contest.try_once(held)
+    context = contest.context
+    status = context.engine_status
+    with suppress(TimeIsUp):
+        return await within(held.enter_async_context(contest.hold()), timeout_s, status.known_wait_s)
+    if raise_on_outage:
+        return await contest.try_once(held)
+    if status.last_error is None:
+        # Let the member leave first, because the process may be frozen once its caller has responded.
+        with suppress(TimeoutError), Timeout(context.timers(BRIEFLY_S)):
+            await context.queue_lock(contest.queue).is_busy()
+    return None
+
+
+async def _repeat_past_dead_holder(
+    contest: Contest[T], attempt: Callable[[], Awaitable[T | None]]
+) -> T | None:
+    """A dead holder's waiters turn an attempt away, but if they are clients, they will give up without a term."""
+    while True:
+        value = await attempt()
+        if value is not None or contest.context.dead_holders.expires_in(contest.groups) is None:
+            return value
+        await asyncio.sleep(MARGIN_S)
+
+
+class ClientLimit:
+    """Cancels an attempt of a `Client` whose timeout has been extended, and reports why."""
+
+    def __init__(self, contest: Contest[object], left_s: float) -> None:
+        self._contest = contest
+        self._status = contest.context.engine_status
+        self._left_s = left_s
+        self._began_s = self._status.now_s()
+        self._latest_s = self._began_s + left_s + contest.context.outage_s + MARGIN_S
+        self._obstacle: RetryLater | None = None  # at the last check
+
+    async def run(self, attempt: Awaitable[T | None]) -> T | None:
+        """Raises RetryLater if a dead holder or a promotion is in the way, and EngineUnavailable during an outage."""
+        with suppress(TimeIsUp):
+            value = await within(attempt, max(RECHECK_S, self._left_s), self._more_s, strict=True)
+            if value is None and (obstacle := self._find_obstacle()) is not None:
+                raise obstacle
+            return value
+        raise self._obstacle or no_answer(self._status, self._contest.name)
+
+    def _more_s(self) -> float:
+        self._obstacle = self._find_obstacle()
+        if self._status.now_s() >= self._latest_s:
+            return 0.0
+        if self._obstacle is not None and self._obstacle.retry_after > SOON_S:
+            return 0.0
+        return RECHECK_S
+
+    def _find_obstacle(self) -> RetryLater | None:
+        contest = self._contest
+        if (left_s := self._status.known_wait_left_s(since_s=self._began_s)) is not None:
+            problem = "the engine's server has changed, and earlier leases must expire first"
+        elif (left_s := contest.context.dead_holders.expires_in(contest.groups)) is not None:
+            problem = "its holder is probably dead, but has not expired yet"
+        else:
+            return None
+        left_s = max(left_s, MARGIN_S)
+        return RetryLater(f"{contest.name}: {problem}; retry in {left_s:.1f} s", left_s)
