@@ -9,7 +9,7 @@ import pytest
 
 from incumbent import Preference
 from incumbent.engines.api import MEMBER_VALUE_BYTES_MAX, Waiting
-from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX
+from incumbent.leadership.core.skip_times import ATTENTIVE_MAX
 from incumbent.leadership.state.member_value import CandidateInfo, member_value
 from incumbent.recipes import Lock
 from incumbent.sim.loop import simulate

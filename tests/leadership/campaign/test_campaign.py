@@ -16,10 +16,10 @@ from incumbent.errors import (
     OutcomeUnknown,
     Overloaded,
 )
-from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX
 from incumbent.leadership.campaign.queue_wait import CLAIM_AGAIN_S
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.core.lease import SessionLease
+from incumbent.leadership.core.skip_times import ATTENTIVE_MAX
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.reasons import Reason, State
 from incumbent.leadership.term import Term

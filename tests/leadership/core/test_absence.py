@@ -8,7 +8,7 @@ import pytest
 
 from incumbent.engines.api import Waiting
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, OutcomeUnknown
-from incumbent.leadership.core.absence import LOOK_S
+from incumbent.leadership.core.skip_times import ABSENT_S, ATTENTIVE_MAX, LOOK_S_EACH, NEW_S, STALL_S
 from incumbent.recipes import Lock, Semaphore
 from incumbent.sim.loop import simulate
 from tests.engines.stranger import SkippingStranger, StrangerEngine
@@ -163,7 +163,7 @@ def test_a_new_process_gets_past_30_frozen_waiters_and_a_healthy_one_keeps_its_p
             await asyncio.sleep(0.01)
         await until(
             lambda: crowd.turns == ["holder", "healthy"],
-            within_s=FREE_WITHIN_S + LOOK_S * (kind == "semaphore"),
+            within_s=FREE_WITHIN_S + STALL_S * (kind == "semaphore"),
         )
         for process in (holder, *waiters):
             process.stall_s = 0
@@ -321,6 +321,44 @@ def test_the_third_waiter_gets_past_two_frozen_ones_although_nothing_wakes_it(ki
             waiter.stall_s = TTL_S
         await holder.cluster.engine.end_session(next(iter(crowd.lab.store.sessions)))
         await until(lambda: "third" in crowd.turns, within_s=TTL_S / 2)
+
+    play(story, kind)
+
+
+@pytest.mark.parametrize("kind", [*KINDS, "election"])
+@pytest.mark.parametrize("count", [1, 2, ATTENTIVE_MAX - 1])
+@pytest.mark.parametrize("reader", ["holder", "waiter", "new caller"])
+def test_frozen_waiters_in_a_row_are_skipped_within_the_stated_bound(kind, count, reader):
+    """The formula is in the docstring of `skip_times`."""
+    if reader == "new caller":
+        notice_s = 2 * STALL_S
+    elif count == 1 or (reader == "holder" and kind != "semaphore"):
+        notice_s = STALL_S
+    else:
+        notice_s = (count + 1) * LOOK_S_EACH
+    bound_s = notice_s + count * ABSENT_S
+    if kind == "semaphore":
+        bound_s += STALL_S
+    requests_s = 0.1
+
+    async def story(crowd):
+        holder, *frozen = await crowd.add("holder", *map(str, range(count)))
+        healthy = await crowd.connect("healthy", DistantEngine(crowd.lab.store))
+        if reader != "new caller":
+            crowd.start(healthy.work())
+        await asyncio.sleep(NEW_S + 1)
+        for waiter in frozen:
+            waiter.stall_s = 1000
+        if reader == "holder":
+            holder.release.set()
+        else:
+            holder.stall_s = 1000
+            await crowd.lab.engine().end_session(next(iter(crowd.lab.store.sessions)))
+        if reader == "new caller":
+            crowd.start(healthy.work())
+        freed_s = crowd.lab.now_s
+        await until(lambda: "healthy" in crowd.turns)
+        assert count * ABSENT_S <= crowd.lab.now_s - freed_s <= bound_s + requests_s
 
     play(story, kind)
 

@@ -28,8 +28,8 @@ WAITERS = (
     ),
     mutant(
         "a frozen waiter keeps its place",
-        "leadership/core/absence",
-        "ABSENT_S: Final = 1.5",
+        "leadership/core/skip_times",
+        "ABSENT_S: Final = SKIP_S - STALL_S",
         "ABSENT_S: Final = 150.0",
         f"{ABSENCE}a_frozen_waiter_loses_its_place_and_later_joins_again",
     ),
@@ -77,8 +77,8 @@ WAITERS = (
     ),
     mutant(
         "only the next two waiters look at the queue",
-        "leadership/campaign/election_wait",
-        "LOOK_S_EACH: Final = 2.5",
+        "leadership/core/skip_times",
+        "LOOK_S_EACH: Final = SKIP_S + STALL_S",
         "LOOK_S_EACH: Final = 250.0",
         f"{ABSENCE}the_third_waiter_gets_past_two_frozen_ones_although_nothing_wakes_it",
     ),

@@ -14,22 +14,20 @@ from typing import Final
 
 from incumbent.engines.api import Claimed, Entry, Member, Waiting
 from incumbent.errors import InvalidInput
-from incumbent.leadership.campaign.candidate_policy import ATTENTIVE_MAX, CandidatePolicy, Yielded
+from incumbent.leadership.campaign.candidate_policy import CandidatePolicy, Yielded
 from incumbent.leadership.campaign.giving_up import is_taken
 from incumbent.leadership.campaign.preference import Lead, Yield
 from incumbent.leadership.campaign.queue_wait import EARLY_S, GROUP, QueueWait
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.core.absence import ABSENT_S
 from incumbent.leadership.core.lease import NS_PER_S
+from incumbent.leadership.core.skip_times import ABSENT_S, ATTENTIVE_MAX, LOOK_S_EACH
 from incumbent.leadership.reports.predecessors import Predecessors
 from incumbent.leadership.state.dead_members import all_expire_in, log_wait, poll_interval
 from incumbent.leadership.state.election_state import ElectionState
 
 GIVING_UP_PARTS: Final = 3
 """A candidate that does not want to wait allows a third of `outage_s` for those in front to give up. Their processes may be paused."""
-LOOK_S_EACH: Final = 2.5
-"""A release wakes only two waiters, which may have died together. So the next few read the queue at this interval for each member in front."""
 
 
 class BehindAnother(Exception):

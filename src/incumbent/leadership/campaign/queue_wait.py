@@ -16,9 +16,9 @@ from incumbent.engines.api import Claimed, Waiting
 from incumbent.engines.known_wait import is_known_wait
 from incumbent.leadership.campaign.wait_limit import time_left_s
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.core.absence import RETURN_S_MAX
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.core.member import OwnMember
+from incumbent.leadership.core.skip_times import RETURN_S_EACH, RETURN_S_MAX, STALL_S
 from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.leadership.watch import GroupWatch, renewed_watch
@@ -29,12 +29,8 @@ CLAIM_AGAIN_S: Final = 30.0
 lost one could otherwise leave an election without a leader for ever."""
 POLLED_PATIENCE: Final = 20
 """A candidate whose engine polls for changes waits this many times as long."""
-STALL_S: Final = 0.5
-"""A queue has stalled once a member has been second for this long, or further back for twice as long."""
 EARLY_S: Final = 0.03
 """A deadline this close counts as reached, because the event loop's timers use another clock."""
-RETURN_S_EACH: Final = 0.04
-"""After an outage, distant candidates spread their return over this time for each member of the queue, up to RETURN_S_MAX."""
 GROUP: Final = "\0"
 """In place of a member's id: the watch is about the whole queue."""
 
@@ -42,6 +38,14 @@ GROUP: Final = "\0"
 def claim_again_s(rng: Random) -> float:
     """A random time, so that many candidates that began to wait together do not claim together."""
     return rng.uniform(CLAIM_AGAIN_S / 2, CLAIM_AGAIN_S)
+
+
+def _read_after_s(answer: Waiting) -> float:
+    """How long a waiter stays in one place before it reads the queue."""
+    stall_s = 2 * STALL_S if answer.is_distant else STALL_S
+    # Only a read shows whether those in front may be dead, which extends the caller's timeout. So it must come in time.
+    left_s = time_left_s()
+    return min(stall_s, left_s / 2, left_s - STALL_S)
 
 
 class QueueWait:
@@ -62,10 +66,8 @@ class QueueWait:
         self._backoff: Backoff | None = None  # for lost watches
         self._last: Claimed | Waiting | None = None
         self._first_expires_ns = math.inf
-        self._stall: tuple[str | None, float] = (
-            None,
-            0.0,
-        )  # behind whom it is second, and when that is too long
+        self._place: str | None = None  # the member behind which it is second, or "" if it is further back
+        self._stalls_s = 0.0  # when it has been in that place for too long
 
     async def while_moving(
         self, answer: Claimed | Waiting, on_waiting: Callable[[], None]
@@ -73,19 +75,18 @@ class QueueWait:
         """Wait until this member is first, the queue has stalled, or the caller's timeout is near."""
         now_s = self._context.engine_status.now_s
         while isinstance(answer, Waiting):
-            if (place := "" if answer.is_distant else answer.behind) != self._stall[0]:
-                # Only a read shows whether those in front may be dead, which extends the timeout.
-                left_s = time_left_s()
-                self._stall = (
-                    place,
-                    now_s() + min(STALL_S * (1 + answer.is_distant), left_s / 2, left_s - STALL_S),
-                )
-            if (wait_s := self._stall[1] - now_s()) <= EARLY_S:
+            place = "" if answer.is_distant else answer.behind
+            if place != self._place:
+                self._place = place
+                self._stalls_s = now_s() + _read_after_s(answer)
+            wait_s = self._stalls_s - now_s()
+            if wait_s <= EARLY_S:
                 break
             await self.watch_predecessor(answer)
             on_waiting()
             await self.sleep(answer, wait_s)
-            self.changed, answer = True, await self.claim()
+            answer = await self.claim()
+            self.changed = True
         return answer
 
     async def claim(self) -> Claimed | Waiting:

@@ -1,6 +1,6 @@
 """Removes a waiter that has become first and doesn't begin, because its process is dead or frozen.
 
-The engine only agrees if the member has never had a successful claim. So the time here decides who loses a place, and
+The engine only agrees if the member has never had a successful claim. So `skip_times` decides who loses a place, and
 never whether two holders overlap. The timer belongs to the cluster object, and outlasts a caller with a short timeout.
 """
 
@@ -16,19 +16,10 @@ from incumbent.engines.api import Entry, Roster, SkippingEngine
 from incumbent.errors import IncumbentError
 from incumbent.leadership.core.context import CoreContext
 from incumbent.leadership.core.release import OtherMember, ReleaseReason, release
+from incumbent.leadership.core.skip_times import ABSENT_S, FOLLOWING_S, NEW_S, RETURN_S_MAX, STALL_S
 from incumbent.leadership.state.member_value import candidate_of, read_member
 from incumbent.leadership.support.environment import log
 
-ABSENT_S: Final = 1.5
-"""How long after it was seen as the first a member is skipped."""
-FOLLOWING_S: Final = (0.4, 0.1, 0.02)
-"""The same after one, two and more skips in a row, for a process that connected less than NEW_S ago. It may be killed within
-seconds, like the callers that have left those members."""
-NEW_S: Final = 5.0
-RETURN_S_MAX: Final = 12.0
-"""After an outage, healthy waiters have this long to reconnect before they are skipped."""
-LOOK_S: Final = 0.5
-"""A holder looks this long after its release whether the next one has begun."""
 GUARDS_NOTHING: Final = b"incumbent: waits for a slot"
 """The value of a member of a semaphore's queue. Its term is only the turn to take a slot, so ending it is always safe."""
 HasFreeSlot: TypeAlias = Callable[[], Awaitable[bool]]
@@ -100,7 +91,7 @@ class AbsentWaiters:
     def released(self, election: str) -> None:
         """A release only wakes the next two waiters, and they may have died together."""
         if self.can_skip and election not in self._timers:
-            self._start(election, None, lambda: asyncio.sleep(LOOK_S, result=True))
+            self._start(election, None, lambda: asyncio.sleep(STALL_S, result=True))
 
     def forget(self, election: str) -> None:
         self._stalls.pop(election, None)
@@ -138,7 +129,7 @@ class AbsentWaiters:
 
     async def _end_turn(self, target: OtherMember, first: Entry, has_free_slot: HasFreeSlot) -> bool:
         self._stalls[target.group] = Stall(self._context.engine_status.now_s())
-        await asyncio.sleep(LOOK_S)  # a busy semaphore has another first member by then
+        await asyncio.sleep(STALL_S)  # a busy semaphore has another first member by then
         roster = await self._read(target.group)
         if not _is_first(target, roster):
             return bool(roster.members) and self.may_be_absent(roster.members[0])
