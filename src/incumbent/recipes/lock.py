@@ -1,4 +1,7 @@
-"""A lock between processes: an election whose leader is called the holder."""
+"""A lock between processes: an election whose leader is called the holder.
+
+`leadership.campaign.rules` lists the differences, and `lockable` has the ways to take it.
+"""
 
 from __future__ import annotations
 
@@ -9,15 +12,14 @@ from incumbent.durations import Duration, seconds
 from incumbent.errors import EngineUnavailable, Unsupported
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.blocking.remote import Remote
-from incumbent.leadership.campaign.preference import Preference
+from incumbent.leadership.campaign.rules import lock_rules
 from incumbent.leadership.connect import Cluster
-from incumbent.leadership.election import Election, as_lock, new_run, try_run
+from incumbent.leadership.election import Election, new_run, try_run
 from incumbent.leadership.hosts.hold import HoldRequest
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting
 from incumbent.leadership.term import Term
 from incumbent.recipes.lockable import AssignableProperty, Lockable
 
-NO_PREFERENCE: Final = Preference()
 MAX_HOLD_S_MIN: Final = 0.001
 
 
@@ -120,7 +122,9 @@ class Lock(BaseLock):
 def _election(
     options: dict[str, Any], cluster: Cluster, *, history: bool, max_hold: float | None
 ) -> Election:
-    return as_lock(cluster.election(preference=NO_PREFERENCE, **options), history=history, max_hold=max_hold)
+    """Pickled locks contain this function's name and arguments."""
+    rules = lock_rules(history=history, max_hold=max_hold)
+    return cluster._lock_election(rules=rules, **options)  # noqa: SLF001  - not part of the public API
 
 
 def checked_max_hold(max_hold: Duration | None) -> float | None:

@@ -5,6 +5,9 @@ Each slot is an election, so it never has two holders and its tokens rise. That 
 A queue in front of the slots decides who gets the next one. Only its first member looks for a free slot, takes it, and then lets
 the next member look. So slots are given in the order in which they were asked for, a waiting process is in one queue only, and
 one process wakes when a slot becomes free.
+
+If that first member is dead or frozen, the second one removes it although it has a term. That is a release, so it is in the
+core (`leadership.core.absence`), which recognises such a member by the value GUARDS_NOTHING.
 """
 
 from __future__ import annotations
@@ -24,17 +27,20 @@ from typing import Final, TypeVar
 
 from incumbent.durations import Duration
 from incumbent.engines.api import Cell, CellWrite, Roster
+from incumbent.engines.inputs import check_name
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, LeadershipLost, VersionConflict
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
+from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.campaign.contest import no_answer
 from incumbent.leadership.campaign.giving_up import is_taken
 from incumbent.leadership.campaign.queue_wait import CLAIM_AGAIN_S
+from incumbent.leadership.campaign.rules import lock_rules
 from incumbent.leadership.campaign.timed_wait import TimedWait, enter_timed, try_enter
 from incumbent.leadership.campaign.wait_limit import TimeIsUp, extend_waits, within
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.core.absence import GUARDS_NOTHING
 from incumbent.leadership.core.lease import NS_PER_S
-from incumbent.leadership.election import as_lock, contest_of, new_run
+from incumbent.leadership.election import contest_of, new_run
 from incumbent.leadership.hosts.hold import HoldRequest
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting
 from incumbent.leadership.state.dead_members import all_expire_in, poll_interval
@@ -159,16 +165,15 @@ class SlotElections:
     ) -> None:
         self._short_name = name
         self.name = f"semaphore/{name}"
+        self.queue = check_name("name", f"{self.name}/queue")
         self.context = context_of(cluster)
         # One TTL and release delay for all, so that they share a session. A process whose session ended loses its place in the
         # queue and its candidacy for a slot together.
-        election = partial(cluster.election, candidate=holder, fenced=fenced, ttl=ttl)
-        self._queue = as_lock(election(f"semaphore/{name}/queue"), history=history)
-        self._slots = tuple(
-            as_lock(election(f"semaphore/{name}/{number}"), history=history, continues=True)
-            for number in range(slots)
-        )
-        self.queue = self._queue.name
+        self._election = partial(cluster._lock_election, candidate=holder, fenced=fenced, ttl=ttl)  # noqa: SLF001
+        self._rules = lock_rules(history=history)
+        # A caller that takes a slot has already waited, so it goes before the new callers of a burst.
+        slot_rules = self._rules._replace(continues_request=True)
+        self._slots = tuple(self._election(f"{self.name}/{number}", slot_rules) for number in range(slots))
         self.groups = (self.queue, *(slot.name for slot in self._slots))
         self._idle = idle_semaphores(cluster)
         self._agreed_until_ns: int | None = None
@@ -311,20 +316,31 @@ class SlotElections:
 
     async def _enter(self, held: AsyncExitStack) -> Slot:
         """Wait in the queue, take a slot, and leave the queue in any case."""
-        backoff, value = Backoff(self.context.environment.rng), GUARDS_NOTHING
-        queue_lock = self.context.queue_lock(self.queue)
-        queue_lock.has_free_slot = self._has_free_slot
+        backoff = Backoff(self.context.environment.rng)
+        is_removable = True
         while True:
             slot: Slot | None = None
             try:
-                async with new_run(self._queue, value):
+                async with self._new_turn(is_removable=is_removable):
                     slot = await self._take(held)
             except LeadershipLost as error:
                 logger.info("semaphore %s: no longer first in the queue: %s", self._short_name, error.reason)
-                value = b""  # a slow process loses its turn only once
+                is_removable = False  # a slow process loses its turn only once
             if slot is not None:
                 return slot
             await backoff.pause()
+
+    def _new_turn(self, *, is_removable: bool) -> CampaignRun:
+        """Return a campaign in the queue. If it `is_removable`, others may end its term when it leaves a slot unused."""
+        rules = self._rules._replace(has_free_slot=self._has_free_slot)
+        if not is_removable:
+            return new_run(self._election(self.queue, rules))
+        rules = rules._replace(
+            publishes_start=False,  # it holds nothing yet
+            keeps_value_after_skip=False,  # a skip is the one turn that it can lose
+            removal_cause="it did not take a free slot in time",
+        )
+        return new_run(self._election(self.queue, rules), GUARDS_NOTHING)
 
     async def _take(self, held: AsyncExitStack) -> Slot:
         """As the first of the queue, wait for a free slot and take it. `held` releases it."""

@@ -139,8 +139,8 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a semaphore has one slot more than it says",
         SEMAPHORE,
-        "            for number in range(slots)\n",
-        "            for number in range(slots + 1)\n",
+        "for number in range(slots)",
+        "for number in range(slots + 1)",
         (suite(OF_SEMAPHORE),),
     ),
     Mutant(

@@ -18,6 +18,7 @@ from incumbent.leadership.campaign.candidate_policy import CandidatePolicy, Yiel
 from incumbent.leadership.campaign.giving_up import is_taken
 from incumbent.leadership.campaign.preference import Lead, Yield
 from incumbent.leadership.campaign.queue_wait import EARLY_S, GROUP, QueueWait
+from incumbent.leadership.campaign.rules import CampaignRules
 from incumbent.leadership.campaign.wait_limit import extend_waits
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.lease import NS_PER_S
@@ -35,7 +36,7 @@ class BehindAnother(Exception):
 
 
 class ElectionWait:
-    """The decisions of one member. Up to `attentive` waiters follow every change of a short queue."""
+    """The decisions of one member."""
 
     def __init__(
         self,
@@ -44,11 +45,11 @@ class ElectionWait:
         member: Member,
         queue: QueueWait,
         *,
-        attentive: int,
+        rules: CampaignRules,
         only_as_first: bool,
     ) -> None:
         self._context, self.policy, self._member, self._queue = context, policy, member, queue
-        self._attentive = attentive
+        self._rules = rules
         self.only_as_first = only_as_first  # do not wait behind another candidate; see `giving_up`
         self.predecessors: Predecessors | None = None  # once it has read the queue
         self._gives_up_ns = math.inf  # when it stops waiting for others that give up
@@ -110,7 +111,7 @@ class ElectionWait:
         )
         if ahead:
             queue_lock.is_next = len(ahead) == 1
-            context.absent_waiters.saw(member.group, state.roster, queue_lock.has_free_slot, member.id)
+            context.absent_waiters.saw(member.group, state.roster, self._rules.has_free_slot, member.id)
         # If those in front left between the claim and the read, the next claim decides.
         if not isinstance(step, Lead) and (ahead or isinstance(answer, Claimed)):
             self._allow_for_expiry(ahead)
@@ -161,7 +162,7 @@ class ElectionWait:
 
     async def _watch_for(self, answer: Claimed | Waiting, state: ElectionState) -> bool:
         """Watch for the changes that concern this candidate. Returns False if it must claim again before it waits."""
-        attentive = self._attentive if len(state.queue) <= self._attentive + 1 else 1
+        attentive = self._rules.attentive if len(state.queue) <= self._rules.attentive + 1 else 1
         # One that may give up has to see every flag that is cleared.
         if isinstance(answer, Waiting) and not (
             self.only_as_first or state.is_near(answer.behind, attentive)

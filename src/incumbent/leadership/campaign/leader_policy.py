@@ -17,7 +17,6 @@ from incumbent.leadership.campaign.candidacy import Candidacy
 from incumbent.leadership.campaign.handover import HandoverProcedure, LeadingCampaign
 from incumbent.leadership.campaign.preference import REASONS, KeepPlace, Yield, decide_as_leader
 from incumbent.leadership.context import ClientContext
-from incumbent.leadership.core.absence import GUARDS_NOTHING
 from incumbent.leadership.core.lease import NS_PER_MS, NS_PER_S
 from incumbent.leadership.reasons import EVICTIONS, Reason
 from incumbent.leadership.results import Handover, ResultCode
@@ -152,7 +151,7 @@ class LeaderPolicy:
     async def publish_start(self) -> None:
         """Store the start of a long term in the member, unless the history has it. Cancel this when the term ends."""
         context, candidacy = self._context, self._candidacy
-        if candidacy.history or candidacy.value == GUARDS_NOTHING:
+        if candidacy.rules.history or not candidacy.rules.publishes_start:
             return
         environment = context.environment
         led_ns = environment.clock.now_ns() - self._elected_ns

@@ -148,9 +148,10 @@ class EngineStatus:
             return None
         return EngineUnavailable(f"no response for {self.now_s() - sent_s:.1f} s")
 
-    def accepted(self, election: str, *, is_lock: bool = False) -> None:
+    def accepted(self, election: str, *, comes_in_bursts: bool) -> None:
         """The engine accepted this cluster object as a candidate there: address, login and rights were correct once."""
-        (self._accepted_locks if is_lock else self._accepted_in)[election] = None
+        names = self._accepted_locks if comes_in_bursts else self._accepted_in
+        names[election] = None
 
     def was_accepted(self, election: str) -> bool:
         return election in self._accepted_in or election in self._accepted_locks

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any
 
 
@@ -20,7 +20,6 @@ class QueueLock:
         self.was_asked_for = False  # by somebody else, since the owner acquired it or called `is_wanted`
         self.has_waiters = False  # in the engine's queue, behind the owner
         self.is_next = False  # the owner was second when it last read the queue
-        self.has_free_slot: Callable[[], Awaitable[bool]] | None = None  # only for a semaphore's queue
         self.place: tuple[Any, bytes] | None = None
         """The `OwnMember` of an owner that gave up, and its value. The next owner takes it over, or makes it leave."""
 
