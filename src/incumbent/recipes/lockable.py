@@ -1,6 +1,7 @@
 """The ways to take a lock or a semaphore's slot.
 
-``with lock:`` and `acquire` enter a new `Hold` each time, and only have to find the right one again at the release.
+Each of them gets a new `Hold` from `hold` or `try_hold`, and that does the waiting and releasing. With ``with lock:`` and
+`acquire`, the caller never sees the hold. So this object records it, and `open_holds` finds it again at the release.
 """
 
 # ruff: noqa: SLF001  - this layer reads the state of its holds
@@ -9,14 +10,12 @@
 from __future__ import annotations
 
 import math
-import os
 import threading
-import weakref
 from asyncio import events
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NoReturn, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, cast
 
 from incumbent.durations import Duration
 from incumbent.errors import LeadershipLost, LockTaken, Unsupported
@@ -26,10 +25,19 @@ from incumbent.leadership.blocking.remote import Remote, TimedBlock
 from incumbent.leadership.campaign.timed_wait import TimedWait
 from incumbent.leadership.connect import Cluster
 from incumbent.leadership.homes import home_of
+from incumbent.leadership.hosts import open_holds
 from incumbent.leadership.hosts.body import body_in
-from incumbent.leadership.hosts.frames import Presence, delegate_statement, tracked_exit
-from incumbent.leadership.hosts.hold import Hold, HoldRequest, current_task, extend_to_thread
+from incumbent.leadership.hosts.frames import delegate_statement, tracked_exit
+from incumbent.leadership.hosts.hold import (
+    Hold,
+    HoldRequest,
+    HoldState,
+    HoldUsage,
+    current_task,
+    extend_to_thread,
+)
 from incumbent.leadership.hosts.near_misses import warn_of_unstable_name
+from incumbent.leadership.hosts.open_holds import EndsBy, OpenHolds
 from incumbent.leadership.support.environment import log
 from incumbent.recipes.open_transaction import transaction_check
 
@@ -43,14 +51,6 @@ class AssignableProperty(cached_property[T]):
 
         def __get__(self, instance: object, owner: type | None = None) -> Any:
             return self if instance is None else self.func(instance)
-
-
-class HeldBy(NamedTuple):
-    pid: int
-    hold: weakref.ref[Hold[Any]]
-    caller: weakref.ref[Any]  # a task or thread
-    # None if a ``with`` statement keeps it, which may be in a generator that gets dropped.
-    kept: Hold[Any] | None
 
 
 class Lockable(Generic[T]):
@@ -68,13 +68,18 @@ class Lockable(Generic[T]):
         block: Callable[[Any], AbstractAsyncContextManager[T]],
         try_block: TimedBlock[Any, T],
     ) -> None:
+        # `make` creates the object that lives on the cluster's event loop: an `Election` or `SlotElections`. The home
+        # passes it to `block` for a wait without a limit, or to `try_block` for one with a timeout.
+        # Pickles contain these attributes in this order.
         if self._is_blocking:
             self._connection = connection_of(cluster)
         self._home = home_of(cluster, make, partial(transaction_check, name))
         warn_of_unstable_name(name)
-        self.name, self._request, self._block, self._try_block = name, request, block, try_block
-        # Not weak keys, which the garbage collector clears before a finalizer can release.
-        self._held_by: dict[Presence, HeldBy] = {}
+        self.name = name
+        self._request = request
+        self._block = block
+        self._try_block = try_block
+        self._held_by: OpenHolds = {}
 
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_held_by": {}}  # a copy holds nothing
@@ -139,14 +144,14 @@ class Lockable(Generic[T]):
         """
         if events._get_running_loop() is not None or not isinstance(self._home, Remote):
             raise self._needs_await("acquire")
-        hold = self._detached(blocking, timeout)
+        hold = self._hold_to_acquire(blocking, timeout)
         try:
             hold.__enter__()
-            self._record(hold, _caller(), kept=True)
+            self._keep_until_release(hold, _caller())
         except LockTaken:
             return False
         except BaseException as error:  # a signal handler can raise after the hold was entered
-            self._held_by.pop(hold._presence, None)
+            open_holds.remove(self._held_by, hold)
             hold.__exit__(type(error), error, None)
             raise
         return True
@@ -164,7 +169,8 @@ class Lockable(Generic[T]):
         """
         if not isinstance(self._home, Remote):
             raise self._needs_await("release")
-        self._take(self._releasable(_caller(), held)).__exit__(None, None, None)
+        hold = self._take(self._releasable(_caller(), held))
+        hold.__exit__(None, None, None)
 
     def acquire_async(
         self, blocking: bool = True, timeout: Duration | None = -1
@@ -173,12 +179,12 @@ class Lockable(Generic[T]):
         caller = self._async_caller("acquire")
 
         async def acquire_async() -> bool:
-            hold = self._detached(blocking, timeout)
+            hold = self._hold_to_acquire(blocking, timeout)
             try:
                 await hold.__aenter__()
             except LockTaken:
                 return False
-            self._record(hold, caller, kept=True)
+            self._keep_until_release(hold, caller)
             return True
 
         return MustBeAwaited(acquire_async())
@@ -188,41 +194,46 @@ class Lockable(Generic[T]):
         caller = self._async_caller("release")
 
         async def release_async() -> None:
-            await self._take(self._releasable(caller, held)).__aexit__(None, None, None)
+            hold = self._take(self._releasable(caller, held))
+            await hold.__aexit__(None, None, None)
 
         return release_async()
 
+    # If a ``with`` statement calls the enter method, `delegate_statement` makes it pass `hold` to the exit method.
+
     def __enter__(self) -> T:
         hold = self.hold()
-        kept = not delegate_statement(self, hold)
+        ends_by = EndsBy.STATEMENT if delegate_statement(self, hold) else EndsBy.EXIT_CALL
         value = hold.__enter__()
-        self._record(hold, _caller(), kept=kept)
+        open_holds.add(self._held_by, hold, ends_by, _caller())
         return value
 
     @tracked_exit
     def __exit__(self, *exception: Any, hold: Hold[T] | None = None) -> None:
-        self._ending(hold).__exit__(*exception)
+        self._hold_to_exit(hold).__exit__(*exception)
 
     async def __aenter__(self) -> T:
         hold = self.hold()
         # An override may have awaited, and the latest statement of this thread is then another task's.
-        kept = type(self).__aenter__ is not Lockable.__aenter__ or not delegate_statement(self, hold)
+        is_direct = type(self).__aenter__ is Lockable.__aenter__
+        ends_by = EndsBy.STATEMENT if is_direct and delegate_statement(self, hold) else EndsBy.EXIT_CALL
         value = await hold.__aenter__()
-        self._record(hold, _caller(), kept=kept)
+        open_holds.add(self._held_by, hold, ends_by, _caller())
         return value
 
     @tracked_exit
     async def __aexit__(self, *exception: Any, hold: Hold[T] | None = None) -> None:
-        await self._ending(hold).__aexit__(*exception)
+        await self._hold_to_exit(hold).__aexit__(*exception)
 
-    async def _release_own(self) -> None:
-        """A task that closes the cluster can't wait for its own release."""
-        for hold in self._own(_caller()):
-            if hold._is_detached:
-                with suppress(LeadershipLost):
-                    await hold.__aexit__(None, None, None)
-        if any(hold._is_detached and hold._runs() for hold in self._holds()):
-            log.warning("%s: closing the cluster waits for a call of release()", self.name)
+    def _hold_to_exit(self, hold: Hold[T] | None) -> Hold[T]:
+        """`hold` is the statement's own, or None if other code calls the exit method."""
+        if hold is None:
+            return self._take(open_holds.for_exit_call(self._held_by, _caller()))
+        if hold._state is HoldState.HOLDING:
+            open_holds.remove(self._held_by, hold)
+            return hold
+        # The block has called `release`, and may have acquired it again.
+        return self._take(open_holds.own(self._held_by, _caller()))
 
     def _needs_await(self, verb: str) -> Unsupported:
         return Unsupported(
@@ -236,85 +247,64 @@ class Lockable(Generic[T]):
             raise Unsupported(f"{self.name}: {verb}_async() needs asyncio; in blocking code, call {verb}()")
         return _caller()
 
-    def _detached(self, blocking: bool | None, timeout: Duration | None) -> Hold[T]:
-        if blocking not in (True, False, None):  # filelock and tooz take the timeout here
-            raise ValueError(f"blocking: is {blocking!r}; pass True or False, and a time limit as timeout=")
-        timeout = None if timeout in (-1, math.inf) else timeout
-        waits = blocking or blocking is None  # redis-py's default
-        if timeout is not None and (not waits or (isinstance(timeout, (int, float)) and timeout < 0)):
-            raise ValueError(f"timeout: is {timeout!r}; pass -1, or at least 0 together with blocking=True")
-        hold = self.hold(timeout if waits else 0)
-        hold._is_detached = True
+    def _hold_to_acquire(self, blocking: bool | None, timeout: Duration | None) -> Hold[T]:
+        hold = self.hold(_timeout_of_acquire(blocking, timeout))
+        hold._usage = HoldUsage.ACQUIRE
         return hold
 
-    def _record(self, hold: Hold[T], caller: object, *, kept: bool) -> None:
-        if hold._is_detached:
-            hold._block.detach()
-            if (body := body_in(hold._value)) is not None:
-                body.before_close = self._release_own
-            if self._request.reentrant:
-                extend_to_thread(hold)
-        earlier = self._holds()  # always, because this also forgets the ended ones
-        if hold._is_detached and any(each._is_detached and not _is_valid(each) for each in earlier):
+    def _keep_until_release(self, hold: Hold[T], caller: object) -> None:
+        """Let an entered hold outlive the call of `acquire`, and its thread or task."""
+        hold._block.detach()
+        if (body := body_in(hold._value)) is not None:
+            body.before_close = self._release_own
+        if self._request.reentrant:
+            extend_to_thread(hold)
+        if not all(open_holds.is_valid(each) for each in open_holds.acquired(self._held_by)):
             log.warning(
                 "%s: an earlier acquisition was lost but not released, so release() may confuse it with this "
                 "one; release each of them, and pass its term or slot",
                 self.name,
             )
-        self._held_by[hold._presence] = HeldBy(
-            os.getpid(), weakref.ref(hold), weakref.ref(caller), hold if kept else None
-        )
+        open_holds.add(self._held_by, hold, EndsBy.RELEASE, caller)
 
-    def _holds(self) -> dict[Hold[T], HeldBy]:
-        """Return this process's holds, oldest first, and forget statements that ended without their exit method."""
-        holds = {}
-        for key, by in self._held_by.copy().items():
-            if (hold := by.kept or by.hold()) is None or (by.kept is None and not hold._runs()):
-                self._held_by.pop(key, None)
-            elif by.pid == os.getpid():
-                holds[hold] = by
-        return holds
-
-    def _own(self, caller: object) -> list[Hold[T]]:
-        return [hold for hold, by in reversed(self._holds().items()) if by.caller() is caller]
+    async def _release_own(self) -> None:
+        """A task that closes the cluster can't wait for its own release."""
+        for hold in open_holds.own_acquired(self._held_by, _caller()):
+            with suppress(LeadershipLost):
+                await hold.__aexit__(None, None, None)
+        if any(hold._runs() for hold in open_holds.acquired(self._held_by)):
+            log.warning("%s: closing the cluster waits for a call of release()", self.name)
 
     def _releasable(self, caller: object, held: T | None = None) -> list[Hold[T]]:
-        own, acquired = self._own(caller), [hold for hold in self._holds() if hold._is_detached]
-        if held is not None:
-            return [hold for hold in own + acquired if hold._value is held]
-        return (
-            [hold for hold in own if hold._is_detached]
-            or own
-            or ([] if self._request.reentrant else acquired)
-        )
+        return open_holds.for_release(self._held_by, caller, held, reentrant=self._request.reentrant)
 
     def _current(self) -> T | None:
-        return next((hold._value for hold in self._own(_caller()) or self._releasable(_caller())), None)
+        """The value of `Lock.term` and `Semaphore.slot`."""
+        caller = _caller()
+        holds = open_holds.own(self._held_by, caller) or self._releasable(caller)
+        return cast("T", holds[0]._value) if holds else None
 
-    def _ending(self, hold: Hold[T] | None) -> Hold[T]:
-        """Return the hold that an exit method leaves. Only a ``with`` statement passes its own."""
-        if hold is not None and hold._runner is not None:
-            self._held_by.pop(hold._presence, None)
-            return hold
-        own = self._own(_caller())
-        if hold is not None:  # the block has released it, and may have acquired it again
-            return self._take(own)
-        kept = [by.kept for by in self._held_by.copy().values() if by.kept is not None]
-        return self._take([each for each in own if each in kept] or kept)
-
-    def _take(self, holds: list[Hold[T]]) -> Hold[T]:
-        # Lost ones come first, because ending a valid one by mistake would allow two holders.
-        for hold in sorted(holds, key=_is_valid):
-            if self._held_by.pop(hold._presence, None) is not None:  # another thread can be faster
-                return hold
-        raise RuntimeError(
-            f"{self.name}: nothing to release; release once for each successful acquire, on the same object and "
-            "in the same process"
-        )
+    def _take(self, candidates: list[Hold[T]]) -> Hold[T]:
+        hold = open_holds.take_one(self._held_by, candidates)
+        if hold is None:
+            raise RuntimeError(
+                f"{self.name}: nothing to release; release once for each successful acquire, on the same object and "
+                "in the same process"
+            )
+        return hold
 
 
-def _is_valid(hold: Hold[Any]) -> bool:
-    return bool(getattr(hold._value, "term", hold._value).is_valid)
+def _timeout_of_acquire(blocking: bool | None, timeout: Duration | None) -> Duration | None:
+    """Convert the arguments of `threading.Lock.acquire` to the timeout of `hold`. Raises ValueError."""
+    if blocking not in (True, False, None):  # filelock and tooz take the timeout here
+        raise ValueError(f"blocking: is {blocking!r}; pass True or False, and a time limit as timeout=")
+    waits = blocking or blocking is None  # redis-py's default
+    if timeout in (None, -1, math.inf):
+        return None if waits else 0
+    is_negative = isinstance(timeout, (int, float)) and timeout < 0
+    if is_negative or not waits:
+        raise ValueError(f"timeout: is {timeout!r}; pass -1, or at least 0 together with blocking=True")
+    return timeout
 
 
 def _caller() -> object:

@@ -50,8 +50,8 @@ BLOCKS = (
     Mutant(
         "block: anybody who inherits the context reenters",
         HOLD,
-        "[hold for hold in running if hold._encloses_caller()]",
-        "running",
+        "return call is not None and self._task is current_task() and call in running_calls()",
+        "return True",
         application("test_a_pool_thread_does_not_reenter_another_requests_lock"),
     ),
     Mutant(

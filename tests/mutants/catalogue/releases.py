@@ -14,28 +14,29 @@ def mutant(name, file, text, instead, test):
     return Mutant(f"release: {name}", f"leadership/{file}.py", text, instead, (suite(test),))
 
 
-def form_mutant(name, text, instead, test):
-    return Mutant(f"release: {name}", "recipes/lockable.py", text, instead, (suite(FORMS + test),))
+def form_mutant(name, text, instead, test, file="leadership/hosts/open_holds.py"):
+    return Mutant(f"release: {name}", file, text, instead, (suite(FORMS + test),))
 
 
 RELEASES = (
     form_mutant(
         "a late release ends the newest term",
-        "key=_is_valid",
+        "key=is_valid",
         "key=bool",
         "test_a_late_release_spares_the_next_holder_of_the_same_object",
     ),
     form_mutant(
         "a thread releases another's block",
-        "for hold in self._holds() if hold._is_detached",
-        "for hold in self._holds()",
+        "in _of_process(holds) if record.ends_by is EndsBy.RELEASE",
+        "in _of_process(holds)",
         "test_release_does_not_end_another_threads_block",
     ),
     form_mutant(
         "a statement leaves its thread's latest block",
-        "if hold is not None and hold._runner is not None:",
+        "if hold._state is HoldState.HOLDING:",
         "if False:",
         "test_interleaved_blocks_of_one_thread_each_release_their_own_slot",
+        file="recipes/lockable.py",
     ),
     mutant(
         "an acquired lock ends with its event loop",

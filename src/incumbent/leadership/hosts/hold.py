@@ -6,7 +6,13 @@ Whatever is held, the same rules apply:
 - A block lasts for as long as it can still be left, whichever thread or task leaves it.
 - A block that would wait for an enclosing block is reported or, if it is reentrant, shares its lock.
 
-`LoopHold` applies them on the cluster's own event loop, and `shared_hold.SharedHold` everywhere else.
+`LoopHold` applies them on the cluster's own event loop, and `shared_hold.SharedHold` everywhere else. Both
+take the same steps:
+
+1. Look for outer blocks with the same name, and share the lock of one or check that waiting can succeed.
+2. Enter the *manager*, such as a `CampaignRun`, which waits and returns the term or slot.
+3. Register the application's block as a worker of that term. The core doesn't release while a worker runs.
+4. When the last of the blocks that share it has ended, exit the manager.
 """
 
 # ruff: noqa: SLF001  - nested blocks read each other's state
@@ -18,17 +24,19 @@ import weakref
 from asyncio import events
 from collections.abc import AsyncGenerator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from contextvars import Context, ContextVar
+from contextvars import Context
+from enum import Enum, auto
 from functools import partial
 from types import FrameType, TracebackType
-from typing import Any, Final, Generic, NamedTuple, Self, TypeAlias, TypeVar, cast
+from typing import Any, Final, Generic, NamedTuple, Self, TypeVar, cast
 
 from incumbent.errors import InvalidInput, Unsupported
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.hosts.block import Block, ClosingGenerator, HoldingBlock, holding_blocks
 from incumbent.leadership.hosts.body import Body, BodyDied, body_in
 from incumbent.leadership.hosts.dropped_generators import collecting
-from incumbent.leadership.hosts.frames import Presence, block_site, running_calls
+from incumbent.leadership.hosts.entered_holds import Key, remember, running_holds
+from incumbent.leadership.hosts.frames import NO_SITE, Presence, block_site, running_calls
 from incumbent.leadership.hosts.near_misses import warn_of_unused
 from incumbent.leadership.support.environment import log
 from incumbent.system.tasks import require_asyncio, start_task
@@ -44,12 +52,6 @@ DROPPED: Final = "%s: a block was dropped without being left, so it is released"
 DROPPED_LOOK_S: Final = 0.5
 """How often to check whether a block can still be left after its task has ended."""
 
-Key: TypeAlias = tuple[int, str]
-References: TypeAlias = "tuple[weakref.ref[Hold[Any]], ...]"
-NONE_ENTERED: Final[dict[Key, References]] = {}
-_entered: ContextVar[dict[Key, References]] = ContextVar("incumbent_holds")
-"""The blocks that this context has entered, by cluster and name. Contexts share the dictionary, so it is never changed."""
-
 
 class HoldRequest(NamedTuple):
     """What a block requests, as far as the rules for nesting need to know."""
@@ -61,27 +63,48 @@ class HoldRequest(NamedTuple):
     reserved: bool = False  # a pickled lock has five fields here
 
 
+class HoldState(Enum):
+    """A hold only moves down this list."""
+
+    NEW = auto()  # dropping it now logs a warning
+    ENTERED = auto()  # it holds nothing: it is waiting, or its wait has failed or timed out
+    HOLDING = auto()  # its block runs, unless the application has dropped it: see `Hold._runs`
+    LEFT = auto()
+
+
+class HoldUsage(Enum):
+    """What enters a hold. It is set before that."""
+
+    BLOCK = auto()  # a ``with`` statement or an exit stack
+    LOCKED_CALL = auto()  # a call of an async `locked` function
+    ACQUIRE = auto()  # ``lock.acquire()``, which has no statement and lasts until ``release()``
+
+
 class Hold(Generic[T_co]):
     """The context manager of a lock or a semaphore. It can be entered once.
 
     It works with ``async with``. Unless its cluster is from `incumbent.connect`, it also works with ``with``.
     """
 
-    # Not the thread, because a pool's thread can enter a block in a generator and then serve somebody else.
-    _runner: tuple[asyncio.Task[Any] | None, FrameType | None] | None = None
-    _block: HoldingBlock  # set on entering
-    _value: Any = None
-    _is_call = _is_detached = False
+    _state = HoldState.NEW
+    _usage = HoldUsage.BLOCK
+    _block: HoldingBlock  # its entry among the term's workers; set on entering
+    _value: Any = None  # the term or slot
+    # While it is HOLDING: the task and the call that contain its block, as far as they are known. The thread doesn't
+    # count, because a pool's thread can enter a block in a generator and then serve somebody else.
+    _task: asyncio.Task[Any] | None = None
+    _call: FrameType | None = None
 
     def __init__(self, request: HoldRequest) -> None:
         self._request = request
-        # `pop` is atomic, so only one thread can enter. Not `__del__`, which could swallow a signal's exception.
+        # Entering removes this one item. Its callback replaces `__del__`, which could swallow a signal's exception.
         self._unused = [weakref.ref(self, partial(warn_of_unused, request.name, "was never entered"))]
+        # The presence is true for as long as this object exists, so its block can tell that it was dropped.
         self._presence = Presence()
         self._token = self._presence.token
 
     def __bool__(self) -> bool:
-        if self._unused:
+        if self._state is HoldState.NEW:
             warn_of_unused(self._request.name, "is always true and was not entered")
         return True
 
@@ -104,84 +127,114 @@ class Hold(Generic[T_co]):
     ) -> None:
         raise NotImplementedError
 
-    def _use(self) -> None:
+    # --- the changes of state -------------------------------------------------------------------------------------
+
+    def _set_entered(self) -> None:
         try:
+            # This is atomic, so only one thread can enter.
             self._unused.pop()
         except IndexError:
             raise Unsupported(
                 f"{self._request.name}: this context manager was entered before; keep the lock or the election "
                 "instead, and call its method in each `with` statement"
             ) from None
+        self._state = HoldState.ENTERED
+
+    def _set_result(self, key: Key, value: Any, call: FrameType | None) -> None:
+        """The wait is over, and the block is about to run."""
+        has_timed_out = value is None and not self._request.waits
+        if has_timed_out:
+            return
+        self._value = value
+        self._task = current_task()
+        self._call = call
+        self._state = HoldState.HOLDING
+        remember(key, self)
+
+    def _set_left(self) -> None:
+        self._block.has_left = True
+        self._state = HoldState.LEFT
+        # These would keep the application's objects alive.
+        self._call = None
+        self._task = None
+        self._block.task = None
+        self._block.thread = None
 
     def _runs(self) -> bool:
-        return self._runner is not None and self._block.is_running()
+        """Whether it holds something, and its block can still be left."""
+        return self._state is HoldState.HOLDING and self._block.is_running()
+
+    # --- nesting: `outer` are the running holds of the same name that the caller's context has entered -------------
 
     def _encloses_caller(self) -> bool:
-        runner = self._runner
-        return (
-            runner is not None
-            and runner[0] is current_task()
-            and any(call is runner[1] for call in running_calls())
-        )
+        call = self._call
+        return call is not None and self._task is current_task() and call in running_calls()
 
-    def _outer(self, key: Key, *, may_wait: bool = False) -> tuple[Self | None, Block | None]:
-        """Return the block whose lock this one shares, and a block for which it may wait forever.
+    def _hold_to_share(self, outer: list[Self]) -> Self | None:
+        """For a reentrant lock, return the innermost hold whose block the caller is in."""
+        if self._request.reentrant:
+            for hold in reversed(outer):
+                if hold._encloses_caller():
+                    return hold
+        return None
 
-        Raises InvalidInput if it certainly would. With `may_wait`, that is only logged, unless one `locked`
-        function calls another.
+    def _check_for_deadlock(self, outer: list[Self], *, may_wait: bool = False) -> Block | None:
+        """Raise InvalidInput if the caller would wait for itself. If that is uncertain, return the block in its way.
+
+        With `may_wait`, the error is only logged, unless one `locked` function calls another.
         """
-        references = _entered.get(NONE_ENTERED).get(key)
-        if not references:
-            return None, None
         request = self._request
-        running = cast("list[Self]", [hold for each in references if (hold := each()) and hold._runs()])
-        if not running:
-            return None, None
-        enclosing = [hold for hold in running if hold._encloses_caller()]
-        if enclosing and request.reentrant:
-            return enclosing[-1], None
-        if request.waits and len(enclosing) >= request.slots:
-            if may_wait and not (self._is_call and enclosing[-1]._is_call):
-                log.warning(
-                    "%s: the caller holds this already, and waits until it is cancelled; %s",
-                    request.name,
-                    NESTING_FIX,
-                )
-                return None, None
+        if not request.waits or len(outer) < request.slots:
+            return None
+        enclosing = [hold for hold in outer if hold._encloses_caller()]
+        if len(enclosing) < request.slots:
+            return outer[-1]._block  # it has started the caller, and may or may not wait for it
+        are_both_calls = (
+            self._usage is HoldUsage.LOCKED_CALL and enclosing[-1]._usage is HoldUsage.LOCKED_CALL
+        )
+        if are_both_calls or not may_wait:
             raise InvalidInput(
                 "name", f"{request.name!r} is held by the caller, which would wait forever", NESTING_FIX
             )
-        return None, running[-1]._block if request.waits and len(running) >= request.slots else None
-
-    def _began(self, key: Key, value: Any, frame: FrameType | None) -> None:
-        self._value, self._runner = value, (current_task(), frame)
-        before = _entered.get(NONE_ENTERED)
-        # A block can end in another context, so finished ones are removed here: whenever the size has doubled.
-        if len(before).bit_count() == 1:
-            entered = {each: running for each in before if (running := _running(before[each]))}
-        else:
-            entered = before.copy()
-        entered[key] = (
-            (*_running(entered[key]), weakref.ref(self)) if key in entered else (weakref.ref(self),)
+        log.warning(
+            "%s: the caller holds this already, and waits until it is cancelled; %s",
+            request.name,
+            NESTING_FIX,
         )
-        _entered.set(entered)
+        return None
+
+    # --- async blocks ---------------------------------------------------------------------------------------------
 
     def _new_async_block(self, frame: FrameType | None, *, in_generator: bool) -> HoldingBlock:
-        self._block = block = HoldingBlock(self._presence)
-        block.is_async, block.task = True, asyncio.current_task()
+        block = HoldingBlock(self._presence)
+        block.is_async = True
+        block.task = asyncio.current_task()
         if frame is not None and in_generator:
-            block.generator = id(frame)
+            block.generator = id(frame)  # a loss cancels the task that is iterating it then
+        self._block = block
         return block
 
     def _outlast_generator(self, workers: Workers) -> None:
-        """Call this when a GeneratorExit ends an async block."""
-        frame, loop = self._runner[1] if self._runner else None, events._get_running_loop()
+        """When a GeneratorExit ends an async block, delay the release until the generator around it has cleaned up."""
+        frame = self._call
+        loop = events._get_running_loop()
         if self._block.generator and frame is not None and loop is not None and frame not in running_calls():
             workers.add(ClosingGenerator(frame, loop))
 
 
+def watched(
+    manager: AbstractAsyncContextManager[T], name: str, ahead: Block | None, *, in_generator: bool
+) -> AbstractAsyncContextManager[T]:
+    """Add the checks that only some blocks need: for a possible deadlock with `ahead`, and for a dropped generator."""
+    if ahead is not None:
+        manager = _warning_while_behind(ahead, name, manager)
+    if in_generator:
+        manager = collecting(manager)
+    return manager
+
+
 @asynccontextmanager
-async def warning_while_behind(
+async def _warning_while_behind(
     ahead: Block, name: str, manager: AbstractAsyncContextManager[T]
 ) -> AsyncGenerator[T, None]:
     """Enter `manager` on the cluster's event loop, and log a warning if the block `ahead` keeps it waiting."""
@@ -204,19 +257,17 @@ async def warning_while_behind(
         timer.cancel()
 
 
-def _running(references: References) -> References:
-    return tuple([each for each in references if (hold := each()) and hold._runs()])
-
-
 def as_call(hold: Hold[T]) -> Hold[T]:
     """Mark the block around a call of a `locked` function."""
-    hold._is_call = True
+    hold._usage = HoldUsage.LOCKED_CALL
     return hold
 
 
 def extend_to_thread(hold: Hold[Any]) -> None:
     """Count all later code of this thread as nested in a block that outlives the call which entered it."""
-    hold._runner = (current_task(), [*running_calls()][-1])
+    *_, outermost = running_calls()
+    hold._task = current_task()
+    hold._call = outermost
 
 
 def current_task() -> asyncio.Task[Any] | None:
@@ -233,31 +284,32 @@ class LoopHold(Hold[T_co]):
         super().__init__(request)
         self._key = (id(cluster), request.name)
         self._manager = manager
-        self._held: _LoopAcquisition | None = None
+        self._held: _LoopAcquisition | None = None  # while its block runs
 
     def __call__(self, function: F) -> F:
         """Decorate an async function, if the underlying context manager can."""
-        self._unused[:] = [weakref.ref(self)] * len(self._unused)  # without the warning
+        if self._state is HoldState.NEW:
+            self._unused = [weakref.ref(self)]  # without the warning, because a decorator is never entered
         return cast(F, cast(Any, self._manager)(function))
 
     async def __aenter__(self) -> T_co:
-        self._use()
+        self._set_entered()
         require_asyncio()
-        frame, in_generator = (None, False) if self._is_detached else block_site()
-        shared, ahead = self._outer(self._key, may_wait=True)  # the caller may have set a timeout
+        frame, in_generator = NO_SITE if self._usage is HoldUsage.ACQUIRE else block_site()
+        outer = running_holds(self._key)
+        shared = self._hold_to_share(outer)
         if shared is not None and shared._held is not None:
-            value, held = shared._value, shared._held
+            held = shared._held
+            value = shared._value
             value.check()
         else:
-            name, manager = self._request.name, self._manager
-            manager = manager if ahead is None else warning_while_behind(ahead, name, manager)
-            manager = collecting(manager) if in_generator else manager
+            ahead = self._check_for_deadlock(outer, may_wait=True)  # the caller may have set a timeout
+            manager = watched(self._manager, self._request.name, ahead, in_generator=in_generator)
             value = await manager.__aenter__()
-            held = _LoopAcquisition(name, manager, body_in(value))
+            held = _LoopAcquisition(self._request.name, manager, body_in(value))
         self._held = held
         held.workers.add(self._new_async_block(frame, in_generator=in_generator))
-        if value is not None or self._request.waits:
-            self._began(self._key, value, frame)
+        self._set_result(self._key, value, frame)
         return cast("T_co", value)
 
     async def __aexit__(
@@ -267,31 +319,34 @@ class LoopHold(Hold[T_co]):
             return
         if exc_type is GeneratorExit:
             self._outlast_generator(held.workers)
-        self._held = self._runner = None
-        self._block.has_left, self._block.task = True, None
+        self._set_left()
+        self._held = None
         held.workers.finish(self._block)
-        if holding_blocks(held.workers):
+        if holding_blocks(held.workers):  # another block shares the lock, and releases it later
             if exc is None:
                 self._value.check()
         elif events._get_running_loop() in (held.loop, None):
             await held.exit(exc_type, exc, traceback)
-        else:
+        else:  # an exit stack is being closed on another event loop
             leaving = held.exit(exc_type, exc, traceback)
             await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(leaving, held.loop))
 
 
-_abandoned: Final = set[asyncio.Task[None]]()
+_abandoned: Final = set[asyncio.Task[None]]()  # asyncio doesn't keep tasks alive
 
 
 class _LoopAcquisition:
     """The context manager that the blocks of one task share. It is also exited if the application drops them."""
 
     def __init__(self, name: str, manager: AbstractAsyncContextManager[Any], body: Body | None) -> None:
-        self._name, self._manager = name, manager
+        self._name = name
+        self._manager = manager
+        # A membership and a wait that has timed out have no term.
         self.workers = Workers() if body is None else body.workers
         if body is not None:
             body.cancellation.workers = self.workers
-        self._has_exited, self._task = False, asyncio.current_task()
+        self._has_exited = False
+        self._task = asyncio.current_task()  # until it has ended
         assert self._task is not None
         self.loop = self._task.get_loop()
         self._task.add_done_callback(self._on_task_done, context=Context())
@@ -304,7 +359,9 @@ class _LoopAcquisition:
             await self._manager.__aexit__(*exception)
 
     def _on_task_done(self, _: object = None) -> None:
-        self._task, blocks = None, self.workers.unfinished(HoldingBlock)
+        """The task has ended inside the block. Release the lock once nobody can leave that block any more."""
+        self._task = None
+        blocks = self.workers.unfinished(HoldingBlock)
         for block in blocks:
             block.forget_ended_host()
         # Another task can still leave the block, as with an exit stack that is closed at shutdown.

@@ -22,10 +22,10 @@ from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.hosts.block import HoldingBlock, holding_blocks
 from incumbent.leadership.hosts.body import BlockFailed, BodyDied, body_in, error_of
 from incumbent.leadership.hosts.cancellation import Cancellation
-from incumbent.leadership.hosts.dropped_generators import collecting
-from incumbent.leadership.hosts.frames import block_site, running_statement, tracked_exit
+from incumbent.leadership.hosts.entered_holds import Key, running_holds
+from incumbent.leadership.hosts.frames import NO_SITE, block_site, running_statement, tracked_exit
 from incumbent.leadership.hosts.health_probe import application_loop
-from incumbent.leadership.hosts.hold import DROPPED, Hold, HoldRequest, Key, warning_while_behind
+from incumbent.leadership.hosts.hold import DROPPED, Hold, HoldRequest, HoldState, HoldUsage, watched
 from incumbent.leadership.support.environment import log
 from incumbent.system import native
 from incumbent.system.portal import Job, Outlasted, Portal
@@ -131,15 +131,15 @@ class SharedHold(Hold[T_co]):
         self._marks_thread, self._has_callbacks = marks_thread, has_callbacks
 
     def __enter__(self) -> T_co:
-        self._use()
-        frame, in_generator = (None, False) if self._is_detached else block_site()
+        self._set_entered()
+        frame, in_generator = NO_SITE if self._usage is HoldUsage.ACQUIRE else block_site()
         self._block = block = HoldingBlock(self._presence, running_statement(self))
         try:
             key, held = self._acquire(block, in_generator=in_generator)
             held.wait(lambda: held.entered)
             value = self._entered_value(held)
-            if value is not None or self._request.waits:
-                self._began(key, value, frame)
+            self._set_result(key, value, frame)
+            if self._state is HoldState.HOLDING:
                 if self._before_block is not None and held.first is block:
                     self._after_block = self._before_block()
                 block.is_marked = self._marks_thread
@@ -167,9 +167,9 @@ class SharedHold(Hold[T_co]):
             _raise_if_lost(held)
 
     async def __aenter__(self) -> T_co:
-        self._use()
+        self._set_entered()
         require_asyncio()
-        frame, in_generator = (None, False) if self._is_detached else block_site()
+        frame, in_generator = NO_SITE if self._usage is HoldUsage.ACQUIRE else block_site()
         block = self._new_async_block(frame, in_generator=in_generator)
         try:
             key, held = self._acquire(block, in_generator=in_generator)
@@ -179,8 +179,7 @@ class SharedHold(Hold[T_co]):
             if ending := self._leave(error):
                 ending.cancel()
             raise
-        if value is not None or self._request.waits:
-            self._began(key, value, frame)
+        self._set_result(key, value, frame)
         if held.cancellation is None:
             held.cancellation = cancellation = Cancellation(held.name)
             cancellation.workers = held.workers
@@ -215,23 +214,26 @@ class SharedHold(Hold[T_co]):
             _raise_if_lost(held)
 
     def _acquire(self, block: HoldingBlock, *, in_generator: bool) -> tuple[Key, SharedAcquisition]:
+        """Share an outer block's acquisition, or start a new one on the portal."""
         block.in_generator = in_generator
-        block.thread, block.loop = native.ThreadOrGreenlet(), events._get_running_loop()
-        connection, name = self._connection(), self._request.name
+        block.thread = native.ThreadOrGreenlet()
+        block.loop = events._get_running_loop()
+        connection = self._connection()
+        name = self._request.name
         siblings = _siblings.get(self._connection)
         key = (id(siblings[0]() if siblings else connection), name)
-        shared, ahead = self._outer(key)
+        outer = running_holds(key)
+        shared = self._hold_to_share(outer)
         if shared is not None and (held := shared._held) is not None:
             self._held = held
             held.workers.add(block)  # it is accepted, because the outer block is running
             return key, held
-        portal, real = connection.portal, self._make
+        ahead = self._check_for_deadlock(outer)
+        portal = connection.portal
+        real = self._make  # the portal must not refer to this object, or it couldn't be dropped
 
         def make() -> AbstractAsyncContextManager[Any]:
-            manager = (
-                real(connection) if ahead is None else warning_while_behind(ahead, name, real(connection))
-            )
-            return collecting(manager) if in_generator else manager
+            return watched(real(connection), name, ahead, in_generator=in_generator)
 
         if block.loop is not None and not block.is_async and self._request.waits:
             self._check_not_blocking_holder(portal, block.loop)
@@ -270,13 +272,14 @@ class SharedHold(Hold[T_co]):
         """Record the end of this block. Return the acquisition if that now ends too."""
         if (held := self._held) is None:
             return None
-        block = self._block
-        held.failed, held.error, block.has_left = error is not None, error_of(error), True
-        self._held = self._runner = block.task = block.thread = None
+        held.error = error_of(error)
+        held.failed = error is not None
+        self._set_left()
+        self._held = None
         if held.portal.forked:
             return None
         if held.entered:
-            held.workers.finish(block)
+            held.workers.finish(self._block)
             if held.blocks():
                 if error is None:
                     self._value.check()
