@@ -11,6 +11,7 @@ from incumbent.errors import EngineUnavailable
 from incumbent.leadership.blocking.remote import Remote
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.hosts.hold import HoldRequest
+from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term, was_told
 
@@ -19,16 +20,35 @@ LEAVE_S_MAX: Final = 1.0
 
 
 class SharedCampaign:
-    """Stands in for the `CampaignRun` that `make` returns. The attributes that it passes on are thread-safe."""
-
-    _run: CampaignRun | None = None
+    """A `WorkCampaign` for the `CampaignRun` that `make` returns. What it uses without the portal is thread-safe."""
 
     def __init__(self, remote: Remote[Any], name: str, make: Callable[[], CampaignRun]) -> None:
-        self._remote, self._name, self._make = remote, name, make
+        self.election = name
+        self.kept_task: asyncio.Task[object] | None = None
+        self._remote = remote
+        self._make = make
         self._portal = remote.connection().portal
+        self._run: CampaignRun | None = None  # created on the portal's event loop, on entering
 
-    def __getattr__(self, name: str) -> Any:
-        return None if self._run is None else getattr(self._run, name)
+    @property
+    def _entered_run(self) -> CampaignRun:
+        assert self._run is not None
+        return self._run
+
+    @property
+    def ttl(self) -> float:
+        return self._entered_run.ttl
+
+    @property
+    def was_removed(self) -> bool:
+        return self._entered_run.was_removed
+
+    @property
+    def ended_for(self) -> Reason | None:
+        return None if self._run is None else self._run.ended_for
+
+    def end(self, reason: Reason) -> bool:
+        return self._entered_run.end(reason)
 
     async def __aenter__(self) -> Term:
         def make(_: object) -> CampaignRun:
@@ -36,7 +56,7 @@ class SharedCampaign:
             self._run.kept_task = self.kept_task
             return self._run
 
-        self._hold = self._remote.hold(HoldRequest(self._name), make)
+        self._hold = self._remote.hold(HoldRequest(self.election), make)
         try:
             self._term = await self._hold.__aenter__()
         except asyncio.CancelledError:
@@ -55,7 +75,9 @@ class SharedCampaign:
                 loop.call_soon_threadsafe(ran.append, None)
                 await asyncio.sleep(self.ttl)
                 if not ran:
-                    log.error("%s: the leader's event loop is blocked, and nobody else can lead", self._name)
+                    log.error(
+                        "%s: the leader's event loop is blocked, and nobody else can lead", self.election
+                    )
 
     async def __aexit__(self, *exception: Any) -> None:
         self._watching.cancel()
@@ -66,10 +88,8 @@ class SharedCampaign:
         return self._hold.was_cancelled or was_told(self._term)
 
     async def record_before_exit(self) -> None:
-        assert self._run is not None
-        await self._portal.call_async(self._run.record_before_exit())
+        await self._portal.call_async(self._entered_run.record_before_exit())
 
     async def wait_lease_gone(self, interval_s: float) -> None:
-        assert self._run is not None
         with suppress(EngineUnavailable):  # the client is closed
-            await self._portal.call_async(self._run.wait_lease_gone(interval_s))
+            await self._portal.call_async(self._entered_run.wait_lease_gone(interval_s))

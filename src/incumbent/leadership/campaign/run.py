@@ -8,8 +8,8 @@ from types import TracebackType
 from typing import Any, Final, TypeVar, cast
 
 from incumbent.errors import LeadershipLost
-from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, WorkFinished
+from incumbent.leadership.campaign.work_campaign import WorkCampaign
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.hosts.options import SupervisionOptions
 from incumbent.leadership.reasons import RELEASED, YIELDED, Reason
@@ -27,7 +27,7 @@ STEADY_TTLS: Final = 2
 
 async def run(
     context: ClientContext,
-    new_campaign: Callable[[], CampaignRun],
+    new_campaign: Callable[[], WorkCampaign],
     work: AsyncWork[T],
     standby: Callable[[], Awaitable[object]] | None,
     *,

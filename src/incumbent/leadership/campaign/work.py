@@ -27,8 +27,8 @@ from functools import partial
 from typing import Any, Final, NoReturn, TypeAlias, TypeVar
 
 from incumbent.errors import InvalidInput, LeadershipLost
-from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.campaign.stop_timer import StopTimer
+from incumbent.leadership.campaign.work_campaign import WorkCampaign
 from incumbent.leadership.hosts.body import EXIT_CODE, WorkEnded
 from incumbent.leadership.hosts.frames import yields_in_task_group
 from incumbent.leadership.hosts.leftovers import Leftovers, is_our_module
@@ -122,7 +122,7 @@ class LeaderWork:
         return self._work if is_manager_object(self._work) else self._work(term)
 
     async def lead(
-        self, term: Term, campaign: CampaignRun, *, ttl: float, supervision: SupervisionOptions, exits: bool
+        self, term: Term, campaign: WorkCampaign, *, ttl: float, supervision: SupervisionOptions, exits: bool
     ) -> Any:
         """Run the work in this term, and return its result. With `exits`, end the process instead of returning."""
         exit_now = partial(self._exit, term, campaign) if exits else None
@@ -142,7 +142,7 @@ class LeaderWork:
                 finally:
                     exit_now()
 
-    async def _run(self, term: Term, campaign: CampaignRun, timer: StopTimer, *, exits: bool) -> Any:
+    async def _run(self, term: Term, campaign: WorkCampaign, timer: StopTimer, *, exits: bool) -> Any:
         leftovers = None if exits or self._is_ours else Leftovers()
         tracking = nullcontext if leftovers is None else leftovers.tracking
         stays, cancellation = self._stays or exits, CancellationWatch()
@@ -209,7 +209,7 @@ class LeaderWork:
                 ", ".join(running[:NAMES_MAX]) + more,
             )
 
-    def _exit(self, term: Term, campaign: CampaignRun) -> NoReturn:
+    def _exit(self, term: Term, campaign: WorkCampaign) -> NoReturn:
         """Exit without leaving the queue, so that no successor starts until this process is dead."""
         try:
             reason = campaign.ended_for or "the work was stopped"
