@@ -33,13 +33,13 @@ from incumbent.leadership.hosts.hold import (
     HoldRequest,
     HoldState,
     HoldUsage,
-    current_task,
     extend_to_thread,
 )
 from incumbent.leadership.hosts.near_misses import warn_of_unstable_name
 from incumbent.leadership.hosts.open_holds import EndsBy, OpenHolds
 from incumbent.leadership.support.environment import log
 from incumbent.recipes.open_transaction import transaction_check
+from incumbent.system.tasks import current_task
 
 T = TypeVar("T")
 

@@ -13,6 +13,12 @@ from incumbent.errors import Unsupported
 T = TypeVar("T")
 
 
+def current_task() -> asyncio.Task[Any] | None:
+    """Like `asyncio.current_task`, but it returns None in a thread without an event loop."""
+    loop = asyncio.events._get_running_loop()  # noqa: SLF001  - get_running_loop() raises there
+    return None if loop is None else asyncio.current_task(loop)
+
+
 def require_asyncio() -> None:
     """Raise Unsupported in a coroutine that another library runs."""
     if asyncio.events._get_running_loop() is None:  # noqa: SLF001

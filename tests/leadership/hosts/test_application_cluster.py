@@ -17,7 +17,7 @@ from incumbent import UNKNOWN, Reason
 from incumbent.engines import registry
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, NotAllowed, Unsupported
 from incumbent.leadership.core import member
-from incumbent.leadership.hosts import dropped_generators, hold
+from incumbent.leadership.hosts import dropped_generators, misuse
 from incumbent.recipes import Lock, Membership, Schedule, Semaphore, blocking, held_term, locked
 from incumbent.system import portal
 from tests.leadership.blocking.test_blocking import in_thread, until
@@ -29,8 +29,8 @@ PATIENCE_S = 10
 @pytest.fixture(autouse=True)
 def quick(monkeypatch):
     monkeypatch.setattr(portal, "LOOK_S", 0.01)
-    monkeypatch.setattr(hold, "DROPPED_LOOK_S", 0.01)
-    monkeypatch.setattr(hold, "NESTED_WARNING_S", 0.02)
+    monkeypatch.setattr(misuse, "DROPPED_LOOK_S", 0.01)
+    monkeypatch.setattr(misuse, "NESTED_WARNING_S", 0.02)
     monkeypatch.setattr(member, "OVERRUN_S", 0.05)
 
 
@@ -683,3 +683,21 @@ def test_the_decorator_reports_what_would_run_without_its_lock(cluster, caplog):
     with Celery(set_as_current=False) as app:
         locked(cluster, "x")(app.task(is_free, shared=False))
     assert "put @locked below @app.task" in caplog.text
+
+
+@pytest.mark.parametrize("connect", [incumbent.connect, incumbent.Client])
+async def test_a_dropped_block_is_released_to_a_waiting_task_that_it_has_started(connect, tmp_path):
+    async def wait_for_lock():
+        async with Lock(cluster, "x") as term:
+            return term.token
+
+    async def drop_block():
+        block = Lock(cluster, "x").hold()
+        term = await block.__aenter__()
+        waiter = asyncio.create_task(wait_for_lock())
+        await asyncio.sleep(0)  # the waiter finds this block in its context
+        return term.token, waiter
+
+    async with connect(tmp_path, ttl=TTL_S) as cluster, asyncio.timeout(PATIENCE_S):
+        token, waiter = await asyncio.create_task(drop_block())
+        assert await waiter > token

@@ -32,11 +32,12 @@ TOOLS = {"main", "simulate", "Simulation", "MemoryEngine", "children", "descenda
 MOVED = {
     "incumbent.leadership.blocking:portal": "incumbent.system:portal",
     "incumbent.leadership.campaign:active_term": "incumbent.leadership.core:member",
+    "incumbent.leadership.hosts:hold": "incumbent.leadership.hosts:misuse",
     "incumbent.leadership.rules.member_value:member_value": "incumbent.leadership.state.member_value:member_value",
     "incumbent.leadership.support.instruments:INSTRUMENTS": "incumbent.leadership.reports.instruments:INSTRUMENTS",
     "incumbent.leadership:doctor": "incumbent.leadership.reports:doctor",
     "incumbent.leadership:dropped_generators": "incumbent.leadership.hosts:dropped_generators",
-    "incumbent.leadership:hold": "incumbent.leadership.hosts:hold",
+    "incumbent.leadership:hold": "incumbent.leadership.hosts:misuse",
 }
 """Internal names that support modules need and that have moved since, from `module:name` to `module:name`."""
 DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)

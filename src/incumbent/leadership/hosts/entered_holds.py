@@ -33,7 +33,10 @@ def remember(key: Key, hold: Entered) -> None:
 
 
 def running_holds(key: Key) -> list[Any]:
-    """Return this context's holds whose blocks still run, oldest first."""
+    """Return this context's holds whose blocks still run, oldest first.
+
+    Don't keep the result during a wait: a hold that is referenced never counts as dropped.
+    """
     holds = []
     for reference in _entered.get(NONE_ENTERED).get(key, ()):
         hold = reference()

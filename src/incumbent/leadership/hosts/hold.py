@@ -22,35 +22,27 @@ from __future__ import annotations
 import asyncio
 import weakref
 from asyncio import events
-from collections.abc import AsyncGenerator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from contextvars import Context
 from enum import Enum, auto
 from functools import partial
 from types import FrameType, TracebackType
 from typing import Any, Final, Generic, NamedTuple, Self, TypeVar, cast
 
-from incumbent.errors import InvalidInput, Unsupported
+from incumbent.errors import Unsupported
 from incumbent.leadership.core.workers import Workers
+from incumbent.leadership.hosts import misuse
 from incumbent.leadership.hosts.block import Block, ClosingGenerator, HoldingBlock, holding_blocks
 from incumbent.leadership.hosts.body import Body, BodyDied, body_in
-from incumbent.leadership.hosts.dropped_generators import collecting
 from incumbent.leadership.hosts.entered_holds import Key, remember, running_holds
 from incumbent.leadership.hosts.frames import NO_SITE, Presence, block_site, running_calls
 from incumbent.leadership.hosts.near_misses import warn_of_unused
-from incumbent.leadership.support.environment import log
-from incumbent.system.tasks import require_asyncio, start_task
+from incumbent.system.tasks import current_task, require_asyncio, start_task
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 F = TypeVar("F", bound=Callable[..., Any])
-
-NESTED_WARNING_S: Final = 5.0
-"""How long a block waits silently for a lock that the code which started it holds."""
-NESTING_FIX: Final = "don't nest these blocks, or create a lock with reentrant=True"
-DROPPED: Final = "%s: a block was dropped without being left, so it is released"
-DROPPED_LOOK_S: Final = 0.5
-"""How often to check whether a block can still be left after its task has ended."""
 
 
 class HoldRequest(NamedTuple):
@@ -164,26 +156,28 @@ class Hold(Generic[T_co]):
         """Whether it holds something, and its block can still be left."""
         return self._state is HoldState.HOLDING and self._block.is_running()
 
-    # --- nesting: `outer` are the running holds of the same name that the caller's context has entered -------------
+    # --- nested blocks --------------------------------------------------------------------------------------------
 
     def _encloses_caller(self) -> bool:
         call = self._call
         return call is not None and self._task is current_task() and call in running_calls()
 
-    def _hold_to_share(self, outer: list[Self]) -> Self | None:
+    def _hold_to_share(self, key: Key) -> Self | None:
         """For a reentrant lock, return the innermost hold whose block the caller is in."""
         if self._request.reentrant:
+            outer: list[Self] = running_holds(key)
             for hold in reversed(outer):
                 if hold._encloses_caller():
                     return hold
         return None
 
-    def _check_for_deadlock(self, outer: list[Self], *, may_wait: bool = False) -> Block | None:
+    def _check_for_deadlock(self, key: Key, *, may_wait: bool = False) -> Block | None:
         """Raise InvalidInput if the caller would wait for itself. If that is uncertain, return the block in its way.
 
         With `may_wait`, the error is only logged, unless one `locked` function calls another.
         """
         request = self._request
+        outer: list[Self] = running_holds(key)
         if not request.waits or len(outer) < request.slots:
             return None
         enclosing = [hold for hold in outer if hold._encloses_caller()]
@@ -192,15 +186,7 @@ class Hold(Generic[T_co]):
         are_both_calls = (
             self._usage is HoldUsage.LOCKED_CALL and enclosing[-1]._usage is HoldUsage.LOCKED_CALL
         )
-        if are_both_calls or not may_wait:
-            raise InvalidInput(
-                "name", f"{request.name!r} is held by the caller, which would wait forever", NESTING_FIX
-            )
-        log.warning(
-            "%s: the caller holds this already, and waits until it is cancelled; %s",
-            request.name,
-            NESTING_FIX,
-        )
+        misuse.report_deadlock(request.name, may_wait=may_wait and not are_both_calls)
         return None
 
     # --- async blocks ---------------------------------------------------------------------------------------------
@@ -222,41 +208,6 @@ class Hold(Generic[T_co]):
             workers.add(ClosingGenerator(frame, loop))
 
 
-def watched(
-    manager: AbstractAsyncContextManager[T], name: str, ahead: Block | None, *, in_generator: bool
-) -> AbstractAsyncContextManager[T]:
-    """Add the checks that only some blocks need: for a possible deadlock with `ahead`, and for a dropped generator."""
-    if ahead is not None:
-        manager = _warning_while_behind(ahead, name, manager)
-    if in_generator:
-        manager = collecting(manager)
-    return manager
-
-
-@asynccontextmanager
-async def _warning_while_behind(
-    ahead: Block, name: str, manager: AbstractAsyncContextManager[T]
-) -> AsyncGenerator[T, None]:
-    """Enter `manager` on the cluster's event loop, and log a warning if the block `ahead` keeps it waiting."""
-
-    def warn() -> None:
-        if ahead.is_running():
-            log.warning(
-                "%s: waiting for %g s, because the code that started this task or call holds it. If that code "
-                "waits for the result, this is a deadlock: lock only once, in the outer function",
-                name,
-                NESTED_WARNING_S,
-            )
-
-    timer = asyncio.get_running_loop().call_later(NESTED_WARNING_S, warn, context=Context())
-    try:
-        async with manager as value:
-            timer.cancel()
-            yield value
-    finally:
-        timer.cancel()
-
-
 def as_call(hold: Hold[T]) -> Hold[T]:
     """Mark the block around a call of a `locked` function."""
     hold._usage = HoldUsage.LOCKED_CALL
@@ -265,14 +216,8 @@ def as_call(hold: Hold[T]) -> Hold[T]:
 
 def extend_to_thread(hold: Hold[Any]) -> None:
     """Count all later code of this thread as nested in a block that outlives the call which entered it."""
-    *_, outermost = running_calls()
     hold._task = current_task()
-    hold._call = outermost
-
-
-def current_task() -> asyncio.Task[Any] | None:
-    loop = events._get_running_loop()
-    return None if loop is None else asyncio.current_task(loop)
+    hold._call = list(running_calls())[-1]  # the outermost
 
 
 class LoopHold(Hold[T_co]):
@@ -296,15 +241,14 @@ class LoopHold(Hold[T_co]):
         self._set_entered()
         require_asyncio()
         frame, in_generator = NO_SITE if self._usage is HoldUsage.ACQUIRE else block_site()
-        outer = running_holds(self._key)
-        shared = self._hold_to_share(outer)
+        shared = self._hold_to_share(self._key)
         if shared is not None and shared._held is not None:
             held = shared._held
             value = shared._value
             value.check()
         else:
-            ahead = self._check_for_deadlock(outer, may_wait=True)  # the caller may have set a timeout
-            manager = watched(self._manager, self._request.name, ahead, in_generator=in_generator)
+            ahead = self._check_for_deadlock(self._key, may_wait=True)  # the caller may have set a timeout
+            manager = misuse.watched(self._manager, self._request.name, ahead, in_generator=in_generator)
             value = await manager.__aenter__()
             held = _LoopAcquisition(self._request.name, manager, body_in(value))
         self._held = held
@@ -366,9 +310,9 @@ class _LoopAcquisition:
             block.forget_ended_host()
         # Another task can still leave the block, as with an exit stack that is closed at shutdown.
         if holding_blocks(self.workers):
-            self.loop.call_later(DROPPED_LOOK_S, self._on_task_done)
+            self.loop.call_later(misuse.DROPPED_LOOK_S, self._on_task_done)
         elif not all(block.has_left for block in blocks):
-            log.error(DROPPED, self._name)
+            misuse.report_dropped(self._name)
             task = start_task(self.exit(BodyDied, BodyDied(), None))
             _abandoned.add(task)
             task.add_done_callback(_abandoned.discard)

@@ -19,14 +19,14 @@ from typing import Any, Final, Protocol, TypeVar, cast
 
 from incumbent.errors import Unsupported
 from incumbent.leadership.core.workers import Workers
+from incumbent.leadership.hosts import misuse
 from incumbent.leadership.hosts.block import HoldingBlock, holding_blocks
 from incumbent.leadership.hosts.body import BlockFailed, BodyDied, body_in, error_of
 from incumbent.leadership.hosts.cancellation import Cancellation
-from incumbent.leadership.hosts.entered_holds import Key, running_holds
+from incumbent.leadership.hosts.entered_holds import Key
 from incumbent.leadership.hosts.frames import NO_SITE, block_site, running_statement, tracked_exit
 from incumbent.leadership.hosts.health_probe import application_loop
-from incumbent.leadership.hosts.hold import DROPPED, Hold, HoldRequest, HoldState, HoldUsage, watched
-from incumbent.leadership.support.environment import log
+from incumbent.leadership.hosts.hold import Hold, HoldRequest, HoldState, HoldUsage
 from incumbent.system import native
 from incumbent.system.portal import Job, Outlasted, Portal
 from incumbent.system.tasks import background_context, require_asyncio
@@ -85,7 +85,7 @@ class SharedAcquisition(Job[None]):
             self.notify()
             await self.outlasted.wait()
             if not all(block.has_left or block.has_closed for block in workers.unfinished(HoldingBlock)):
-                log.error(DROPPED, self.name)
+                misuse.report_dropped(self.name)
                 raise BodyDied
             if self.failed:
                 raise BlockFailed(self.error)
@@ -222,18 +222,17 @@ class SharedHold(Hold[T_co]):
         name = self._request.name
         siblings = _siblings.get(self._connection)
         key = (id(siblings[0]() if siblings else connection), name)
-        outer = running_holds(key)
-        shared = self._hold_to_share(outer)
+        shared = self._hold_to_share(key)
         if shared is not None and (held := shared._held) is not None:
             self._held = held
             held.workers.add(block)  # it is accepted, because the outer block is running
             return key, held
-        ahead = self._check_for_deadlock(outer)
+        ahead = self._check_for_deadlock(key)
         portal = connection.portal
         real = self._make  # the portal must not refer to this object, or it couldn't be dropped
 
         def make() -> AbstractAsyncContextManager[Any]:
-            return watched(real(connection), name, ahead, in_generator=in_generator)
+            return misuse.watched(real(connection), name, ahead, in_generator=in_generator)
 
         if block.loop is not None and not block.is_async and self._request.waits:
             self._check_not_blocking_holder(portal, block.loop)
