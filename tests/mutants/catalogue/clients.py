@@ -8,6 +8,7 @@ LIFESPANS = (
     "tests/contrib/test_lifespan_client.py::test_shutdown_finishes_the_running_job_and_starts_no_other"
 )
 DEAD = "tests/engines/test_client_timeouts.py::test_a_dead_holder_"
+LIMITS = "tests/leadership/campaign/test_client_timeouts.py"
 RAISES = f"{DEAD}raises_retry_later_and_is_gone_at_that_time[postgresql]"
 
 
@@ -54,6 +55,20 @@ CLIENTS = (
         " or contest.context.dead_holders.expires_in(contest.groups) is None:",
         " or True:",
         RAISES,
+    ),
+    mutant(
+        "a timeout is extended without a bound",
+        "leadership/campaign/timed_wait",
+        "if self._status.now_s() >= self._latest_s:",
+        "if False:",
+        LIMITS,
+    ),
+    mutant(
+        "a dead holder is only reported after the time for an outage",
+        "leadership/campaign/timed_wait",
+        "self._obstacle.retry_after > SOON_S",
+        "False",
+        LIMITS,
     ),
     mutant(
         "a dead holder is not watched",
