@@ -331,6 +331,7 @@ async def test_a_mark_whose_deletion_was_lost_in_a_promotion_is_void():
 
 async def test_a_role_can_upgrade_before_the_owner(server, url, schema, engine):
     assert functions.ANY == "stand_69cab639", "the name in 0.2.0 to 0.5.0"
+    assert ringing.ANY == "notify_8e5143f5", "the name in 0.6.0"
     theirs = restricted(server, url, schema)
     for name in (ringing.ANY, *ringing.NAMES.values()):
         server.ask(f"DROP FUNCTION {schema}.{name}")

@@ -5,6 +5,7 @@ lock sees what the last transaction with that lock wrote. The functions run with
 search path, which `pool` sets with each call.
 
 The names end in a digest of the text: each release calls its own functions, so releases with the same table format run side by side.
+Even a changed comment or space gives new names, which only a role that may create functions can install.
 Each function returns one row: the header (`pool.PostgresHeader`), `said` (why it did nothing; NULL: it succeeded), and its own columns.
 """
 
@@ -55,11 +56,8 @@ _CHECK_NEED: Final = """
         RETURN;
     END IF;
 """
-_CHANGE: Final = """
-    UPDATE team SET changes = changes + 1 WHERE name = p_team
-    RETURNING changes, pg_notify(current_schema(), name) INTO r_changes, v_nothing;
-"""
-"""Under the group's lock: count the change, and wake the watches at the commit."""
+_NOTIFY_AT_COMMIT: Final = "pg_notify(current_schema(), name)"
+"""The usual `notify` argument below: an SQL expression that is evaluated for the changed row of `team`. `ringing` passes others."""
 _FIND_FIRST: Final = """
     -- One statement sees one state. Members commit in the order of their revisions, so all earlier ones are in it.
     SELECT string_agg(concat_ws(',', revision, encode(id, 'hex'), beats, ttl_ns + delay_ns), ' ' ORDER BY revision)
@@ -89,8 +87,6 @@ SKIPPABLE_PREFIX: Final = f"{LEFT_PREFIX} || E'\\x01skippable '"
 """Begins the group name of a skippable member's mark. Earlier releases take that row for one that a member left behind."""
 SERVER_RUN: Final = "convert_to(concat_ws(' ', %s, extract(epoch FROM pg_postmaster_start_time())), 'UTF8')"
 """A mark's value. Takes the incarnation. Any other run may have lost the claim that deleted the mark."""
-_HAS_MARK: Final = f"""mark.team = {SKIPPABLE_PREFIX} || %(team)s AND mark.revision = %(revision)s
-    AND mark.value = {SERVER_RUN % "(SELECT incarnation FROM meta)"}"""
 _CLAIMED: Final = (
     "r_changes bigint, r_revision bigint, r_own smallint, r_ahead text, r_value text, r_version bigint"
 )
@@ -98,8 +94,10 @@ _CLAIMED: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Function:
-    given: str
-    found: str
+    """A PL/pgSQL function. It reads the header before its body runs."""
+
+    given: str  # the parameters
+    found: str  # the result's columns after the header
     body: str
     variables: str = ""
 
@@ -112,11 +110,25 @@ class Function:
         )
 
 
-FUNCTIONS: Final = {
-    "open_session": Function(
-        "p_session bytea, p_ttl bigint, p_delay bigint",
-        "r_beats bigint, r_ttl bigint, r_delay bigint, r_own smallint, r_lacks text",
-        """
+def _count_change(notify: str) -> str:
+    """Count the change and wake the watches. Needs the group's lock."""
+    return f"""
+    UPDATE team SET changes = changes + 1 WHERE name = p_team
+    RETURNING changes, {notify} INTO r_changes, v_nothing;
+"""
+
+
+def _is_valid_mark(team: str, revision: str) -> str:
+    """The condition that the row `mark` makes this member skippable. The arguments are SQL expressions."""
+    return f"""mark.team = {SKIPPABLE_PREFIX} || {team} AND mark.revision = {revision}
+    AND mark.value = {SERVER_RUN % "(SELECT incarnation FROM meta)"}"""
+
+
+def open_session() -> Function:
+    return Function(
+        given="p_session bytea, p_ttl bigint, p_delay bigint",
+        found="r_beats bigint, r_ttl bigint, r_delay bigint, r_own smallint, r_lacks text",
+        body="""
     -- A client that may join but not leave would block the group.
     SELECT string_agg(lacking, '; ') INTO r_lacks FROM (
         SELECT string_agg(privilege, ', ') || ' on ' || name AS lacking
@@ -136,11 +148,14 @@ FUNCTIONS: Final = {
     ON CONFLICT (id) DO UPDATE SET beats = s.beats + 1
     RETURNING s.beats, s.ttl_ns, s.delay_ns, s.incarnation INTO r_beats, r_ttl, r_delay, r_own;
 """,
-    ),
-    "renew": Function(
-        f"p_session bytea, {_NEED}",
-        "r_beats bigint, r_lasts bigint",
-        _CHECK_NEED
+    )
+
+
+def renew() -> Function:
+    return Function(
+        given=f"p_session bytea, {_NEED}",
+        found="r_beats bigint, r_lasts bigint",
+        body=_CHECK_NEED
         + CHECK_SEEN
         + """
     UPDATE session SET beats = beats + 1 WHERE id = p_session AND incarnation = r_incarnation
@@ -150,12 +165,18 @@ FUNCTIONS: Final = {
         r_said := CASE WHEN FOUND THEN 'incarnation' ELSE 'session' END;
     END IF;
 """,
-    ),
-    # Ends each session whose counter is still `p_beats`, on the server run `p_servers`; NULL: any. All their members leave in this step.
-    "end_sessions": Function(
-        "p_sessions bytea[], p_beats bigint[], p_servers text[]",
-        "r_ended bigint",
-        """
+    )
+
+
+def end_sessions(delete_and_notify: str) -> Function:
+    """End each session whose counter is still `p_beats`, on the server run `p_servers`. NULL matches any.
+
+    `delete_and_notify` runs when the sessions `v_over` and their groups `v_teams` are locked, so all members leave in one step.
+    """
+    return Function(
+        given="p_sessions bytea[], p_beats bigint[], p_servers text[]",
+        found="r_ended bigint",
+        body=f"""
     FOR v_found IN SELECT id, beats FROM session WHERE id = ANY(p_sessions) ORDER BY id FOR UPDATE LOOP
         v_place := array_position(p_sessions, v_found.id);
         IF (p_beats[v_place] IS NULL OR p_beats[v_place] = v_found.beats)
@@ -170,19 +191,28 @@ FUNCTIONS: Final = {
     -- No session can join a group now: a join would need the lock that is held here.
     v_teams := ARRAY(SELECT DISTINCT team FROM member WHERE session = ANY(v_over));
     PERFORM FROM team WHERE name = ANY(v_teams) ORDER BY name FOR UPDATE;
-    DELETE FROM session WHERE id = ANY(v_over);
+    {delete_and_notify}""",
+        variables="v_found record; v_place integer; v_over bytea[] := '{}'; v_teams text[];",
+    )
+
+
+_DELETE_AND_NOTIFY: Final = """DELETE FROM session WHERE id = ANY(v_over);
     FOR v_found IN UPDATE team SET changes = changes + 1 WHERE name = ANY(v_teams) RETURNING name LOOP
         PERFORM pg_notify(current_schema(), v_found.name);
     END LOOP;
-""",
-        "v_found record; v_place integer; v_over bytea[] := '{}'; v_teams text[];",
-    ),
-    # Join and claim. `p_since`: the number of changes that the client knew when it sent this; a later leave makes it void.
-    # `r_before`: the number of changes before this one.
-    "stand": Function(
-        "p_session bytea, p_team text, p_value bytea, p_since bigint, p_cell text, p_near integer",
-        f"{_CLAIMED}, r_before bigint",
-        CHECK_SEEN
+"""
+
+
+def stand(notify: str) -> Function:
+    """Join and claim.
+
+    `p_since` is the number of changes that the client knew when it sent the request, which a later leave makes void.
+    `r_before` is the number of changes before this one.
+    """
+    return Function(
+        given="p_session bytea, p_team text, p_value bytea, p_since bigint, p_cell text, p_near integer",
+        found=f"{_CLAIMED}, r_before bigint",
+        body=CHECK_SEEN
         + f"""
     SELECT incarnation INTO r_own FROM session WHERE id = p_session FOR KEY SHARE;
     IF NOT FOUND THEN
@@ -195,12 +225,12 @@ FUNCTIONS: Final = {
     SELECT revision INTO r_revision FROM member WHERE session = p_session AND team = p_team;
     IF NOT FOUND THEN
         UPDATE team SET joins = joins + 1, changes = changes + 1 WHERE name = p_team
-        RETURNING joins, changes, changes - 1, pg_notify(current_schema(), name)
+        RETURNING joins, changes, changes - 1, {notify}
         INTO r_revision, r_changes, r_before, v_nothing;
         IF NOT FOUND THEN
             INSERT INTO team (name) VALUES (p_team) ON CONFLICT DO NOTHING;
             UPDATE team SET joins = joins + 1, changes = changes + 1 WHERE name = p_team
-            RETURNING joins, changes, changes - 1, pg_notify(current_schema(), name)
+            RETURNING joins, changes, changes - 1, {notify}
             INTO r_revision, r_changes, r_before, v_nothing;
         END IF;
         -- Inserts nothing in two cases; then the number stays unused. A concurrent retry of this join was faster. Or the session has
@@ -228,36 +258,45 @@ FUNCTIONS: Final = {
     END IF;
 """
         + _FIND_CELL,
-        "v_alone boolean := false;",
-    ),
-    "claim": Function(
-        "p_team text, p_revision bigint, p_cell text, p_near integer",
-        _CLAIMED,
-        CHECK_SEEN
+        variables="v_alone boolean := false;",
+    )
+
+
+def claim() -> Function:
+    return Function(
+        given="p_team text, p_revision bigint, p_cell text, p_near integer",
+        found=_CLAIMED,
+        body=CHECK_SEEN
         + """
     r_revision := p_revision;
     SELECT changes INTO r_changes FROM team WHERE name = p_team;
 """
         + _FIND_FIRST
         + _FIND_CELL,
-    ),
-    "update": Function(
-        "p_team text, p_revision bigint, p_value bytea",
-        "r_changes bigint",
-        f"""
+    )
+
+
+def update(notify: str) -> Function:
+    return Function(
+        given="p_team text, p_revision bigint, p_value bytea",
+        found="r_changes bigint",
+        body=f"""
     PERFORM FROM team WHERE name = p_team FOR UPDATE;
     UPDATE member SET value = p_value WHERE team = p_team AND revision = p_revision;
     IF NOT FOUND THEN
         r_said := 'member';
         RETURN;
     END IF;
-    {_CHANGE}
+    {_count_change(notify)}
 """,
-    ),
-    "remove": Function(
-        "p_team text, p_revision bigint",
-        "r_changes bigint",
-        f"""
+    )
+
+
+def remove(notify: str) -> Function:
+    return Function(
+        given="p_team text, p_revision bigint",
+        found="r_changes bigint",
+        body=f"""
     SELECT changes + 1 INTO r_changes FROM team WHERE name = p_team FOR UPDATE;
     -- The row stays as a mark that makes late joins void. It replaces the mark of an earlier leave.
     DELETE FROM member WHERE team = {_LEFT}
@@ -267,14 +306,17 @@ FUNCTIONS: Final = {
         r_said := 'member';
         RETURN;
     END IF;
-    {_CHANGE}
+    {_count_change(notify)}
 """,
-    ),
-    # With `p_first`: only while that member is first. `p_changes`: the number of changes in the group that the client knows.
-    "write_cells": Function(
-        f"p_team text, p_names text[], p_values bytea[], p_expected bigint[], p_first bigint, p_changes bigint, {_NEED}",
-        "r_changes bigint, r_name text, r_version bigint",
-        """
+    )
+
+
+def write_cells(notify: str) -> Function:
+    """With `p_first`, write only while that member is first. `p_changes` is the group's number of changes, as the client knows it."""
+    return Function(
+        given=f"p_team text, p_names text[], p_values bytea[], p_expected bigint[], p_first bigint, p_changes bigint, {_NEED}",
+        found="r_changes bigint, r_name text, r_version bigint",
+        body="""
     SELECT changes INTO r_changes FROM team WHERE name = p_team FOR UPDATE;
     IF NOT FOUND THEN
         INSERT INTO team (name) VALUES (p_team) ON CONFLICT DO NOTHING;
@@ -306,19 +348,25 @@ FUNCTIONS: Final = {
         r_said := 'version';
         RETURN;
     END IF;"""
-        + _CHANGE
+        + _count_change(notify)
         + """
     INSERT INTO cell SELECT p_team, w.name, w.value, r_changes FROM unnest(p_names, p_values) AS w(name, value)
     ON CONFLICT (team, name) DO UPDATE SET value = excluded.value, version = excluded.version;
 """,
-        "v_first bigint; v_own smallint;",
-    ),
-    # Runs once on each server run, before any client leads there. pg_upgrade, a dump or logical replication may have brought the tables
-    # from another server, whose timelines do not continue here. Then only a higher incarnation makes tokens exceed the old ones.
-    "adopt": Function(
-        "",
-        "r_moved boolean",
-        """
+        variables="v_first bigint; v_own smallint;",
+    )
+
+
+def adopt() -> Function:
+    """Runs once on each server run, before any client leads there.
+
+    pg_upgrade, a dump or logical replication may have brought the tables from another server, whose timelines do not
+    continue here. Then only a higher incarnation makes tokens exceed the old ones.
+    """
+    return Function(
+        given="",
+        found="r_moved boolean",
+        body="""
     PERFORM FROM meta FOR UPDATE;
     v_here := to_regclass('cell')::oid::text;
     SELECT name, value, version INTO v_before FROM cell WHERE team = '';
@@ -347,12 +395,15 @@ FUNCTIONS: Final = {
         + """
     END IF;
 """,
-        "v_here text; v_before record; v_system bigint; v_team text;",
-    ),
-    "bump": Function(
-        "p_most integer",
-        "r_raised integer",
-        """
+        variables="v_here text; v_before record; v_system bigint; v_team text;",
+    )
+
+
+def bump() -> Function:
+    return Function(
+        given="p_most integer",
+        found="r_raised integer",
+        body="""
     UPDATE meta SET incarnation = incarnation + 1 WHERE incarnation < p_most RETURNING incarnation INTO r_raised;
     IF NOT FOUND THEN
         r_said := 'used up';
@@ -360,8 +411,21 @@ FUNCTIONS: Final = {
     END IF;
 """
         + _WAKE_ALL,
-        "v_team text;",
-    ),
+        variables="v_team text;",
+    )
+
+
+FUNCTIONS: Final = {
+    "open_session": open_session(),
+    "renew": renew(),
+    "end_sessions": end_sessions(_DELETE_AND_NOTIFY),
+    "stand": stand(_NOTIFY_AT_COMMIT),
+    "claim": claim(),
+    "update": update(_NOTIFY_AT_COMMIT),
+    "remove": remove(_NOTIFY_AT_COMMIT),
+    "write_cells": write_cells(_NOTIFY_AT_COMMIT),
+    "adopt": adopt(),
+    "bump": bump(),
 }
 WITH_TIMESTAMP: Final = "+timestamp"
 """A suffix for operations whose first value is a session."""
@@ -406,7 +470,7 @@ _OWN_REVISION: Final = b"(SELECT revision FROM member WHERE team = %s AND revisi
 IF_SKIPPABLE: Final = "+skippable"
 """A suffix for `remove`."""
 _SKIP: Final = f"""SELECT FROM team WHERE name = %(team)s FOR UPDATE;
-    WITH marked AS (DELETE FROM member mark WHERE {_HAS_MARK} RETURNING revision)
+    WITH marked AS (DELETE FROM member mark WHERE {_is_valid_mark("%(team)s", "%(revision)s")} RETURNING revision)
     SELECT * FROM %(remove)s(%(team)s, (SELECT revision FROM marked))""".encode()
 _UNMARK: Final = f"DELETE FROM member WHERE team = {SKIPPABLE_PREFIX} || %s AND %s = %s; ".encode()
 """Precedes the functions that don't know marks, because another client may have created the member."""
@@ -454,7 +518,7 @@ _READS: Final = {
         f"""changes, (SELECT string_agg(
             concat_ws(',', revision, encode(id, 'hex'), beats, ttl_ns + delay_ns, s.incarnation,
                       encode(value, 'hex'), {RECENTLY_RENEWED},
-                      EXISTS (SELECT FROM member mark WHERE {_HAS_MARK.replace("%(revision)s", "member.revision")})),
+                      EXISTS (SELECT FROM member mark WHERE {_is_valid_mark("%(team)s", "member.revision")})),
             ' ' ORDER BY revision
         ) FROM member JOIN session s ON id = session WHERE team = %(team)s)""",
         "LEFT JOIN team ON name = %(team)s",

@@ -1,6 +1,7 @@
 """Variants of the operations for busy locks: they notify after the commit, ring bells, and mark members as skippable.
 
-They extend the text in `functions`, and are optional: a role that cannot create or execute them calls the originals.
+They share their main steps with those in `functions`, and are optional: a role that cannot create or execute them calls those.
+The shared steps return if they fail, so whatever follows them here only runs after a success.
 
 A commit that notifies holds a server-wide lock during its flush, and while it waits for a standby. So these functions only collect
 their notifications in a setting of the connection, which a rollback undoes. `AFTER_COMMIT` sends them, and needs no flush.
@@ -17,36 +18,22 @@ the start time differs, so a mark whose deletion may have been lost is void.
 from __future__ import annotations
 
 import hashlib
-from dataclasses import replace
 from typing import Final
 
-from incumbent.engines.postgres.functions import (
-    FUNCTIONS,
-    LEFT_PREFIX,
-    SERVER_RUN,
-    SKIPPABLE_PREFIX,
-    Function,
-)
+from incumbent.engines.postgres import functions
+from incumbent.engines.postgres.functions import LEFT_PREFIX, SERVER_RUN, SKIPPABLE_PREFIX, Function
 
 _NEWS: Final = "coalesce(nullif(current_setting('incumbent.news', true), ''), '{}')::text[]"
 """Each element is a channel, a space and a payload."""
-_POST: Final = f"set_config('incumbent.news', ({_NEWS} || %s)::text, false)"
+_GROUP_CHANGED: Final = "(current_schema() || ' ' || name)"
+"""The element of `_NEWS` for a changed row of `team`."""
 _BELL: Final = "'incumbent_' || left(encode(sha256(session), 'hex'), 32)"
 """A session's channel. Anybody may see it, and the session's id is secret."""
-_RINGS: Final = f"""ARRAY(
-        SELECT concat_ws(' ', {_BELL}, place, rung.revision, gone.team)
-        FROM %s AS gone(team, revision, own),
-        LATERAL (SELECT EXISTS (SELECT FROM member WHERE team = gone.team AND revision < gone.revision) AS waited) AS front,
-        LATERAL (
-            (SELECT session, revision, row_number() OVER (ORDER BY revision) AS place FROM member
-             WHERE team = gone.team AND revision > gone.revision ORDER BY revision LIMIT 2)
-            UNION ALL SELECT own, gone.revision, 1 WHERE waited
-        ) AS rung WHERE place = 1 OR NOT waited
-    )"""
-"""Takes the members that were removed: see `Wakeups.ring`."""
+_SESSION_PARAMETER: Final = "p_session bytea = NULL"
 _IF_OWN: Final = """
     p_revision := (SELECT revision FROM member WHERE team = p_team AND revision = p_revision AND coalesce(session = p_session, true));
 """
+"""Ignores a member that doesn't belong to `p_session`. It replaces the subquery of `IF_OWN`, which is planned for each call."""
 _MARK: Final = f"team = {SKIPPABLE_PREFIX} || p_team AND revision = r_revision"
 _UNMARK_OR_FIND_BELL: Final = f"""
     IF r_ahead IS NOT NULL THEN
@@ -69,7 +56,30 @@ _UNMARK_OR_FIND_BELL: Final = f"""
         END IF;
     END IF;
 """
-_MARK_IF_CREATED: Final = f"""
+
+
+def _collect(news: str) -> str:
+    """An SQL expression that appends an element or an array to `_NEWS`."""
+    return f"set_config('incumbent.news', ({_NEWS} || {news})::text, false)"
+
+
+def _bells_to_ring(removed: str) -> str:
+    """An SQL array of elements for `_NEWS`. `removed` has each removed member's group, revision and session. See `Wakeups.ring`."""
+    return f"""ARRAY(
+        SELECT concat_ws(' ', {_BELL}, place, rung.revision, gone.team)
+        FROM {removed} AS gone(team, revision, own),
+        LATERAL (SELECT EXISTS (SELECT FROM member WHERE team = gone.team AND revision < gone.revision) AS waited) AS front,
+        LATERAL (
+            (SELECT session, revision, row_number() OVER (ORDER BY revision) AS place FROM member
+             WHERE team = gone.team AND revision > gone.revision ORDER BY revision LIMIT 2)
+            UNION ALL SELECT own, gone.revision, 1 WHERE waited
+        ) AS rung WHERE place = 1 OR NOT waited
+    )"""
+
+
+def _stand() -> Function:
+    shared = functions.stand(notify="NULL")  # a plain NOTIFY follows: see `AFTER_COMMIT`
+    mark_if_created = f"""
     -- Only the request that created the member has its number. A repeated one may arrive after a successful claim.
     IF r_ahead IS NOT NULL AND r_changes > r_before THEN
         INSERT INTO member SELECT {SKIPPABLE_PREFIX} || p_team, r_revision, p_session, {SERVER_RUN % "r_incarnation"}
@@ -77,40 +87,76 @@ _MARK_IF_CREATED: Final = f"""
         ON CONFLICT (session, team) DO UPDATE SET revision = excluded.revision, value = excluded.value;
     END IF;
 """
-_REMOVED: Final = f"(SELECT p_team, p_revision, session FROM member WHERE team = {LEFT_PREFIX} || p_team AND revision = r_changes)"
-_AFTER_REMOVE: Final = f"""
+    return Function(
+        given=shared.given,
+        found=shared.found,
+        body=shared.body + mark_if_created + _UNMARK_OR_FIND_BELL,
+        variables=shared.variables + "v_ahead text[];",
+    )
+
+
+def _claim() -> Function:
+    shared = functions.claim()
+    return Function(
+        given=f"{shared.given}, {_SESSION_PARAMETER}",
+        found=shared.found,
+        body=_IF_OWN + shared.body + _UNMARK_OR_FIND_BELL,
+        variables=shared.variables + "v_ahead text[]; v_alone boolean := false;",
+    )
+
+
+def _update() -> Function:
+    shared = functions.update(notify=_collect(_GROUP_CHANGED))
+    return Function(
+        given=f"{shared.given}, {_SESSION_PARAMETER}",
+        found=shared.found,
+        body=_IF_OWN + shared.body,
+        variables=shared.variables,
+    )
+
+
+def _remove() -> Function:
+    shared = functions.remove(notify=_collect(_GROUP_CHANGED))
+    removed = f"(SELECT p_team, p_revision, session FROM member WHERE team = {LEFT_PREFIX} || p_team AND revision = r_changes)"
+    ring_and_unmark = f"""
     IF EXISTS (SELECT FROM member WHERE team = p_team) THEN
-        v_nothing := {_POST % (_RINGS % _REMOVED)};
+        v_nothing := {_collect(_bells_to_ring(removed))};
     END IF;
     DELETE FROM member WHERE team = {SKIPPABLE_PREFIX} || p_team AND revision = p_revision;
 """
-_END_SESSIONS: Final = f"""
+    return Function(
+        given=f"{shared.given}, {_SESSION_PARAMETER}",
+        found=shared.found,
+        body=_IF_OWN + shared.body + ring_and_unmark,
+        variables=shared.variables,
+    )
+
+
+def _end_sessions() -> Function:
+    bells = _bells_to_ring("unnest(v_gone)")
+    delete_and_notify = f"""
     v_gone := ARRAY(SELECT (team, revision, session, '') FROM member WHERE session = ANY(v_over) AND team IN (SELECT unnest(v_teams)));
     DELETE FROM session WHERE id = ANY(v_over);
     WITH changed AS (UPDATE team SET changes = changes + 1 WHERE name = ANY(v_teams) RETURNING name)
     SELECT array_agg(current_schema() || ' ' || name) INTO v_teams FROM changed;
-    v_nothing := {_POST % ("v_teams || " + _RINGS % "unnest(v_gone)")};
+    v_nothing := {_collect(f"v_teams || {bells}")};
 """
-
-
-def _extended(operation: str, ending: str = "", variables: str = "", cut_at: str = "\0") -> Function:
-    """The ending only runs if the original has succeeded."""
-    original = FUNCTIONS[operation]
-    body = original.body.partition(cut_at)[0]
-    post = "NULL" if operation == "stand" else _POST % "(current_schema() || ' ' || name)"
-    body = body.replace("pg_notify(current_schema(), name)", post)
-    if "p_revision" in original.given:  # `IF_OWN` as an argument, because a subquery is planned for each call
-        original, body = replace(original, given=f"{original.given}, p_session bytea = NULL"), _IF_OWN + body
-    return replace(original, body=body + ending, variables=original.variables + variables)
+    shared = functions.end_sessions(delete_and_notify)
+    return Function(
+        given=shared.given,
+        found=shared.found,
+        body=shared.body,
+        variables=shared.variables + "v_gone member[];",
+    )
 
 
 _FUNCTIONS: Final = {
-    "stand": _extended("stand", _MARK_IF_CREATED + _UNMARK_OR_FIND_BELL, "v_ahead text[];"),
-    "claim": _extended("claim", _UNMARK_OR_FIND_BELL, "v_ahead text[]; v_alone boolean := false;"),
-    "update": _extended("update"),
-    "write_cells": _extended("write_cells"),
-    "remove": _extended("remove", _AFTER_REMOVE),
-    "end_sessions": _extended("end_sessions", _END_SESSIONS, "v_gone member[];", "DELETE FROM session"),
+    "stand": _stand(),
+    "claim": _claim(),
+    "update": _update(),
+    "write_cells": functions.write_cells(notify=_collect(_GROUP_CHANGED)),
+    "remove": _remove(),
+    "end_sessions": _end_sessions(),
 }
 _NOTIFY: Final = f"""() RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE v_news text; v_nothing text := set_config('synchronous_commit', 'off', true);
