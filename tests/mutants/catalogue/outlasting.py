@@ -197,7 +197,7 @@ OUTLASTING = (
     ),
     mutant(
         "a kept session on Redis leaves every group",
-        "engines/redis/scripts",
+        "engines/redis/scripts/sessions",
         "kept[ARGV[at]] = true",
         "kept[ARGV[at]] = false",
         f"{KEPT}[redis]",

@@ -6,7 +6,7 @@ from typing import Final
 
 from tests.mutants.mutant import Mutant, Suite, suite
 
-SCRIPTS: Final = "engines/redis/scripts.py"
+SCRIPTS: Final = "engines/redis/scripts"
 NODES: Final = "engines/redis/nodes.py"
 TAKEN: Final = "nodes.py::test_a_learned_address_that_another_server_has_taken_is_not_used"
 
@@ -18,21 +18,21 @@ def on_redis(*tests: str) -> Suite:
 REDIS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "after a server's downtime, a claim removes the holder",
-        SCRIPTS,
+        f"{SCRIPTS}/prelude.py",
         " or revive() or ",
         " or ",
         (on_redis("restarts.py::test_a_restart_keeps_the_queue_whichever_call_comes_first"),),
     ),
     Mutant(
         "after a server's downtime, a replaced session returns",
-        SCRIPTS,
+        f"{SCRIPTS}/prelude.py",
         "if ended then call('HDEL', KEYS[1], 's:' .. session) end",
         "",
         (on_redis("restarts.py::test_a_session_that_was_removed_before_the_restart_stays_gone"),),
     ),
     Mutant(
         "after a server's downtime, a session returns without a member that 0.4.0 removed",
-        SCRIPTS,
+        f"{SCRIPTS}/prelude.py",
         " == 0 and replid ~= meta[7]",
         " == 0",
         (on_redis("restarts.py::test_nothing_is_revived_after_a_failover_that_release_0_4_0_noticed"),),
@@ -46,14 +46,14 @@ REDIS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a slot's migration is taken for a server's downtime",
-        SCRIPTS,
+        f"{SCRIPTS}/prelude.py",
         " and not ARGV.importing",
         "",
         (on_redis("cluster.py::test_a_leader_whose_key_has_not_arrived_is_no_dead_one"),),
     ),
     Mutant(
         "who stands on a Redis does not look who came before",
-        SCRIPTS,
+        f"{SCRIPTS}/members.py",
         "if living(group, -1) then\n",
         "if false then\n",
         (
@@ -65,14 +65,14 @@ REDIS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "who stands on a Redis waits for one whose session is over",
-        SCRIPTS,
+        f"{SCRIPTS}/prelude.py",
         "        if not entry or lives(group, entry) then return entry end\n",
         "        if true then return entry end\n",
         (on_redis("failures.py::test_who_stands_alone_among_the_dead_is_first"),),
     ),
     Mutant(
         "who stands on a Redis again joins again",
-        SCRIPTS,
+        f"{SCRIPTS}/members.py",
         "if revision then return answer('ok', revision, claim(",
         "if false then return answer('ok', revision, claim(",
         (on_redis("failures.py::test_a_lost_answer_is_unknown_and_asking_again_settles_it"),),
@@ -80,7 +80,7 @@ REDIS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a join that got stuck on its way to a Redis brings back a member that has left",
-        SCRIPTS,
+        f"{SCRIPTS}/members.py",
         "if not fields[2] and pad(fields[3] or fields[4] or '0') > pad(since) then return 'left' end",
         "",
         (on_redis("failures.py::test_a_join_that_arrives_after_a_later_leave_is_void"),),
@@ -88,7 +88,7 @@ REDIS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "who joins on a Redis is a member before all of it is written",
-        SCRIPTS,
+        f"{SCRIPTS}/members.py",
         """    call('ZADD', P .. 'm:' .. group, 0, pad(revision) .. ':' .. session)
     call('ZADD', P .. 'due', time + lasts, group)
     call('HSET', P .. 'v:' .. group, session, value)
@@ -122,7 +122,7 @@ REDIS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a session on Redis forgets an evicted mark, so a delayed join succeeds",
-        SCRIPTS,
+        f"{SCRIPTS}/prelude.py",
         " then call('HSET', key, 'left', marks[1]) end",
         " then end",
         (on_redis("storage.py::test_a_delayed_join_stays_void_after_its_mark_was_evicted"),),
@@ -130,7 +130,7 @@ REDIS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "tokens of a deleted group on Redis follow the clock back",
-        SCRIPTS,
+        f"{SCRIPTS}/members.py",
         "    if pad(floor) > pad(last) then last = floor end\n",
         "",
         (on_redis("storage.py::test_tokens_of_a_deleted_group_rise_after_the_clock_went_back"),),
@@ -154,7 +154,7 @@ REDIS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "after a Redis failover, a new member leads without a wait",
-        SCRIPTS,
+        f"{SCRIPTS}/members.py",
         "if wait then return answer('failover', wait) end\n",
         "",
         (on_redis("failover.py::test_a_newcomer_waits_for_the_longest_lease_that_may_be_lost"),),
@@ -162,7 +162,7 @@ REDIS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "after a Redis failover, a queued member leads without a wait",
-        SCRIPTS,
+        f"{SCRIPTS}/members.py",
         "    if wait then return 'failover', wait end\n",
         "",
         (on_redis("failover.py::test_a_candidate_waits_although_the_holder_expired_on_the_new_primary"),),
@@ -170,7 +170,7 @@ REDIS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "the wait after a Redis failover ignores the leases of other processes",
-        SCRIPTS,
+        f"{SCRIPTS}/prelude.py",
         "math.max(meta[5], lasts or 0)",
         "(lasts or 0)",
         (on_redis("failover.py::test_a_newcomer_waits_for_the_longest_lease_that_may_be_lost"),),
@@ -178,7 +178,7 @@ REDIS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a Redis failover goes unnoticed although the Sentinels report it",
-        SCRIPTS,
+        f"{SCRIPTS}/prelude.py",
         "if replid == meta[7] and epoch == meta[8] then return end",
         "if replid == meta[7] then return end",
         (on_redis("failover.py::test_without_info_the_epoch_of_the_sentinels_reveals_a_failover"),),
@@ -214,7 +214,7 @@ REDIS: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "the end of a session on Redis blocks the server for as long as it takes",
-        SCRIPTS,
+        f"{SCRIPTS}/sessions.py",
         "        dropped = dropped + 1\n",
         "",
         (on_redis("limits.py::test_the_end_of_a_large_session_is_bounded_and_frees_every_group"),),

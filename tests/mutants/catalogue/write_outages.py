@@ -134,7 +134,7 @@ WRITE_OUTAGES = (
     ),
     mutant(
         "a join on Redis ends the holder's renewals",
-        "redis/scripts",
+        "redis/scripts/members",
         "call('HDEL', KEYS[1], 's:' .. session)\n        return 'session'",
         "return 'session'",
         REDIS,
