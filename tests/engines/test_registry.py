@@ -11,6 +11,7 @@ from importlib.metadata import EntryPoint
 import pytest
 
 from incumbent.engines import registry
+from incumbent.engines.kubernetes.guarantees import GUARANTEES
 from incumbent.engines.url import EngineUrl, Host, scheme_of
 from incumbent.errors import InvalidInput, Unsupported
 from tests.engines.stranger import StrangerEnder, StrangerEngine, StrangerStore
@@ -130,6 +131,25 @@ async def test_required_guarantees_are_checked(registered: list[str]) -> None:
             await registry.connect("strange://h", require=[name])
 
 
+@pytest.mark.parametrize(("required", "uses_marks"), [("fenced", True), ("survives_clock_step", False)])
+async def test_a_requirement_reaches_an_engine_behind_a_third_party_wrapper(
+    registered: list[str], monkeypatch: pytest.MonkeyPatch, required: str, *, uses_marks: bool
+) -> None:
+    marks = types.SimpleNamespace(is_enabled=True)
+    wrapped = types.SimpleNamespace(guarantees=GUARANTEES, overdue_marks=marks)
+
+    class Wrapper:
+        def __getattr__(self, name: str) -> object:
+            return getattr(wrapped, name)
+
+    async def connect(url: str) -> Wrapper:
+        return Wrapper()
+
+    monkeypatch.setattr("strange_engine.connect", connect)
+    await registry.connect("strange://h", require=[required])
+    assert marks.is_enabled == uses_marks
+
+
 def test_nobody_can_take_the_names_of_our_engines(registered: list[str]) -> None:
     assert registry._find("local") == ("incumbent.engines.local", "connect")
 
@@ -142,5 +162,6 @@ def test_importing_the_registry_imports_no_engine() -> None:
     )
     out = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     assert set(json.loads(out)) == {
-        f"incumbent.engines.{m}" for m in ("api", "examination", "url", "sentinel_url", "registry")
+        f"incumbent.engines.{m}"
+        for m in ("api", "examination", "url", "sentinel_url", "registry", "required")
     }

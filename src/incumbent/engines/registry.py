@@ -21,6 +21,7 @@ from urllib.parse import urlencode
 
 from incumbent.engines.api import Ender, Engine, Guarantees
 from incumbent.engines.examination import Examination
+from incumbent.engines.required import adapt_engine, adapt_settings
 from incumbent.engines.url import EngineUrl, in_own_scheme, read_url, scheme_of, without_line_ending
 from incumbent.errors import EngineError, InvalidInput, Unsupported
 from incumbent.ids import TOKEN_INCARNATION_MAX, split_token
@@ -175,11 +176,10 @@ async def connect(url: str | ResolvedUrl, *, require: Iterable[str] = (), **opti
     package = import_module(module)
     called = getattr(url.parsed, "called", None)
     settings = url.settings if called is None else package.read_settings(await called())
-    settings = settings.requiring(required) if hasattr(settings, "requiring") else settings
+    settings = adapt_settings(settings, required)
     opening = getattr(package, function)(url.text) if settings is None else package.open_engine(settings)
     engine = cast(Engine, await opening)
-    if "survives_clock_step" in required and (marks := getattr(engine, "overdue_marks", None)) is not None:
-        marks.is_enabled = False
+    adapt_engine(engine, required)
     missing = [name for name in required if not getattr(engine.guarantees, name)]
     if missing:
         await engine.close()

@@ -253,7 +253,7 @@ OUTLASTING = (
     ),
     mutant(
         "MySQL follows another server although one leader was required",
-        "engines/registry",
+        "engines/required",
         "settings.requiring(required)",
         "settings",
         "tests/engines/mysql/test_switchovers.py::test_a_client_that_requires_one_leader_in_a_partition_follows_no_other_server",

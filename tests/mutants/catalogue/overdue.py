@@ -125,8 +125,8 @@ OVERDUE = (
     ),
     mutant(
         "marks are used although wall clocks were ruled out",
-        "registry",
-        "marks.is_enabled = False",
+        "required",
+        "engine.overdue_marks.is_enabled = False",
         "pass",
         f"{ON_SERVERS}[postgresql]",
     ),

@@ -75,6 +75,7 @@ from incumbent.engines.kubernetes.refusals import VERBS
 from incumbent.engines.kubernetes.rights import READ_VERBS, check_rights
 from incumbent.engines.kubernetes.settings import KubernetesSettings
 from incumbent.engines.kubernetes.snapshot import GroupSnapshot
+from incumbent.engines.required import HasOverdueMarks
 from incumbent.errors import (
     IncarnationChanged,
     IncumbentError,
@@ -102,7 +103,7 @@ Lease of the namespace, so its load grows with the square of this number."""
 
 @checked
 @timing_idleness
-class KubernetesEngine:
+class KubernetesEngine(HasOverdueMarks[str]):
     """Usable in the event loop and the process that created it. The elections that a session holds are renewed by the engine object
     that claimed them."""
 

@@ -13,6 +13,7 @@ from urllib.parse import unquote
 
 from incumbent.engines.mysql.option_file import read_option_file
 from incumbent.engines.password import Password
+from incumbent.engines.required import AdaptableSettings
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import FILE_OPTIONS, EngineUrl, Host, read_url
 from incumbent.errors import InvalidInput
@@ -54,7 +55,7 @@ class MysqlTls(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class MysqlSettings:
+class MysqlSettings(AdaptableSettings):
     """Times are in seconds. `url` and `options` are secret."""
 
     url: str = field(repr=False)

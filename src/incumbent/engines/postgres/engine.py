@@ -45,6 +45,7 @@ from incumbent.engines.postgres.sweeper import PostgresSweeper
 from incumbent.engines.postgres.wakeups import GroupAnnouncer, wakeups
 from incumbent.engines.reference import Reference, check_url, session_id
 from incumbent.engines.renewal_lanes import RenewalLanes
+from incumbent.engines.required import HasOverdueMarks
 from incumbent.engines.wakeups import BellCursor, PlaceCursor
 from incumbent.errors import (
     EngineUnavailable,
@@ -85,7 +86,7 @@ JOINS_MAX: Final = 4
 
 @checked
 @timing_idleness
-class PostgresEngine:
+class PostgresEngine(HasOverdueMarks[bytes]):
     """Bound to the event loop and the process that opened it."""
 
     renews_independently = True

@@ -43,6 +43,7 @@ from incumbent.engines.records.sessions import RecordSessions, SessionSighting
 from incumbent.engines.records.store import RecordStore
 from incumbent.engines.reference import Reference, session_id
 from incumbent.engines.renewal_lanes import RenewalLanes
+from incumbent.engines.required import HasOverdueMarks
 from incumbent.engines.trips import claim_joined
 from incumbent.engines.url import scheme_of
 from incumbent.engines.wakeups import FRONT_MAX, SECOND_S
@@ -65,7 +66,7 @@ EVERY_PLACE: Final[PlaceChoice] = attrgetter("places")
 
 @checked
 @timing_idleness
-class RecordEngine:
+class RecordEngine(HasOverdueMarks[bytes]):
     """Bound to the event loop and the process that opened it. `url` goes into the references of sessions."""
 
     renews_independently = True
