@@ -10,7 +10,7 @@ import pytest
 import incumbent
 from incumbent.engines import password as module
 from incumbent.engines import registry
-from incumbent.engines.password import FunctionUrl, PasswordFunction
+from incumbent.engines.password import PasswordFunction, replace_password
 from incumbent.engines.url import read_url
 from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed
 
@@ -130,7 +130,7 @@ def test_connect_rejects_a_function_that_would_be_ignored(connect, url, password
 async def test_the_guardians_url_has_the_password_if_it_fits(url, password, expected):
     source = PasswordFunction(lambda: password)
     await source.refresh()
-    made = FunctionUrl.of(read_url(url), source)
+    made = replace_password(read_url(url), source)
     assert made.text == expected
     assert password not in f"{made} {made!r} {source!r}"
 
@@ -139,4 +139,4 @@ async def test_a_url_can_be_pickled_after_its_function_was_called():
     url = registry.resolve("redis://app@127.0.0.1:1", partial(str, "secret"))
     with pytest.raises(EngineUnavailable):
         await registry.connect(url)
-    assert pickle.loads(pickle.dumps(url)).parsed.source.function() == "secret"
+    assert pickle.loads(pickle.dumps(url)).password_function.function() == "secret"

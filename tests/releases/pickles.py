@@ -6,6 +6,7 @@ import io
 import pickle
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import incumbent
 from incumbent import blocking, recipes
@@ -74,6 +75,17 @@ def dump(url, kind, password=None):
     """`password` is what a password function returns."""
     options = {} if password is None else {"password": partial(str, password)}
     return pickle.dumps(create(url, kind, **options)).hex()
+
+
+def describe_with_password_function(url, pickled):
+    """What a job's default id is a digest of, for a new client and for an unpickled one."""
+    from incumbent.contrib.apscheduler.job_ids import describe_arguments
+
+    new = create(url, "client", password=partial(str, "secret"))
+    unpickled = pickle.loads(bytes.fromhex(pickled))
+    return [
+        describe_arguments(SimpleNamespace(func=print, args=[each], kwargs={})) for each in (new, unpickled)
+    ]
 
 
 def dump_django(name):

@@ -73,6 +73,17 @@ async def test_jobs_with_new_or_unpickled_arguments_keep_their_default_ids(versi
     assert today == released
 
 
+@pytest.mark.parametrize("version", READERS)
+async def test_jobs_whose_client_has_a_password_function_keep_their_default_ids(version):
+    async with worker(released_env(version)) as writer, worker(released_env(version)) as old, worker() as new:
+        for scheme in registry.WITH_PASSWORDS:
+            url = f"{scheme}://me:replaced@host/1"
+            pickled = await writer(pickles.dump, url, "client", "secret")
+            released = await old(pickles.describe_with_password_function, url, pickled)
+            assert all(b"PasswordFunction" in bytes.fromhex(each) for each in released)
+            assert await new(pickles.describe_with_password_function, url, pickled) == released, scheme
+
+
 @pytest.mark.parametrize(
     "store",
     [

@@ -1,4 +1,13 @@
-"""The password of an engine's user: given in the URL, or taken from a file or a function for every new connection."""
+"""The password of an engine's user: given in the URL, or taken from a file or a function for every new connection.
+
+1. `registry.resolve` keeps the argument ``password=`` in `ResolvedUrl.password_function`, without calling it.
+2. `registry.connect` creates a `PasswordFunction` for the engine, waits for its first result, and passes it to the engine's
+   ``read_settings``. Without a function, that uses `Password.from_url`.
+3. The engine opens each connection inside `Password.log_in`, which calls the function again, and sends `Password.current`.
+   etcd does this for each login after the first. ZooKeeper doesn't wait for the function: see its ``current_login``.
+
+The guardian is another process, so it can read a file but can't call a function. It gets the password in a session's reference.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +17,7 @@ import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, TypeVar
 from urllib.parse import quote
@@ -44,8 +53,6 @@ class Password:
     @classmethod
     def from_url(cls, url: EngineUrl, text: str | None, option: str = "password_file") -> Password:
         """`text` is the password in the URL, if any. Doesn't open the file. Raises InvalidInput."""
-        if isinstance(url, FunctionUrl) and option == "password_file":
-            return url.source
         file = url.options.get(option)
         if file is None:
             return cls(text)
@@ -56,9 +63,10 @@ class Password:
         return cls(None, str(Path(file).absolute()))  # the program may change its directory later
 
     @classmethod
-    def with_user(cls, url: EngineUrl) -> Password:
+    def with_user(cls, url: EngineUrl, password_function: PasswordFunction | None) -> Password:
         """For servers that need both a user and a password, or neither. Raises InvalidInput."""
-        if (url.user is None) != ((password := cls.from_url(url, url.password)) == cls()):
+        password = password_function or cls.from_url(url, url.password)
+        if (url.user is None) != (password == cls()):
             fix = f"use {url.scheme}://user:password@host or user@host?password_file=FILE, or omit both"
             raise InvalidInput("url", "contains only one of user name and password", fix)
         return password
@@ -90,7 +98,9 @@ class PasswordFunction(Password):
 
     def __init__(self, function: Callable[[], str]) -> None:
         super().__init__("")
-        self.function, self._began_s, self._rejected = function, 0.0, self.text
+        self.function = function
+        self._began_s = 0.0
+        self._rejected = self.text
         self._call: Future[None] | None = None
 
     def start(self, every_s: float = 0.0) -> Future[None]:
@@ -140,32 +150,20 @@ class PasswordFunction(Password):
         self.text, self._last_problem = str(result), ""
 
 
-class UrlText(str):  # noqa: SLOT000  - a str can't have slots
-    """A URL that brings its password function to any API that accepts a URL."""
+def replace_password(url: EngineUrl, password_function: PasswordFunction) -> EngineUrl:
+    """Remove the URL's own password. The guardian connects with `text`, so that gets the function's result if it fits.
 
-    password_function: Callable[[], str]
-
-
-@dataclass(frozen=True, slots=True, repr=False)
-class FunctionUrl(EngineUrl):
-    """`source` replaces the URL's password. `text` has its first result, for the guardian."""
-
-    source: PasswordFunction = field(kw_only=True)
-
-    @classmethod
-    def of(cls, url: EngineUrl, source: PasswordFunction) -> FunctionUrl:
-        if other := url.options.keys() & {"password", "password_file"}:
-            raise InvalidInput("password", f"the URL also has the option {min(other)}", "remove one of them")
-        head, tail = re.split(r"(?<=://)(?:[^/?]*@)?", url.text, maxsplit=1)
-        head += quote(url.user or "", safe="")
-        text = f"{head}:{quote(source.text or '', safe='')}@{tail}"
-        text = text if len(text.encode()) <= URL_BYTES_MAX else f"{head}@{tail}"
-        return cls(url.scheme, url.hosts, url.path, url.options, url.user, None, text, source=source)
-
-    async def called(self) -> FunctionUrl:
-        """Return a copy for one engine, with the function's first result. This one stays picklable."""
-        await (source := PasswordFunction(self.source.function)).refresh()
-        return self.of(self, source)
+    Raises InvalidInput if an option also specifies a password.
+    """
+    if other := url.options.keys() & {"password", "password_file"}:
+        raise InvalidInput("password", f"the URL also has the option {min(other)}", "remove one of them")
+    before_login, after_login = re.split(r"(?<=://)(?:[^/?]*@)?", url.text, maxsplit=1)
+    user = quote(url.user or "", safe="")
+    password = quote(password_function.text or "", safe="")
+    text = f"{before_login}{user}:{password}@{after_login}"
+    if len(text.encode()) > URL_BYTES_MAX:
+        text = f"{before_login}{user}@{after_login}"
+    return replace(url, password=None, text=text)
 
 
 def read_password(file: str) -> str:
@@ -176,3 +174,32 @@ def read_password(file: str) -> str:
     if "\n" in password:
         raise InvalidInput("password_file", f"{file} has several lines", "keep only the password in it")
     return password
+
+
+# Pickles contain the module, names and fields of the two classes below.
+
+
+class UrlText(str):  # noqa: SLOT000  - a str can't have slots
+    """The result of Django's ``engine_url()`` if the password can change. Only `registry.resolve` reads the function.
+
+    Programs pass that string to ``connect()`` or an integration, and rely on it to follow their backend's passwords.
+    """
+
+    password_function: Callable[[], str]
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class FunctionUrl(EngineUrl):
+    """The form in which `ResolvedUrl` pickles its parsed URL and its password function. No engine receives one."""
+
+    source: PasswordFunction = field(kw_only=True)
+
+    @classmethod
+    def pack(cls, url: EngineUrl, source: PasswordFunction) -> FunctionUrl:
+        return cls(
+            url.scheme, url.hosts, url.path, url.options, url.user, url.password, url.text, source=source
+        )
+
+    def unpack(self) -> tuple[EngineUrl, PasswordFunction]:
+        url = EngineUrl(self.scheme, self.hosts, self.path, self.options, self.user, self.password, self.text)
+        return url, self.source

@@ -6,6 +6,7 @@ group ``incumbent.engines``, under the name of their scheme. An engine is import
 
 Built-in engines split `connect` into ``read_settings(url)``, ``check_driver(settings)`` if they need one, and
 ``open_engine(settings)``. So `resolve` can validate a URL at start-up, and the result is used from then on.
+Those in `WITH_PASSWORDS` also accept ``read_settings(url, password_function)``: see `password`.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from dataclasses import dataclass, fields, is_dataclass
 from importlib import import_module
 from importlib.util import find_spec
 from types import ModuleType
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 from urllib.parse import urlencode
 
 from incumbent.engines.api import Ender, Engine, Guarantees
@@ -26,6 +27,10 @@ from incumbent.engines.url import EngineUrl, in_own_scheme, read_url, scheme_of,
 from incumbent.errors import EngineError, InvalidInput, Unsupported
 from incumbent.ids import TOKEN_INCARNATION_MAX, split_token
 from incumbent.system.requirements import require_bundled
+
+if TYPE_CHECKING:
+    # That module imports asyncio, so the functions below import it when they run.
+    from incumbent.engines.password import PasswordFunction
 
 ENTRY_POINT_GROUP: Final = "incumbent.engines"
 BUILT_IN: Final = {
@@ -58,6 +63,7 @@ class ResolvedUrl:
     scheme: str
     parsed: EngineUrl | None  # None: a third-party engine's own syntax
     settings: object | None = None  # None: the engine reads the text itself
+    password_function: PasswordFunction | None = None  # never called: each engine gets its own
 
     def __str__(self) -> str:
         return f"{self.scheme}://…" if self.parsed is None else str(self.parsed)
@@ -67,14 +73,31 @@ class ResolvedUrl:
 
     def __getstate__(self) -> list[object]:
         """This is stored data: 0.6.0 needs the settings, and APScheduler's default job ids are a digest of it."""
-        return [self.text, self.scheme, self.parsed, self.settings]
+        parsed = self.parsed
+        if parsed is not None and self.password_function is not None:
+            from incumbent.engines.password import FunctionUrl
+
+            parsed = FunctionUrl.pack(parsed, self.password_function)
+        return [self.text, self.scheme, parsed, self.settings]
 
     def __setstate__(self, state: list[Any]) -> None:
+        from incumbent.engines.password import FunctionUrl
+
         text, scheme, parsed, settings = state
+        password_function = None
+        if isinstance(parsed, FunctionUrl):
+            parsed, password_function = parsed.unpack()
         # Complete settings are kept, because they can have paths from the writer's working directory.
         if not _is_complete(settings):
-            settings = import_module(BUILT_IN[scheme]).read_settings(parsed)
-        ResolvedUrl.__init__(self, text, scheme, parsed, settings)
+            settings = _read_settings(scheme, parsed, password_function)
+        ResolvedUrl.__init__(self, text, scheme, parsed, settings, password_function)
+
+
+def _read_settings(scheme: str, parsed: EngineUrl, password_function: PasswordFunction | None) -> object:
+    package = import_module(BUILT_IN[scheme])
+    if password_function is None:
+        return package.read_settings(parsed)
+    return package.read_settings(parsed, password_function)
 
 
 def _is_complete(settings: object) -> bool:
@@ -92,24 +115,28 @@ def _is_complete(settings: object) -> bool:
 
 def resolve(url: str | ResolvedUrl, password: Callable[[], str] | None = None) -> ResolvedUrl:
     """Find the engine and parse the URL, unless that is already done. Opens no file or connection. Raises InvalidInput."""
+    from incumbent.engines.password import PasswordFunction, UrlText, replace_password
+
     if isinstance(url, ResolvedUrl):
         return url
     if not hasattr(url, "casefold"):  # only text has that, including a lazy string
         fix = "pass a string or a Path; an integration also accepts an incumbent.Client"
         raise InvalidInput("url", f"has type {type(url).__name__}", fix)
-    password = password or getattr(url, "password_function", None)  # see `password.UrlText`
+    if not password:
+        password = url.password_function if isinstance(url, UrlText) else None
     url = without_line_ending(url)
     scheme = _engine_scheme(url)
     module, _ = _find(scheme)
     if password is not None and scheme not in WITH_PASSWORDS:
         raise InvalidInput("password", f"is not supported by {scheme}://", "remove it")
-    if scheme in BUILT_IN and hasattr(package := import_module(module), "read_settings"):
+    if scheme in BUILT_IN and hasattr(import_module(module), "read_settings"):
         parsed = read_url(url)
+        password_function = None
         if password is not None:
-            from incumbent.engines.password import FunctionUrl, PasswordFunction  # imports asyncio
-
-            parsed = FunctionUrl.of(parsed, PasswordFunction(password))
-        return ResolvedUrl(url, scheme, parsed, package.read_settings(parsed))
+            password_function = PasswordFunction(password)
+            parsed = replace_password(parsed, password_function)
+        settings = _read_settings(scheme, parsed, password_function)
+        return ResolvedUrl(url, scheme, parsed, settings, password_function)
     with suppress(InvalidInput):
         return ResolvedUrl(url, scheme, EngineUrl.parse(url))
     return ResolvedUrl(url, scheme, None)
@@ -174,8 +201,7 @@ async def connect(url: str | ResolvedUrl, *, require: Iterable[str] = (), **opti
     url = resolve(url)
     module, function = _find(url.scheme)
     package = import_module(module)
-    called = getattr(url.parsed, "called", None)
-    settings = url.settings if called is None else package.read_settings(await called())
+    settings = await _settings_for_new_engine(url)
     settings = adapt_settings(settings, required)
     opening = getattr(package, function)(url.text) if settings is None else package.open_engine(settings)
     engine = cast(Engine, await opening)
@@ -188,6 +214,19 @@ async def connect(url: str | ResolvedUrl, *, require: Iterable[str] = (), **opti
             "`incumbent doctor URL` shows what this server lacks"
         )
     return engine
+
+
+async def _settings_for_new_engine(url: ResolvedUrl) -> object:
+    """With a password function, wait for its first result and read the settings again with that."""
+    if url.parsed is None or url.password_function is None:
+        return url.settings
+    from incumbent.engines.password import PasswordFunction, replace_password
+
+    # A new one, because it can't be pickled once it was called, and `url` must stay picklable.
+    password_function = PasswordFunction(url.password_function.function)
+    await password_function.refresh()
+    parsed = replace_password(url.parsed, password_function)
+    return _read_settings(url.scheme, parsed, password_function)
 
 
 def ender(url_or_scheme: str) -> Ender:

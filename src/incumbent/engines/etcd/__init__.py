@@ -8,19 +8,28 @@ Optional: a login (``etcd://user:password@…``), ``names=plain``, and TLS: ``tl
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TypeAlias
 
 from incumbent.engines.api import Engine
-from incumbent.engines.etcd.settings import ENDPOINTS_MAX, OPTIONS, parse
-from incumbent.engines.password import FunctionUrl
+from incumbent.engines.etcd.layout import EtcdLayout
+from incumbent.engines.etcd.settings import ENDPOINTS_MAX, OPTIONS, EtcdSettings, parse
+from incumbent.engines.password import PasswordFunction
 from incumbent.engines.url import EngineUrl
 
 __all__ = ["ENDPOINTS_MAX", "OPTIONS", "connect", "open_engine", "parse", "read_settings"]
 
+OpenArguments: TypeAlias = (
+    tuple[EtcdSettings, EtcdLayout, float] | tuple[EtcdSettings, EtcdLayout, float, PasswordFunction]
+)
+"""The arguments of `EtcdEngine.open`. They are plain tuples, because pickles contain them in this form."""
 
-def read_settings(url: str | EngineUrl) -> tuple[Any, ...]:
-    """The result of `parse`, and then any password function, which can't be stored in references like the rest."""
-    return (*parse(url), url.source) if isinstance(url, FunctionUrl) else parse(url)
+
+def read_settings(url: str | EngineUrl, password_function: PasswordFunction | None = None) -> OpenArguments:
+    """The function stays outside `EtcdSettings`, which is serialized into each session's reference."""
+    settings, layout, call_timeout_s = parse(url, password_function)
+    if password_function is None:
+        return settings, layout, call_timeout_s
+    return settings, layout, call_timeout_s, password_function
 
 
 async def connect(url: str) -> Engine:
@@ -29,10 +38,7 @@ async def connect(url: str) -> Engine:
     return await open_engine(parse(url))
 
 
-async def open_engine(settings: tuple[Any, ...]) -> Engine:
+async def open_engine(arguments: OpenArguments) -> Engine:
     from incumbent.engines.etcd.engine import EtcdEngine
 
-    engine = await EtcdEngine.open(*settings[:3])
-    if len(settings) > 3:
-        engine._gateway.login.password = settings[3]  # noqa: SLF001  - for the logins after the first
-    return engine
+    return await EtcdEngine.open(*arguments)

@@ -42,6 +42,7 @@ from incumbent.engines.etcd.store import EtcdStore
 from incumbent.engines.etcd.watches import EtcdWatches
 from incumbent.engines.etcd.wire import ANY_KEY
 from incumbent.engines.idle import IdleTimer, timing_idleness
+from incumbent.engines.password import PasswordFunction
 from incumbent.engines.transactions.cells import WRITER_BYTES, CellStep, as_cell
 from incumbent.engines.transactions.distant import DistantMembers
 from incumbent.engines.transactions.lost_answers import settle, until_known
@@ -110,7 +111,13 @@ class EtcdEngine:
         self.idle = IdleTimer(gateway.close_idle)
 
     @classmethod
-    async def open(cls, settings: EtcdSettings, layout: EtcdLayout, call_timeout_s: float) -> EtcdEngine:
+    async def open(
+        cls,
+        settings: EtcdSettings,
+        layout: EtcdLayout,
+        call_timeout_s: float,
+        password_function: PasswordFunction | None = None,
+    ) -> EtcdEngine:
         """Raises EngineUnavailable when no member with a quorum behind it answers, NotAllowed."""
         engine = cls(Gateway(settings, EtcdHistory(), layout.root), layout, call_timeout_s)
         try:
@@ -120,6 +127,9 @@ class EtcdEngine:
         except BaseException:
             await engine.close()
             raise
+        if password_function is not None:
+            # Only for later logins: `settings` has the result that was just fetched for the first one.
+            engine._gateway.login.password = password_function
         engine.idle.start()
         return engine
 

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from incumbent.engines.etcd.layout import EtcdLayout
-from incumbent.engines.password import Password
+from incumbent.engines.password import Password, PasswordFunction
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
@@ -45,7 +45,9 @@ class EtcdSettings(msgspec.Struct, frozen=True, array_like=True):
         return f"Access({self})"
 
 
-def parse(url: str | EngineUrl) -> tuple[EtcdSettings, EtcdLayout, float]:
+def parse(
+    url: str | EngineUrl, password_function: PasswordFunction | None = None
+) -> tuple[EtcdSettings, EtcdLayout, float]:
     """Where the members are and how to speak to them, where the keys lie, seconds per call. Raises InvalidInput."""
     parsed = read_url(url)
     parsed.allow_options(OPTIONS)
@@ -53,7 +55,7 @@ def parse(url: str | EngineUrl) -> tuple[EtcdSettings, EtcdLayout, float]:
         raise InvalidInput("url", "has no host", f"use {EXAMPLE}")
     if len(parsed.hosts) > ENDPOINTS_MAX:
         raise InvalidInput("url", f"contains {len(parsed.hosts)} hosts", f"list at most {ENDPOINTS_MAX}")
-    password = Password.with_user(parsed)
+    password = Password.with_user(parsed, password_function)
     settings = EtcdSettings(
         endpoints=tuple((host.name, host.port or PORT_DEFAULT) for host in parsed.hosts),
         user=parsed.user or "",

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote
 
 from incumbent.engines.mysql.option_file import read_option_file
-from incumbent.engines.password import Password
+from incumbent.engines.password import Password, PasswordFunction
 from incumbent.engines.required import AdaptableSettings
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import FILE_OPTIONS, EngineUrl, Host, read_url
@@ -74,7 +74,7 @@ class MysqlSettings(AdaptableSettings):
     options: Mapping[str, str] = field(repr=False)  # under their main spellings
 
     @classmethod
-    def parse(cls, url: str | EngineUrl) -> MysqlSettings:
+    def parse(cls, url: str | EngineUrl, password_function: PasswordFunction | None = None) -> MysqlSettings:
         """Opens no file. Raises InvalidInput."""
         parsed = read_url(url)
         parsed.allow_options(OPTIONS)
@@ -98,7 +98,8 @@ class MysqlSettings(AdaptableSettings):
             shown=str(parsed),
             hosts=_hosts(hosts, options.get("unix_socket")),
             user=parsed.either("user", parsed.user),
-            password=Password.from_url(parsed, parsed.either("password", parsed.password)),
+            password=password_function
+            or Password.from_url(parsed, parsed.either("password", parsed.password)),
             database=database,
             tls=_tls(options),
             table=table,

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias, cast, get_args
 from urllib.parse import unquote
 
-from incumbent.engines.password import Password
+from incumbent.engines.password import Password, PasswordFunction
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 
@@ -76,7 +76,9 @@ class PostgresSettings:
         return f'"{self.schema}"'
 
     @classmethod
-    def parse(cls, url: str | EngineUrl) -> PostgresSettings:
+    def parse(
+        cls, url: str | EngineUrl, password_function: PasswordFunction | None = None
+    ) -> PostgresSettings:
         """Raises InvalidInput(field="url")."""
         parsed = read_url(url)
         parsed.allow_options(OPTIONS)
@@ -124,7 +126,7 @@ class PostgresSettings:
             parsed.seconds("poll", 0.25),
             cast(Standby, _one_of(parsed, "standby", get_args(Standby))),
             parsed.options.get("assume_role") or None,
-            Password.from_url(parsed, named["password"]),
+            password_function or Password.from_url(parsed, named["password"]),
             cast(OldPrimary, _one_of(parsed, "old_primary", get_args(OldPrimary))),
         )
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from incumbent.engines.password import Password
+from incumbent.engines.password import Password, PasswordFunction
 from incumbent.engines.redis.wire import TIMEOUT_S
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl, read_url
@@ -85,7 +85,7 @@ class RedisSettings:
         return self.login.text
 
     @classmethod
-    def parse(cls, url: str | EngineUrl) -> RedisSettings:
+    def parse(cls, url: str | EngineUrl, password_function: PasswordFunction | None = None) -> RedisSettings:
         """Raises InvalidInput(field="url")."""
         parsed = read_url(url)
         parsed.allow_options(OPTIONS)
@@ -105,12 +105,22 @@ class RedisSettings:
             raise InvalidInput("url", f"accept={accept!r} is not a valid value", f"use accept={ADVISORY}")
         hosts = dict.fromkeys((host.name, host.port or 6379) for host in parsed.hosts)
         addresses = sentinel.addresses if sentinel else tuple(hosts)
-        user, password = parsed.either("username", parsed.user), parsed.either("password", parsed.password)
+        user = parsed.either("username", parsed.user)
+        password = parsed.either("password", parsed.password)
         return cls(
-            parsed.text, str(parsed), addresses, *addresses[0], int(database), user,
-            Password.from_url(parsed, password), namespace, parsed.seconds("timeout", TIMEOUT_S),
-            accept == ADVISORY, _tls(parsed), sentinel,
-        )  # fmt: skip
+            parsed.text,
+            str(parsed),
+            addresses,
+            *addresses[0],
+            int(database),
+            user,
+            password_function or Password.from_url(parsed, password),
+            namespace,
+            parsed.seconds("timeout", TIMEOUT_S),
+            accept == ADVISORY,
+            _tls(parsed),
+            sentinel,
+        )
 
     def context(self) -> ssl.SSLContext | None:
         """None: no TLS. Raises InvalidInput for files that cannot be read."""

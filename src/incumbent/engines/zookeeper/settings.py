@@ -34,7 +34,7 @@ class ZooKeeperSettings:
     login: str | None = field(default=None, repr=False)  # user:password; only user: with a file or function
     tls: ClientTls | None = None
     timeout_s: float = CALL_TIMEOUT_S
-    password_file: Password | None = None
+    password_file: Password | None = None  # or a function
 
     def current_login(self) -> str | None:
         """Reads the password file. Raises InvalidInput if it has never been usable."""
@@ -57,13 +57,13 @@ def parse(url: str | EngineUrl) -> ZooKeeperSettings:
     return settings
 
 
-def parse_text(url: str | EngineUrl) -> ZooKeeperSettings:
+def parse_text(url: str | EngineUrl, password_function: PasswordFunction | None = None) -> ZooKeeperSettings:
     """Like `parse`, but does not open the TLS files."""
     parsed = read_url(url)
     parsed.allow_options(OPTIONS)
     if not parsed.hosts:
         raise InvalidInput("url", "has no host", f"use {EXAMPLE}")
-    password = Password.with_user(parsed)
+    password = Password.with_user(parsed, password_function)
     return ZooKeeperSettings(
         tuple((host.name, host.port or PORT) for host in parsed.hosts),
         _root(parsed.path),
