@@ -10,8 +10,9 @@ For example::
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -51,14 +52,21 @@ TTL_S: Final = 5.0
 SET_URL: Final = "set INCUMBENT_URL, in the settings or the environment, to an engine's URL"
 
 
+@dataclass(frozen=True, slots=True, repr=False)  # the URL may contain a password
+class _ProjectEngine:
+    url: str
+    password_function: Callable[[], str] | None = None
+
+
 @asynccontextmanager
 async def _connect(default_ttl: float | None = None, **arguments: Any) -> AsyncIterator[Any]:
     """Read the settings only now: at import time they may be incomplete, and the test runner changes them later."""
-    private = is_under_test() and not getattr(settings, "INCUMBENT_URL", None)
-    url = temporary_url() if private else await in_thread(_engine_url)  # the backend may fetch a password
-    async with checked_opener(url, ttl=TTL_S)(
-        lease_ttl=ttl_setting() or default_ttl, **arguments
-    ) as connected:
+    if is_under_test() and not getattr(settings, "INCUMBENT_URL", None):
+        engine = _ProjectEngine(temporary_url())
+    else:
+        engine = await in_thread(_project_engine)  # the backend may fetch a password
+    opener = checked_opener(engine.url, ttl=TTL_S, password=engine.password_function)
+    async with opener(lease_ttl=ttl_setting() or default_ttl, **arguments) as connected:
         yield connected
 
 
@@ -137,9 +145,13 @@ def engine_url(database: str = "default") -> str:
 
     Raises InvalidInput.
     """
-    url = _engine_url(database)
-    # A plain string can be serialized, and a cluster made from it unpickled where Django isn't configured.
-    return str(url) if isinstance(url, UrlText) and _has_fixed_password(_connection(database)) else url
+    engine = _project_engine(database)
+    if engine.password_function is None or _has_fixed_password(_connection(database)):
+        # A plain string can be serialized, and a cluster made from it unpickled where Django isn't configured.
+        return engine.url
+    url = UrlText(engine.url)
+    url.password_function = engine.password_function
+    return url
 
 
 def _has_fixed_password(connection: Any) -> bool:
@@ -149,10 +161,10 @@ def _has_fixed_password(connection: Any) -> bool:
     return bool(is_built_in and type(connection.settings_dict["PASSWORD"]) is str)
 
 
-def _engine_url(database: str = "default") -> str:
+def _project_engine(database: str = "default") -> _ProjectEngine:
     if given := getattr(settings, "INCUMBENT_URL", None):
         _warn_if_selected(database, "setting")
-        return str(given)
+        return _ProjectEngine(str(given))
     connection, variable = _connection(database), os.environ.get("INCUMBENT_URL")
     if connection.vendor == "postgresql":
         url = _postgres_url(connection)
@@ -166,11 +178,11 @@ def _engine_url(database: str = "default") -> str:
         return _with_password_function(url, database)
     if variable:
         _warn_if_selected(database, "environment variable")
-        return variable
+        return _ProjectEngine(variable)
     if connection.vendor == "mysql":
         return _with_password_function(_mysql_url(connection), database)
     if connection.vendor == "sqlite":
-        return _sqlite_url(connection)
+        return _ProjectEngine(_sqlite_url(connection))
     raise InvalidInput(
         "DATABASES", f"{database!r} is not PostgreSQL, MySQL or SQLite, so it cannot hold elections", SET_URL
     )
@@ -180,11 +192,12 @@ def _mysql_url(connection: Any) -> str:
     return mysql_url(connection.get_connection_params(), connection.Database.__name__)
 
 
-def _with_password_function(url: str, database: str) -> str:
+def _with_password_function(url: str, database: str) -> _ProjectEngine:
     """Backends for short-lived passwords return a new one from each call of `get_connection_params`."""
-    first, text = EngineUrl.parse(url), UrlText(url)
-    text.password_function = partial(_current_password, first, database)
-    return text if first.password else url
+    first = EngineUrl.parse(url)
+    if not first.password:
+        return _ProjectEngine(url)
+    return _ProjectEngine(url, partial(_current_password, first, database))
 
 
 def _current_password(first: EngineUrl, database: str) -> str:
