@@ -25,6 +25,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
+from msgspec.structs import replace
+
 from incumbent.durations import Duration
 from incumbent.engines.api import Cell, CellWrite, Roster
 from incumbent.engines.inputs import check_name
@@ -172,7 +174,7 @@ class SlotElections:
         self._election = partial(cluster._lock_election, candidate=holder, fenced=fenced, ttl=ttl)  # noqa: SLF001
         self._rules = lock_rules(history=history)
         # A caller that takes a slot has already waited, so it goes before the new callers of a burst.
-        slot_rules = self._rules._replace(continues_request=True)
+        slot_rules = replace(self._rules, continues_request=True)
         self._slots = tuple(self._election(f"{self.name}/{number}", slot_rules) for number in range(slots))
         self.groups = (self.queue, *(slot.name for slot in self._slots))
         self._idle = idle_semaphores(cluster)
@@ -332,10 +334,11 @@ class SlotElections:
 
     def _new_turn(self, *, is_removable: bool) -> CampaignRun:
         """Return a campaign in the queue. If it `is_removable`, others may end its term when it leaves a slot unused."""
-        rules = self._rules._replace(has_free_slot=self._has_free_slot)
+        rules = replace(self._rules, has_free_slot=self._has_free_slot)
         if not is_removable:
             return new_run(self._election(self.queue, rules))
-        rules = rules._replace(
+        rules = replace(
+            rules,
             publishes_start=False,  # it holds nothing yet
             keeps_value_after_skip=False,  # a skip is the one turn that it can lose
             removal_cause="it did not take a free slot in time",

@@ -6,13 +6,15 @@ program has a few elections that it leads for days, and takes thousands of locks
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final
+
+import msgspec
 
 from incumbent.leadership.core.absence import HasFreeSlot
 from incumbent.leadership.core.skip_times import ATTENTIVE_MAX
 
 
-class CampaignRules(NamedTuple):
+class CampaignRules(msgspec.Struct, frozen=True, kw_only=True):
     """How a campaign waits, and what it reports. `lock_rules` gives the reasons."""
 
     history: bool

@@ -11,7 +11,9 @@ from __future__ import annotations
 import os
 import weakref
 from enum import Enum, auto
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, TypeAlias
+
+import msgspec
 
 from incumbent.leadership.hosts.frames import Presence
 from incumbent.leadership.hosts.hold import Hold
@@ -28,7 +30,7 @@ class EndsBy(Enum):
     """It is from ``acquire()``. Other threads and tasks may release it too."""
 
 
-class OpenHold(NamedTuple):
+class OpenHold(msgspec.Struct, frozen=True):
     ends_by: EndsBy
     pid: int
     caller: weakref.ref[Any]  # a task or thread
