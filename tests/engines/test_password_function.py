@@ -10,7 +10,7 @@ import pytest
 import incumbent
 from incumbent.engines import password as module
 from incumbent.engines import registry
-from incumbent.engines.password import PasswordFunction, replace_password
+from incumbent.engines.password import PasswordFunction, UrlText, replace_password
 from incumbent.engines.url import read_url
 from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed
 
@@ -140,3 +140,16 @@ async def test_a_url_can_be_pickled_after_its_function_was_called():
     with pytest.raises(EngineUnavailable):
         await registry.connect(url)
     assert pickle.loads(pickle.dumps(url)).password_function.function() == "secret"
+
+
+def test_a_proxy_of_a_url_with_a_function_keeps_that_function():
+    url = UrlText("redis://me@cache")
+    url.password_function = partial(str, "secret")
+
+    class Proxy(str):
+        __slots__ = ()
+
+        def __getattr__(self, name):
+            return getattr(url, name)
+
+    assert registry.resolve(Proxy(url)).password_function.function is url.password_function

@@ -115,15 +115,12 @@ def _is_complete(settings: object) -> bool:
 
 def resolve(url: str | ResolvedUrl, password: Callable[[], str] | None = None) -> ResolvedUrl:
     """Find the engine and parse the URL, unless that is already done. Opens no file or connection. Raises InvalidInput."""
-    from incumbent.engines.password import PasswordFunction, UrlText, replace_password
-
     if isinstance(url, ResolvedUrl):
         return url
     if not hasattr(url, "casefold"):  # only text has that, including a lazy string
         fix = "pass a string or a Path; an integration also accepts an incumbent.Client"
         raise InvalidInput("url", f"has type {type(url).__name__}", fix)
-    if not password:
-        password = url.password_function if isinstance(url, UrlText) else None
+    password = password or _function_in_text(url)
     url = without_line_ending(url)
     scheme = _engine_scheme(url)
     module, _ = _find(scheme)
@@ -133,6 +130,8 @@ def resolve(url: str | ResolvedUrl, password: Callable[[], str] | None = None) -
         parsed = read_url(url)
         password_function = None
         if password is not None:
+            from incumbent.engines.password import PasswordFunction, replace_password
+
             password_function = PasswordFunction(password)
             parsed = replace_password(parsed, password_function)
         settings = _read_settings(scheme, parsed, password_function)
@@ -140,6 +139,11 @@ def resolve(url: str | ResolvedUrl, password: Callable[[], str] | None = None) -
     with suppress(InvalidInput):
         return ResolvedUrl(url, scheme, EngineUrl.parse(url))
     return ResolvedUrl(url, scheme, None)
+
+
+def _function_in_text(url: str) -> Callable[[], str] | None:
+    """Return the function of a `password.UrlText`. That may be behind a lazy proxy, which `isinstance` would miss."""
+    return getattr(url, "password_function", None)
 
 
 def check_url(url: str | ResolvedUrl, *, require: Iterable[str] = ()) -> None:

@@ -25,7 +25,6 @@ from incumbent.engines.registry import ResolvedUrl
 from incumbent.errors import EngineUnavailable, InvalidInput, Unsupported
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.campaign.preference import Preference
-from incumbent.leadership.campaign.rules import ELECTION_RULES, CampaignRules
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.pool import SessionPool
 from incumbent.leadership.core.seen_tokens import SeenTokens, seen_at
@@ -48,7 +47,7 @@ if TYPE_CHECKING:
 
 DRAIN_S_MAX: Final = 30.0
 """How long closing waits for cancelled work to end. After that, it waits in the background."""
-NO_PREFERENCE: Final = Preference()
+NOT_GIVEN: Final = (None,) * 6
 LEAVING_PARTS: Final = 3
 """Closing waits up to a third of `outage_s` for members to leave, so that the history shows why their terms ended."""
 _closing: Final = set[asyncio.Task[None]]()  # asyncio doesn't keep tasks alive
@@ -274,6 +273,7 @@ class Cluster:
                 "listener", f"{listener!r} cannot be called", "pass a function that takes a TermEvent"
             )
         ttl_s = checked_ttl(ttl) or self._context.lease_ttl
+        given = (healthy, probe_interval, probe_timeout, progress_timeout, on_stuck, grace)
         election = Election(
             self._context,
             self._campaigns,
@@ -284,8 +284,9 @@ class Cluster:
             listener=listener,
             one_off=one_off,
             ttl=ttl_s,
-            rules=ELECTION_RULES,
-            supervision=SupervisionOptions.of(
+            supervision=self._unsupervised
+            if given == NOT_GIVEN
+            else SupervisionOptions.of(
                 ttl_s,
                 healthy=healthy,
                 probe_interval=probe_interval,
@@ -298,26 +299,6 @@ class Cluster:
         if listener is not None:
             announce_candidate(listener, election.name, election.candidate)
         return election
-
-    def _lock_election(
-        self, name: str, rules: CampaignRules, *, candidate: str | None, fenced: bool, ttl: Duration | None
-    ) -> Election:
-        """For recipes: return the election behind a lock, or behind a part of a semaphore."""
-        if self._context.closed:
-            raise EngineUnavailable("this cluster object is closed")
-        return Election(
-            self._context,
-            self._campaigns,
-            name=name,
-            candidate=self._candidate if candidate is None else candidate,
-            fenced=fenced,
-            preference=NO_PREFERENCE,
-            listener=None,
-            one_off=True,  # a free lock is no problem to report
-            ttl=checked_ttl(ttl) or self._context.lease_ttl,
-            rules=rules,
-            supervision=self._unsupervised,
-        )
 
 
 def checked_ttl(ttl: Duration | None, field: str = "ttl") -> float | None:

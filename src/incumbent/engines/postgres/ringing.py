@@ -1,6 +1,6 @@
 """Variants of the operations for busy locks: they notify after the commit, ring bells, and mark members as skippable.
 
-They share their main steps with those in `functions`, and are optional: a role that cannot create or execute them calls those.
+They share their main steps with those in `functions`, and are optional: a role that cannot create or execute them calls the originals.
 The shared steps return if they fail, so whatever follows them here only runs after a success.
 
 A commit that notifies holds a server-wide lock during its flush, and while it waits for a standby. So these functions only collect
