@@ -46,7 +46,7 @@ class Client(Cluster):
     method blocks, and ``_async`` marks its async form. It is closed when the program exits. In a ``with`` or
     ``async with`` statement, it connects immediately and is closed at the end.
 
-    A ``timeout`` that you pass to a lock, a semaphore or a campaign is a limit, apart from the 5 seconds that it takes
+    A ``timeout`` that you pass to a lock, a semaphore or a campaign is a limit, apart from about 5 seconds that it takes
     to report an outage. If the holder is probably dead but hasn't expired yet, the call raises `RetryLater`.
 
     Args:
@@ -72,12 +72,14 @@ class Client(Cluster):
         resume: str | os.PathLike[str] | None = None,
         password: Callable[[], str] | None = None,
     ) -> None:
+        # The opener's `ttl` only limits the waits for the engine, because `lease_ttl` is passed below.
         opener = checked_opener(
             url, ttl=OUTAGE_S, require=require, guardian=guardian, resume=resume, password=password
         )
         ttl_s = checked_ttl(ttl) or TTL_S
         self._ttl: Callable[[], float | None] = partial(float, ttl_s)
         end_on_sigterm()
+        # For `strict_timeouts`, see `leadership.campaign.timed_wait`.
         super().__init__(partial(opener, lease_ttl=ttl_s, strict_timeouts=True), OUTAGE_S)
 
     @classmethod

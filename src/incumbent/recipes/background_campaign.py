@@ -11,7 +11,7 @@ from typing import Final, Self
 from incumbent.engines.inputs import check_value
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, Unsupported
 from incumbent.leadership.blocking.blocking import Election as BlockingElection
-from incumbent.leadership.election import Election, new_run
+from incumbent.leadership.election import Contender, Election, new_run
 from incumbent.leadership.hosts.health_probe import application_loop
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term
@@ -105,7 +105,7 @@ class BackgroundCampaign:
             try:
                 if isinstance(election, BlockingElection):
                     election = election._remote.on(await election._remote.connection().wait())
-                async with new_run(election, self._value) as self._term:
+                async with new_run(Contender(election, value=self._value)) as self._term:
                     await asyncio.Event().wait()
             except LeadershipLost:
                 await backoff.pause()

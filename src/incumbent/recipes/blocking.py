@@ -26,7 +26,7 @@ from incumbent.leadership import connect as asynchronous
 from incumbent.leadership.blocking.blocking import Cluster, connection_of, reject_async
 from incumbent.leadership.blocking.remote import BlockingWrapper, Remote, called
 from incumbent.leadership.blocking.shared_campaign import SharedCampaign
-from incumbent.leadership.election import Election, run_campaigns
+from incumbent.leadership.election import Contender, run_campaigns
 from incumbent.leadership.hosts.calling_thread import CallingThread
 from incumbent.leadership.hosts.hold import Hold, HoldRequest
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting, Unknown
@@ -58,7 +58,7 @@ class Lock(lock.BaseLock):
 
     def holder(self) -> Sighting:
         """Return the current holder: a Leader, None (free) or UNKNOWN. Use it for display only, as it can change at any time."""
-        return self._connection().portal.call(self._home.read_async(Election.leader, UNKNOWN))
+        return self._connection().portal.call(self._home.read_async(Contender.leader, UNKNOWN))
 
 
 class Semaphore(semaphore.BaseSemaphore):

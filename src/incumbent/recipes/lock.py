@@ -12,14 +12,16 @@ from incumbent.durations import Duration, seconds
 from incumbent.errors import EngineUnavailable, Unsupported
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.blocking.remote import Remote
+from incumbent.leadership.campaign.preference import Preference
 from incumbent.leadership.campaign.rules import lock_rules
 from incumbent.leadership.connect import Cluster
-from incumbent.leadership.election import Election, new_run, try_run
+from incumbent.leadership.election import Contender, new_run, try_run
 from incumbent.leadership.hosts.hold import HoldRequest
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting
 from incumbent.leadership.term import Term
 from incumbent.recipes.lockable import AssignableProperty, Lockable
 
+NO_PREFERENCE: Final = Preference()
 MAX_HOLD_S_MIN: Final = 0.001
 
 
@@ -63,7 +65,7 @@ class BaseLock(Lockable[Term]):
             raise Unsupported(
                 f"{self.name}: on a cluster from incumbent.connect(), use `await lock.holder()`"
             )
-        return self._is_held(self._home.read(Election.leader, UNKNOWN))
+        return self._is_held(self._home.read(Contender.leader, UNKNOWN))
 
     async def locked_async(self) -> bool:
         """`locked` for async code, on either kind of cluster."""
@@ -74,7 +76,7 @@ class BaseLock(Lockable[Term]):
 
         Use the result for display only, because it can change at any time.
         """
-        return await self._home.read_async(Election.leader, UNKNOWN)
+        return await self._home.read_async(Contender.leader, UNKNOWN)
 
     def _is_held(self, holder: Sighting) -> bool:
         if holder is UNKNOWN:
@@ -121,10 +123,10 @@ class Lock(BaseLock):
 
 def _election(
     options: dict[str, Any], cluster: Cluster, *, history: bool, max_hold: float | None
-) -> Election:
+) -> Contender:
     """Pickled locks contain this function's name and arguments."""
-    rules = lock_rules(history=history, max_hold=max_hold)
-    return cluster._lock_election(rules=rules, **options)  # noqa: SLF001  - not part of the public API
+    election = cluster.election(preference=NO_PREFERENCE, **options)
+    return Contender(election, lock_rules(history=history, max_hold=max_hold))
 
 
 def checked_max_hold(max_hold: Duration | None) -> float | None:

@@ -68,8 +68,9 @@ class Lockable(Generic[T]):
         block: Callable[[Any], AbstractAsyncContextManager[T]],
         try_block: TimedBlock[Any, T],
     ) -> None:
-        # `make` creates the object that lives on the cluster's event loop: an `Election` or `SlotElections`. The home
-        # passes it to `block` for a wait without a limit, or to `try_block` for one with a timeout.
+        # `make` creates the object that lives on the cluster's event loop: a `Contender` or `SlotElections`. `_home`
+        # reaches that loop from either kind of cluster. There it passes the object to `block` for a wait without a limit,
+        # or to `try_block` for one with a timeout (see `campaign.timed_wait`).
         # Pickles contain these attributes in this order.
         if self._is_blocking:
             self._connection = connection_of(cluster)

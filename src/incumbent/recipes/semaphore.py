@@ -29,7 +29,6 @@ from msgspec.structs import replace
 
 from incumbent.durations import Duration
 from incumbent.engines.api import Cell, CellWrite, Roster
-from incumbent.engines.inputs import check_name
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, LeadershipLost, VersionConflict
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.campaign.campaign import CampaignRun
@@ -42,7 +41,7 @@ from incumbent.leadership.campaign.wait_limit import TimeIsUp, extend_waits, wit
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.core.absence import GUARDS_NOTHING
 from incumbent.leadership.core.lease import NS_PER_S
-from incumbent.leadership.election import contest_of, new_run
+from incumbent.leadership.election import Contender, contest_of, new_run
 from incumbent.leadership.hosts.hold import HoldRequest
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting
 from incumbent.leadership.state.dead_members import all_expire_in, poll_interval
@@ -167,15 +166,18 @@ class SlotElections:
     ) -> None:
         self._short_name = name
         self.name = f"semaphore/{name}"
-        self.queue = check_name("name", f"{self.name}/queue")
         self.context = context_of(cluster)
         # One TTL and release delay for all, so that they share a session. A process whose session ended loses its place in the
         # queue and its candidacy for a slot together.
-        self._election = partial(cluster._lock_election, candidate=holder, fenced=fenced, ttl=ttl)  # noqa: SLF001
+        election = partial(cluster.election, candidate=holder, fenced=fenced, ttl=ttl)
+        self._queue = election(f"{self.name}/queue")
+        self.queue = self._queue.name
         self._rules = lock_rules(history=history)
         # A caller that takes a slot has already waited, so it goes before the new callers of a burst.
         slot_rules = replace(self._rules, continues_request=True)
-        self._slots = tuple(self._election(f"{self.name}/{number}", slot_rules) for number in range(slots))
+        self._slots = tuple(
+            Contender(election(f"{self.name}/{number}"), slot_rules) for number in range(slots)
+        )
         self.groups = (self.queue, *(slot.name for slot in self._slots))
         self._idle = idle_semaphores(cluster)
         self._agreed_until_ns: int | None = None
@@ -241,7 +243,8 @@ class SlotElections:
         return [*free, *clearing][waiting:], len(rosters) == len(self._slots)
 
     async def _ask(self, act: Callable[[], Awaitable[T]], *, continues: bool = True) -> T:
-        context, lane = self.context, self.context.lock_turns.claims
+        context = self.context
+        lane = self.context.lock_turns.claims
         return await context.after_known_wait(lambda: context.ask_in(lane, act, continues=continues))
 
     def _using(self) -> AbstractContextManager[None]:
@@ -255,7 +258,9 @@ class SlotElections:
         async def is_wanted() -> bool:
             """Whether somebody waits or was turned away. This is only called for a generator's block."""
             nonlocal version
-            before, engine, queue = version, self.context.engine, self.queue
+            before = version
+            engine = self.context.engine
+            queue = self.queue
             try:
                 version = (await self._ask(lambda: engine.read_cell(queue, CELL))).version
                 return before not in (None, version) or bool(
@@ -272,7 +277,9 @@ class SlotElections:
 
     async def _report_refusal(self) -> None:
         """Raise the version of the semaphore's cell, because a caller that only reads is invisible to the holders."""
-        engine, queue, now_s = self.context.engine, self.queue, self.context.engine_status.now_s()
+        engine = self.context.engine
+        queue = self.queue
+        now_s = self.context.engine_status.now_s()
         if now_s - self._idle.refused_s.get(queue, -REFUSAL_S) >= REFUSAL_S:
             self._idle.refused_s[queue] = now_s
             try:
@@ -289,7 +296,9 @@ class SlotElections:
         now_ns = self.context.environment.clock.now_ns
         if self._agreed_until_ns is not None and now_ns() < self._agreed_until_ns:
             return
-        engine, group, mine = self.context.engine, self.queue, b"%d" % len(self._slots)
+        engine = self.context.engine
+        group = self.queue
+        mine = b"%d" % len(self._slots)
 
         async def ask() -> Cell:
             cell = await engine.read_cell(group, CELL)
@@ -336,14 +345,14 @@ class SlotElections:
         """Return a campaign in the queue. If it `is_removable`, others may end its term when it leaves a slot unused."""
         rules = replace(self._rules, has_free_slot=self._has_free_slot)
         if not is_removable:
-            return new_run(self._election(self.queue, rules))
+            return new_run(Contender(self._queue, rules))
         rules = replace(
             rules,
             publishes_start=False,  # it holds nothing yet
-            keeps_value_after_skip=False,  # a skip is the one turn that it can lose
+            keeps_value_after_skip=False,  # a slow process loses its place only once
             removal_cause="it did not take a free slot in time",
         )
-        return new_run(self._election(self.queue, rules), GUARDS_NOTHING)
+        return new_run(Contender(self._queue, rules, GUARDS_NOTHING))
 
     async def _take(self, held: AsyncExitStack) -> Slot:
         """As the first of the queue, wait for a free slot and take it. `held` releases it."""
@@ -396,7 +405,8 @@ class SlotElections:
 
     async def _look(self, start: int = 0, wanted: int = 1) -> list[Roster]:
         """Read the slots in growing batches, until `wanted` of those from `start` on are free."""
-        engine, rosters = self.context.engine, list[Roster]()
+        engine = self.context.engine
+        rosters = list[Roster]()
 
         async def read() -> list[Roster]:
             batch = self._slots[len(rosters) : max(wanted, BATCH_GROWTH * len(rosters))]

@@ -12,6 +12,7 @@ import inspect
 import os
 import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 from typing import Final, Literal, Self, TypeVar, cast
 
@@ -309,7 +310,11 @@ class Election:
         if timeout is not None:
             wait = TimedWait(timeout, taken_error=partial(LockTaken, self.name))
             return cast("Hold[Term]", self._timed(wait, value))
-        return self._remote.hold(HoldRequest(self.name), lambda election: elections.new_run(election, value))
+
+        def block(election: elections.Election) -> AbstractAsyncContextManager[Term]:
+            return elections.new_run(elections.Contender(election, value=value))
+
+        return self._remote.hold(HoldRequest(self.name), block)
 
     def try_campaign(
         self, timeout: Duration, value: bytes | str = b"", *, raise_on_outage: bool = False
@@ -321,7 +326,10 @@ class Election:
         return self._timed(TimedWait(timeout, raise_on_outage=raise_on_outage), value)
 
     def _timed(self, wait: TimedWait, value: bytes | str) -> Hold[Term | None]:
-        return self._remote.try_hold(HoldRequest(self.name), partial(elections.try_run, value=value), wait)
+        def block(election: elections.Election, wait: TimedWait) -> AbstractAsyncContextManager[Term | None]:
+            return elections.try_run(elections.Contender(election, value=value), wait)
+
+        return self._remote.try_hold(HoldRequest(self.name), block, wait)
 
     def run(
         self,

@@ -18,7 +18,7 @@ from incumbent.system.timers import Timeout
 
 T_co = TypeVar("T_co", covariant=True)
 TAKEN_S: Final = 2.0
-"""For this long after giving up, a caller reads before it joins. Only a join tells a holder that its lock is wanted."""
+"""For this long after giving up, a caller reads before it joins. Only a join notifies a holder that its lock is wanted."""
 BRIEFLY_S: Final = 0.5
 """The limit for that read, and for the departure of a caller that has given up."""
 

@@ -26,7 +26,8 @@ class CampaignRules(msgspec.Struct, frozen=True, kw_only=True):
     attentive: int
     """How many waiters follow every change of a short queue."""
     shares_place: bool
-    """Whether a caller that gives up can pass its place in the queue to the next caller of its process."""
+    """Whether a caller that gives up passes its place in the queue to the next caller of its process. One with a history
+    can only receive a place."""
     comes_in_bursts: bool
     """Whether it counts against separate limits, for requests in flight and for remembered names."""
     retries_at_limit: bool
@@ -35,6 +36,8 @@ class CampaignRules(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it starts the guardian before it joins. One with a long TTL always does."""
     checks_name: bool
     """Whether the campaign warns about a name that other processes may spell differently."""
+    is_one_off: bool
+    """Whether an empty queue after finished work is normal, even without the election's option `one_off`."""
     max_hold: float | None
     """After this many seconds the term ends, and is then released by force."""
 
@@ -42,7 +45,7 @@ class CampaignRules(msgspec.Struct, frozen=True, kw_only=True):
     continues_request: bool = False
     """Whether it goes before the new campaigns of a burst: see `Lane.turn`."""
     has_free_slot: HasFreeSlot | None = None
-    """Set if the term is only the turn to take a slot. It tells whether the first member could do that."""
+    """Set if the term is only the turn to take a slot. It returns whether the first member could do that."""
     publishes_start: bool = True
     """Whether a long term without a history stores its start in its member."""
     keeps_value_after_skip: bool = True
@@ -66,12 +69,13 @@ ELECTION_RULES: Final = CampaignRules(
     retries_at_limit=True,
     starts_guardian=True,
     checks_name=True,
+    is_one_off=False,
     max_hold=None,
 )
 
 
 def lock_rules(*, history: bool, max_hold: float | None = None) -> CampaignRules:
-    """A lock also has no preference, listener or supervision, and is `one_off`: see `Cluster._lock_election`."""
+    """A lock also has no preference, listener or supervision."""
     return CampaignRules(
         # A history stays in the engine, which generated names would fill. So it is only kept on request.
         history=history,
@@ -83,7 +87,7 @@ def lock_rules(*, history: bool, max_hold: float | None = None) -> CampaignRules
         attentive=1,
         # Otherwise a process whose callers have short timeouts would never reach the front.
         shares_place=True,
-        # Thousands of locks must not delay the process's elections, or push their names out.
+        # Thousands of locks must not delay the process's elections, or make `EngineStatus` forget them.
         comes_in_bursts=True,
         # A retry would wait for the caller's own other locks.
         retries_at_limit=False,
@@ -91,6 +95,8 @@ def lock_rules(*, history: bool, max_hold: float | None = None) -> CampaignRules
         starts_guardian=False,
         # `Lockable` has checked the name as the user passed it, without the prefix.
         checks_name=False,
+        # A free lock is not a problem to report.
+        is_one_off=True,
         # A block isn't supervised, so only this limit replaces one that hangs.
         max_hold=max_hold,
     )

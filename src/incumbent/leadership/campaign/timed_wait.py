@@ -76,7 +76,7 @@ async def enter_timed(contest: Contest[T], wait: TimedWait) -> AsyncGenerator[T 
 async def try_enter(
     contest: Contest[T], held: AsyncExitStack, timeout_s: float, *, raise_on_outage: bool
 ) -> T | None:
-    """Make the two steps, and return None if it stays taken. Closing `held` releases the result."""
+    """Run both steps, and return None if it stays taken. Closing `held` releases the result."""
     if timeout_s <= 0:
         return await contest.try_once(held)
     context = contest.context
@@ -95,7 +95,7 @@ async def try_enter(
 async def _repeat_past_dead_holder(
     contest: Contest[T], attempt: Callable[[], Awaitable[T | None]]
 ) -> T | None:
-    """A dead holder's waiters turn an attempt away, but if they are clients, they will give up without a term."""
+    """Retry until no dead holder is left. An attempt gives up behind that holder's waiters, but they may all time out."""
     while True:
         value = await attempt()
         if value is not None or contest.context.dead_holders.expires_in(contest.groups) is None:

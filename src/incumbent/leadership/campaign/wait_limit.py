@@ -1,4 +1,4 @@
-"""A timeout that the code below it can extend.
+"""A timeout that can be extended by the code that it wraps.
 
 A waiter extends it while only dead holders are in its way (see `dead_members`), to `SLACK_S` after their expiry. A
 candidate that has won extends it while it prepares its term. Both find their caller's limits in a context variable.

@@ -11,7 +11,7 @@ from incumbent.leadership.term import Term
 
 
 class WorkCampaign(Protocol):
-    """A `CampaignRun`, which describes these members, or a `SharedCampaign` for one on another event loop.
+    """A `CampaignRun`, which documents these attributes, or a `SharedCampaign` for one on another event loop.
 
     Only `kept_task` and `ended_for` may be used before it has been entered.
     """

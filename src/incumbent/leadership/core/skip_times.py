@@ -12,9 +12,9 @@ A healthy process must first read the queue. It then gives each first member ABS
 - 2 * STALL_S after a new caller has joined.
 - k * LOOK_S_EACH for a healthy waiter that had k members in front at its last read, if k <= ATTENTIVE_MAX.
 
-If none applies, the dead waiters stay until their sessions expire. A semaphore takes STALL_S longer, because the first
-member of its queue already has a term. After a failed request, a process skips nobody for RETURN_S_MAX. A new process
-is faster: see FOLLOWING_S.
+If none applies, the dead waiters stay until their sessions expire. So does one that can't be skipped: see
+`AbsentWaiters.may_be_absent`. A semaphore takes STALL_S longer, because the first member of its queue already has a term.
+After a failed request or a lost watch, a process skips nobody for RETURN_S_MAX. A new process is faster: see FOLLOWING_S.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ LOOK_S_EACH: Final = SKIP_S + STALL_S
 wakes only two waiters, and they may have died together."""
 
 NEW_S: Final = 5.0
-"""A process is new for this long after it has connected. It may be killed within seconds, like the callers that have left the
-dead members."""
+"""A process is new for this long after it has connected. It may be killed within seconds, like the callers that left the
+dead members behind."""
 FOLLOWING_S: Final = (0.4, 0.1, 0.02)
 """What a new process uses instead of ABSENT_S after one, two and more skips in a row."""
 

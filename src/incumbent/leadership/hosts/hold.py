@@ -59,13 +59,13 @@ class HoldState(Enum):
     """A hold only moves down this list."""
 
     NEW = auto()  # dropping it now logs a warning
-    ENTERED = auto()  # it holds nothing: it is waiting, or its wait has failed or timed out
+    ENTERED = auto()  # it holds nothing: for example, it is waiting, or its block runs with None
     HOLDING = auto()  # its block runs, unless the application has dropped it: see `Hold._runs`
     LEFT = auto()
 
 
 class HoldUsage(Enum):
-    """What enters a hold. It is set before that."""
+    """How a hold is used. Set it before entering."""
 
     BLOCK = auto()  # a ``with`` statement or an exit stack
     LOCKED_CALL = auto()  # a call of an async `locked` function
@@ -91,7 +91,7 @@ class Hold(Generic[T_co]):
         self._request = request
         # Entering removes this one item. Its callback replaces `__del__`, which could swallow a signal's exception.
         self._unused = [weakref.ref(self, partial(warn_of_unused, request.name, "was never entered"))]
-        # The presence is true for as long as this object exists, so its block can tell that it was dropped.
+        # `_token` keeps the presence true for as long as this object exists, so its block notices when it is dropped.
         self._presence = Presence()
         self._token = self._presence.token
 
