@@ -84,6 +84,10 @@ class Cluster:
         self._stacks[name] = stack
 
     async def stop(self, *names: str) -> None:
+        if not names:
+            # Otherwise the leader would wait for a stopping follower to take over.
+            for voter in self.voters.values():
+                voter.driver.stop()
         await asyncio.gather(*map(self._stop, names or list(self.voters)))
 
     async def _stop(self, name: str) -> None:
