@@ -52,13 +52,14 @@ def collections(monkeypatch):
     monkeypatch.setattr(dropped_generators, "_next_ns", 0)
     monkeypatch.setattr(semaphore, "REFUSAL_S", 0.2)
     found = []
-    gc.freeze()  # makes them quick
+    # This makes them quick. `gc.unfreeze` would also undo the freeze in conftest.py, for all later tests.
+    gc.collect()
+    gc.freeze()
     gc.disable()
     gc.callbacks.append(record := lambda phase, _: found.append(phase))
     yield found
     gc.callbacks.remove(record)
     gc.enable()
-    gc.unfreeze()
 
 
 def in_generator(hold):
