@@ -21,6 +21,7 @@ from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.reports.instruments import INSTRUMENTS, report_campaign
 from incumbent.recipes import Lock
+from incumbent.server import certificate
 from incumbent.server.labels import NAMES_MAX
 from tests.contrib import differential
 from tests.contrib.beats import beats, broker_down
@@ -120,7 +121,9 @@ def test_many_names_give_a_bounded_number_of_labels(registry):
     for number in range(NAMES_MAX + 50):
         report_campaign(f"lock/{number}", "a").close()
         report_campaign(f"order-{number}", "a")
-    labels = {sample.labels["election"] for family in registry.collect() for sample in family.samples}
+    # That gauge has no labels, and has a value while an earlier test's certificate is still in memory.
+    families = [family for family in registry.collect() if family.name != certificate.NAME]
+    labels = {sample.labels["election"] for family in families for sample in family.samples}
     assert len(labels) == NAMES_MAX + 2
     assert labels > {"lock/*", "(other)", "order-0"}
     assert value(registry, "campaigns", "(other)") >= 50
