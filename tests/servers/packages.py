@@ -128,7 +128,12 @@ def _apt_options() -> list[str]:
     """Point apt at package lists in the cache: the machine's may be missing, and only root can update them."""
     if not has_debian_packages():
         raise NotAvailable(f"this server comes from the packages of Debian {DEBIAN_RELEASE}")
-    return ["-o", f"Dir::State::Lists={CACHE / 'apt'}", "-o", f"Dir::Cache={CACHE / 'apt'}"]
+    return [
+        *("-o", f"Dir::State::Lists={CACHE / 'apt'}"),
+        *("-o", f"Dir::Cache={CACHE / 'apt'}"),
+        # Container images turn this cache off, and every download would parse the lists again.
+        *("-o", "Dir::Cache::pkgcache=pkgcache.bin"),
+    ]
 
 
 @cache
