@@ -8,7 +8,7 @@ from contextlib import ContextDecorator, asynccontextmanager, suppress
 import pytest
 
 import incumbent
-from incumbent.contrib import fastapi
+from incumbent.contrib import fastapi, lifespan_task
 from incumbent.contrib.fastapi import leader_lifespan, schedule_lifespan
 
 PATIENCE_S = 20
@@ -50,7 +50,8 @@ async def test_shutdown_ends_although_the_stop_fails(tmp_path, caplog):
     assert "failed while it was being stopped" in caplog.text
 
 
-async def test_shutdown_ends_a_schedule_whose_job_catches_the_cancellation(tmp_path):
+async def test_shutdown_ends_a_schedule_whose_job_catches_the_cancellation(tmp_path, monkeypatch):
+    monkeypatch.setattr(lifespan_task, "STOP_GRACE_S", 0.2)
     ticks = asyncio.Queue()
 
     async def job(tick, _):

@@ -128,9 +128,10 @@ def test_a_finalizer_can_release_a_lock_that_is_garbage_too(cluster, other, take
     assert is_free(other, PATIENCE_S)
 
 
-def test_acquiring_beside_a_lost_acquisition_warns_and_the_term_selects_the_release(cluster, caplog):
+def test_acquiring_beside_a_lost_acquisition_warns_and_the_term_selects_the_release(cluster, other, caplog):
     semaphore = Semaphore(cluster, "x", 2)
-    lost = in_new_thread(lambda: semaphore.acquire() and semaphore.slot)
+    with Semaphore(other, "x", 2):  # if the first slot were the lost one, `acquire` would try it for a TTL
+        lost = in_new_thread(lambda: semaphore.acquire() and semaphore.slot)
     evict(cluster, lost.term.election)
     until(lambda: not lost.term.is_valid)
     semaphore.acquire()

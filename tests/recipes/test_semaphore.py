@@ -196,6 +196,35 @@ def test_a_paused_slot_is_gone_around() -> None:
     simulate(story, seed=5)
 
 
+def test_a_slot_that_was_lost_but_not_released_is_gone_around() -> None:
+    async def story(sim: Simulation) -> None:
+        async with Lab(sim).connect() as one:
+            semaphore = Semaphore(one, "s", 2)
+            held = asyncio.Event()
+            finished = asyncio.Event()
+
+            async def stop_late() -> None:
+                with pytest.raises(LeadershipLost):
+                    async with semaphore.hold():
+                        held.set()
+                        try:
+                            await asyncio.Event().wait()
+                        finally:
+                            await finished.wait()
+
+            holder = asyncio.create_task(stop_late())
+            await held.wait()
+            operations = one.election("semaphore/s/0").operations
+            (first,) = await operations.candidates()
+            await operations.evict(first.candidate, force=True)
+            async with semaphore.hold(timeout=3 * TTL_S) as slot:
+                finished.set()
+                assert slot.number == 1
+            await holder
+
+    simulate(story, seed=5)
+
+
 def test_another_number_of_slots_is_refused_whoever_came_first() -> None:
     async def story(sim: Simulation) -> None:
         lab = Lab(sim)
