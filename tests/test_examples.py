@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import re
 import shlex
+from argparse import ArgumentParser
 from collections.abc import Iterator
 from importlib import import_module
 from itertools import takewhile
@@ -67,10 +68,15 @@ def test_urls_have_options_that_their_engine_knows(page: Path) -> None:
     assert {url: unknown_options(url) for url in urls if "{" not in url and unknown_options(url)} == {}
 
 
+@pytest.fixture(scope="module")
+def parser() -> ArgumentParser:
+    return build_parser()
+
+
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
-def test_commands_are_accepted(page: Path) -> None:
+def test_commands_are_accepted(page: Path, parser: ArgumentParser) -> None:
     for words in commands(page):
-        build_parser().parse_args(without_program(words)[0])
+        parser.parse_args(without_program(words)[0])
 
 
 @pytest.mark.parametrize(
@@ -95,11 +101,11 @@ def test_the_first_program_about_engines_holds_its_lock(tmp_path: Path) -> None:
     printed.assert_called_once_with("holding the lock with token", names["term"].token)
 
 
-def test_a_wrong_example_is_noticed(tmp_path: Path) -> None:
+def test_a_wrong_example_is_noticed(tmp_path: Path, parser: ArgumentParser) -> None:
     page = tmp_path / "page.md"
     page.write_text("```sh\nincumbent leader --nonsense local:///x e   # no such option\n```\n")
     with pytest.raises(SystemExit):
-        test_commands_are_accepted(page)
+        test_commands_are_accepted(page, parser)
     page.write_text("```python\nfrom incumbent import nonsense\n```\n")
     with pytest.raises(ImportError):
         test_python_compiles_and_imports_what_exists(page)

@@ -216,11 +216,12 @@ def test_every_verb_of_the_parser_is_carried_out() -> None:
 
 
 def test_every_example_is_a_command_line_that_is_understood() -> None:
+    parser = build_parser()
     for command in (each for group in GROUPS.values() for each in group):
         if "$(" not in command.example:
             program, name, *rest = shlex.split(command.example)
             assert (program, name) == ("incumbent", command.name)
-            build_parser().parse_args(without_program([name, *rest])[0])
+            parser.parse_args(without_program([name, *rest])[0])
 
 
 def test_help_shows_every_command_in_its_group(capsys: pytest.CaptureFixture[str]) -> None:
