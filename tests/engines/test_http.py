@@ -71,6 +71,7 @@ async def test_a_connection_that_was_idle_is_closed_before_others_forget_it(
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 async def test_a_connection_that_was_forgotten_costs_one_timeout_and_not_two() -> None:
     async with forgetful() as (client, _):
         assert await ask(client) == b"ok"

@@ -43,6 +43,7 @@ def silent() -> Iterator[str]:
         yield "{}:{}".format(*server.getsockname())
 
 
+@pytest.mark.timing
 async def test_silent_servers_cost_a_share_of_the_time(
     zookeeper: ZooKeeperService, close_later: CloseLater
 ) -> None:
@@ -84,6 +85,7 @@ async def test_after_a_timeout_the_next_read_uses_a_new_connection(
         await engine.close()
 
 
+@pytest.mark.timing
 async def test_a_connection_that_a_balancer_forgot_delays_no_resignation(
     zookeeper: ZooKeeperService, monkeypatch: pytest.MonkeyPatch, close_later: CloseLater
 ) -> None:
