@@ -69,7 +69,7 @@ docs-and-servers: docs ci-servers
 
 # Otherwise every worker would compile the tests and their imports. The tests report any error.
 $(VENV)/.compiled: $(VENV)/.test
-	-@$(BIN)/python -m pytest --collect-only >/dev/null
+	-@$(BIN)/python -m pytest --tier=test --collect-only >/dev/null
 	@touch $@
 
 demo: $(VENV)/.core $(if $(filter --web,$(ARGS)),$(VENV)/.test)  ## make leaders of three real processes fail, and check what happened: ARGS="--rounds 1"
@@ -81,11 +81,12 @@ lint: $(VENV)/.test  ## run the linter and the type checker; changes nothing
 	$(BIN)/mypy
 
 check: lint  ## run `lint` and the fast tests
-	$(PYTEST) -m "not slow and not timing and not long" -n 2
+	$(PYTEST) --tier=test -m "not slow" -n 2
 
 # tests/tiers/membership.py assigns the tests to the tiers. No test gets a second attempt.
+# xdist would start the files with the fewest tests last, and some of those wait longest.
 test: lint quick-servers $(VENV)/.compiled  ## run `check`, and a sample of the tests with real processes and servers
-	$(PACKAGED_ETCD) $(PYTEST) --tier=test $(PARALLEL) --junitxml=$(REPORTS)/test.xml
+	$(PACKAGED_ETCD) $(PYTEST) --tier=test $(PARALLEL) --no-loadscope-reorder --junitxml=$(REPORTS)/test.xml
 
 test-all: setup  ## run .ci/run, the long tests, every version and platform, and every mutant; resumes
 	$(BIN)/python -m tests.tiers

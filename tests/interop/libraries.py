@@ -100,7 +100,7 @@ ENVIRONMENTS = {
     name: Environment(PYTHON[at], tuple(f"{library}=={both[at]}" for library, both in LIBRARIES.items()))
     for at, name in enumerate(("oldest", "newest"))
 } | {
-    "3.14": Environment("3.14", (), (("--tier=test", "-n", "4", "--dist", "loadfile"),)),
+    "3.14": Environment("3.14", (), (("--tier=test", "--with-repeated", "-n", "4", "--dist", "loadfile"),)),
     "3.14-core": Environment("3.14", (), (CORE,), core_only=True),
     "free-threaded": Environment("3.14", (), (CORE,), "python-freethreading", core_only=True),
 }

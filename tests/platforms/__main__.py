@@ -81,6 +81,7 @@ def main():
                 failed.append("macOS")
             tier = [
                 "--tier=test",
+                "--with-repeated",
                 "-n4",
                 "--dist=loadfile",
                 *(f"--deselect={each}" for each in IMPORTS_ASYNCIO),

@@ -8,6 +8,7 @@ import re
 from functools import cache
 
 import pytest
+from hypothesis import is_hypothesis_test
 
 from tests.tiers.engines import WORDS, concerns
 
@@ -15,7 +16,7 @@ TIERS = ("test", "ci", "all")
 SAMPLE = (
     "engines/cluster/test_conformance_voters.py::test_the_cluster_engine_conforms[raft-",
     "engines/local/test_conformance.py",
-    "engines/etcd/test_conformance.py::test_the_etcd_engine_conforms[",
+    "engines/etcd/test_conformance.py::test_one_member_passes_all_checks_concurrently",
     "engines/local/test_forks.py",
     "engines/local/test_processes.py",
     *(
@@ -31,6 +32,59 @@ SAMPLE = (
     "test_readme.py",
 )
 """The slow tests in `make test`. They may use only the servers that it fetches."""
+REPEATED = (
+    # `make test` runs every check in simulated time and on etcd, and those in KEPT on these engines.
+    "engines/cluster/test_conformance_voters.py",
+    "engines/local/test_conformance.py",
+    "engines/postgres/test_conformance.py",
+    "engines/redis/test_conformance.py",
+    # It runs these with other parameters.
+    "engines/test_conformance_pauses.py::*-0.7]",
+    "interop/test_judge.py::test_who_never_leads_is_named[left_out1]",
+    "leadership/campaign/test_campaign.py::*_is_made_good[far behind]",
+    "leadership/core/test_absence.py::*_always_slow_gets_its_turn[semaphore]",
+    "leadership/core/test_healthy_holder.py::*_just_before_a_renewal[*-30]",
+    "leadership/hosts/test_generators.py::*_is_not_kept_alive[async cluster-t",
+    *(f"leadership/hosts/test_sharing.py::*_however_they_are_shared[{seed}]" for seed in (1, 2)),
+    "recipes/test_sequence.py::*_and_lost_responses[0-1]",
+    *(f"sim/test_common_predicates.py::*_runs_with_faults[{protocol}]" for protocol in ("paxos", "zab")),
+    "sim/test_stories.py::test_a_story_of_raft_ends_alike_on_every_protocol",
+    # It runs these with the first and the latest release.
+    *(f"releases/test_stored.py::*[{version}]" for version in ("0.2.0", "0.3.0", "0.4.0", "0.5.0")),
+    # These repeat a step for many clients, rounds or generated examples. It runs the rest of their files.
+    "engines/postgres/test_urls.py::*_as_in_libpq",
+    "engines/records/test_overdue.py::test_a_fleet_looks_no_more_often_",
+    "engines/redis/test_urls.py::test_kombu_reads_the_same_sentinels",
+    "leadership/campaign/test_refusals.py::test_one_refusal_of_a_thousand_",
+    "leadership/core/test_absence.py::*_past_30_frozen_waiters_",
+    "leadership/core/test_losing.py::test_renewals_never_overlap_",
+    "recipes/test_lock_bursts.py::*_do_not_block_other_names",
+    "sim/test_fast.py::test_a_soak_resumes_",
+)
+"""The fast or sampled tests that `make test` leaves to `.ci/run`, like all property tests."""
+KEPT = tuple(
+    f"engines/*/test_conformance*check_{check}]"
+    for check in (
+        "guarantees_are_declared",
+        "open_session_is_idempotent",
+        "a_session_never_ends_early",
+        "a_silent_session_ends",
+        "end_session_from_another_process",
+        "join_is_idempotent",
+        "update_keeps_the_place",
+        "leave_compares_the_revision",
+        "only_the_first_claims",
+        "a_member_is_only_skipped_before_its_claim",
+        "fifo",
+        "tokens_rise_over_a_restart",
+        "a_watch_wakes_for_members",
+        "cells_are_written_all_or_nothing",
+        "a_guard_passes_only_the_first",
+        "groups_are_listed_with_their_cells",
+        "tokens_rise_after_pruning",
+    )
+)
+"""The exceptions to REPEATED: a sample of the conformance checks."""
 GATE = (
     "dashboard/test_browser.py",
     # Fault injection.
@@ -170,6 +224,8 @@ DEFERRED = (
 )
 """The slow tests that only `make test-all` runs."""
 
+SLOW_FILE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.(slow|long)\b", re.MULTILINE)
+
 
 @cache
 def pattern(entries):
@@ -177,7 +233,20 @@ def pattern(entries):
     return re.compile(f"tests/(?:{'|'.join(alternatives)})")
 
 
-def tier_of(test_id, markers):
+def tier_of(test_id, markers, *, with_repeated=False):
+    tier = usual_tier_of(test_id, markers)
+    if tier == "test" and not with_repeated and is_repeated(test_id, markers):
+        return "ci"
+    return tier
+
+
+def is_repeated(test_id, markers):
+    if "hypothesis" in markers:
+        return True
+    return bool(pattern(REPEATED).match(test_id)) and not pattern(KEPT).match(test_id)
+
+
+def usual_tier_of(test_id, markers):
     if not markers & {"slow", "timing", "long"}:
         return "test"
     if pattern(DEFERRED).match(test_id):
@@ -187,23 +256,59 @@ def tier_of(test_id, markers):
     return "test" if "timing" not in markers and pattern(SAMPLE).match(test_id) else "ci"
 
 
+@cache
+def is_slow_file(root, path):
+    """Whether the file marks all its tests as slow or long, and has none in SAMPLE."""
+    sampled_files = tuple(entry.partition("::")[0] for entry in SAMPLE)
+    if pattern(sampled_files).match(path.relative_to(root).as_posix()):
+        return False
+    return bool(SLOW_FILE.search(path.read_text(encoding="utf-8")))
+
+
+def markers_of(item):
+    markers = {marker.name for marker in item.iter_markers()}
+    if is_hypothesis_test(item.obj):
+        markers.add("hypothesis")  # its plugin only adds this after the selection
+    return markers
+
+
 def pytest_addoption(parser):
     parser.addoption(
         "--tier", choices=TIERS, help="only the tests of `make test`, `.ci/run` or `make test-all`"
     )
+    parser.addoption(
+        "--with-repeated", action="store_true", help="keep REPEATED and the property tests in --tier=test"
+    )
     parser.addoption("--engine", choices=WORDS, help="only the tests that concern this engine")
 
 
-def is_selected(item, tier, engine):
-    if tier and tier != tier_of(item.nodeid, {marker.name for marker in item.iter_markers()}):
+def pytest_ignore_collect(collection_path, config):
+    """Every worker imports every file, so `make test` leaves out those that have nothing for it."""
+    is_quick = config.option.tier == "test"
+    if is_quick and collection_path.match("test_*.py") and is_slow_file(config.rootpath, collection_path):
+        return True
+    return None  # False would override pytest's own rules
+
+
+def pytest_itemcollected(item):
+    """`is_slow_file` only reads the text. The longer tiers import every file, and fail if it was wrong."""
+    looks_slow = item.config.option.tier and is_slow_file(item.config.rootpath, item.path)
+    if looks_slow and usual_tier_of(item.nodeid, markers_of(item)) == "test":
+        raise pytest.UsageError(f"`make test` would miss {item.nodeid}; see `pytestmark` in its file")
+
+
+def is_selected(item, option):
+    markers = markers_of(item)
+    if option.tier and option.tier != tier_of(item.nodeid, markers, with_repeated=option.with_repeated):
         return False
-    return not engine or concerns(engine, item.nodeid, item.path)
+    return not option.engine or concerns(option.engine, item.nodeid, item.path)
 
 
-@pytest.hookimpl(trylast=True)
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
+    """This runs first, because Hypothesis reads the source of every module if it finds a property test."""
     selected, others = [], []
     for item in items:
-        (selected if is_selected(item, config.option.tier, config.option.engine) else others).append(item)
+        (selected if is_selected(item, config.option) else others).append(item)
     config.hook.pytest_deselected(items=others)
     items[:] = selected

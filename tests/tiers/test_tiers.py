@@ -18,7 +18,7 @@ from tests.platforms.__main__ import FILES
 from tests.servers.packages import ROOT
 from tests.tiers.__main__ import EVERYTHING, run
 from tests.tiers.engines import WORDS, concerns
-from tests.tiers.membership import DEFERRED, GATE, SAMPLE, TIERS, pattern, tier_of
+from tests.tiers.membership import DEFERRED, GATE, KEPT, REPEATED, SAMPLE, TIERS, pattern, tier_of
 
 CI_TARGETS = re.search(r"\|\| set -- (.*)", (ROOT / ".ci/run").read_text())[1].split()
 TARGETS = {
@@ -88,7 +88,7 @@ def test_a_file_that_nothing_runs_is_found(tmp_path):
 @pytest.mark.timeout(240)
 def test_every_listed_test_exists(collected):
     """Renaming a test must not move it to another tier unnoticed."""
-    entries = (*SAMPLE, *GATE, *DEFERRED)
+    entries = (*SAMPLE, *REPEATED, *KEPT, *GATE, *DEFERRED)
     assert [entry for entry in entries if not any(map(pattern((entry,)).match, collected))] == []
 
 
@@ -106,6 +106,39 @@ def test_every_listed_test_exists(collected):
 )
 def test_markers_and_lists_decide_the_tier(file, markers, tier):
     assert tier_of(f"tests/{file}::test_it", markers) == tier
+
+
+def test_a_repeated_test_moves_from_the_first_tier_to_the_second():
+    test_id = "tests/engines/test_conformance_pauses.py::test_it[check-0.7]"
+    assert tier_of(test_id, set()) == "ci"
+    assert tier_of(test_id, set(), with_repeated=True) == "test"
+    assert tier_of(test_id, {"long"}) == "all"
+    assert tier_of("tests/test_new.py::test_it", {"hypothesis"}) == "ci"
+    assert tier_of("tests/engines/local/test_conformance.py::test_it[check_fifo]", {"slow"}) == "test"
+
+
+def collect(root, tier, name, statement):
+    """Collect one file, in which `statement` follows the marker `slow`."""
+    lines = ["import pytest", "pytestmark = pytest.mark.slow", statement, "def test_it(): ..."]
+    (root / "tests").mkdir(exist_ok=True)
+    (root / "tests" / name).write_text("\n".join(lines))
+    command = [sys.executable, "-m", "pytest", "-p", "tests.tiers.membership"]
+    options = ["--collect-only", f"--tier={tier}", f"--rootdir={root}", root]
+    return subprocess.run([*command, *options], cwd=ROOT, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.slow
+def test_a_slow_file_is_only_imported_if_it_is_sampled(tmp_path):
+    result = collect(tmp_path, "test", "test_new.py", "raise ImportError")
+    assert result.returncode == pytest.ExitCode.NO_TESTS_COLLECTED
+    assert collect(tmp_path, "test", "test_readme.py", "").returncode == pytest.ExitCode.OK
+
+
+@pytest.mark.slow
+def test_a_fast_test_in_a_file_that_looks_slow_fails_ci(tmp_path):
+    result = collect(tmp_path, "ci", "test_new.py", "del pytestmark")
+    assert result.returncode == pytest.ExitCode.USAGE_ERROR
+    assert "would miss tests/test_new.py::test_it" in result.stderr
 
 
 def test_every_engine_has_its_versions_and_mutants_run():

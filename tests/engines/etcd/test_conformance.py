@@ -66,9 +66,20 @@ async def test_the_etcd_engine_conforms(one: EtcdService, check: Check) -> None:
 async def test_it_conforms_with_many_at_once(
     members: int, version: str, names: Container[str], tmp_path: Path
 ) -> None:
-    """On three members, and what an older version could do otherwise; the restart, which disturbs the others, last."""
+    """On three members, and what an older version could do otherwise."""
+    await run_concurrently(tmp_path, members, version, names)
+
+
+@pytest.mark.timeout(180)
+async def test_one_member_passes_all_checks_concurrently(tmp_path: Path) -> None:
+    """For `make test`. One by one, the checks mostly wait for etcd's shortest TTL."""
+    await run_concurrently(tmp_path, 1, VERSION, {check.__name__ for check in CHECKS})
+
+
+async def run_concurrently(directory: Path, members: int, version: str, names: Container[str]) -> None:
+    """The restart runs last, because it disturbs the other checks."""
     limit = asyncio.Semaphore(AT_ONCE)
-    with serving(tmp_path, members, version=version) as service:
+    with serving(directory, members, version=version) as service:
 
         async def run(check: Check) -> None:
             async with limit, asyncio.timeout(CHECK_TIMEOUT_S):
