@@ -20,9 +20,14 @@ SCENARIOS := \
 # Half-failed servers. These mostly wait for a client's TTL, so each gets a worker.
 HALF_FAILED := \
   kubernetes-store-writes-rejected postgresql-plain-writes-hang redis-plain-writes-rejected local-plain-writes-hang
+# Adding pip to the environment takes seconds, so use that of its base Python if it is new enough for --python.
+BASE_PYTHON = "$(realpath $(BIN)/python)"
+HAS_PIP = $(shell $(BASE_PYTHON) -c 'import pip; assert int(pip.__version__.split(".")[0]) >= 23' 2>/dev/null && echo yes)
+PIP = $(if $(HAS_PIP),$(BASE_PYTHON) -m pip --python $(VENV),$(BIN)/python -m pip)
+add-pip = test -e $(BIN)/pip || $(BASE_PYTHON) -m venv $(VENV)
 # Installs one package that has no dependencies, with the version and hashes in the lock file.
 install-locked = sed -n '/^$(1)==/,/\# via/p' $(LOCK) >$(VENV)/$(1).txt && \
-  $(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r $(VENV)/$(1).txt
+  $(PIP) install --quiet --disable-pip-version-check --require-hashes -r $(VENV)/$(1).txt
 # Container images often set this, and each process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -41,10 +46,13 @@ endif
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
 
-# The environment grows as targets need more: the core's one dependency, then the groups in pyproject.toml.
-$(VENV)/.core: $(LOCK)
+$(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit("incumbent needs Python 3.11 or newer, and this is " + sys.version.split()[0] + "; try: make PYTHON=python3.12 …" if sys.version_info < (3, 11) else 0)'
-	$(PYTHON) -m venv $(VENV)
+	$(PYTHON) -m venv --without-pip $(VENV)
+
+# The environment grows as targets need more: the core's one dependency, then the groups in pyproject.toml.
+$(VENV)/.core: $(LOCK) | $(BIN)/python
+	$(if $(HAS_PIP),,$(add-pip))
 	$(call install-locked,msgspec)
 	@touch $@
 
@@ -55,6 +63,7 @@ $(VENV)/.test $(VENV)/.dev: $(VENV)/.%: $(VENV)/.core pyproject.toml src/incumbe
 	@touch $(VENV)/.test $@
 
 setup: $(VENV)/.dev  ## create .venv with all the locked dependencies
+	@$(add-pip)
 
 servers: setup  ## fetch and build the servers that the tests start
 	$(BIN)/python -m tests.servers all
