@@ -20,9 +20,14 @@ SCENARIOS := \
 # Half-failed servers. These mostly wait for a client's TTL, so each gets a worker.
 HALF_FAILED := \
   kubernetes-store-writes-rejected postgresql-plain-writes-hang redis-plain-writes-rejected local-plain-writes-hang
+# Adding pip to the environment takes seconds, so use that of its base Python if it is new enough for --python.
+BASE_PYTHON = "$(realpath $(BIN)/python)"
+HAS_PIP = $(shell $(BASE_PYTHON) -c 'import pip; assert int(pip.__version__.split(".")[0]) >= 23' 2>/dev/null && echo yes)
+PIP = $(if $(HAS_PIP),$(BASE_PYTHON) -m pip --python $(VENV),$(BIN)/python -m pip)
+add-pip = test -e $(BIN)/pip || $(BASE_PYTHON) -m venv $(VENV)
 # Installs one package that has no dependencies, with the version and hashes in the lock file.
 install-locked = sed -n '/^$(1)==/,/\# via/p' $(LOCK) >$(VENV)/$(1).txt && \
-  $(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r $(VENV)/$(1).txt
+  $(PIP) install --quiet --disable-pip-version-check --require-hashes -r $(VENV)/$(1).txt
 # Container images often set this, and each process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -41,10 +46,13 @@ endif
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
 
-# The environment grows as targets need more: the core's one dependency, then the groups in pyproject.toml.
-$(VENV)/.core: $(LOCK)
+$(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit("incumbent needs Python 3.11 or newer, and this is " + sys.version.split()[0] + "; try: make PYTHON=python3.12 …" if sys.version_info < (3, 11) else 0)'
-	$(PYTHON) -m venv $(VENV)
+	$(PYTHON) -m venv --without-pip $(VENV)
+
+# The environment grows as targets need more: the core's one dependency, then the groups in pyproject.toml.
+$(VENV)/.core: $(LOCK) | $(BIN)/python
+	$(if $(HAS_PIP),,$(add-pip))
 	$(call install-locked,msgspec)
 	@touch $@
 
@@ -55,6 +63,7 @@ $(VENV)/.test $(VENV)/.dev: $(VENV)/.%: $(VENV)/.core pyproject.toml src/incumbe
 	@touch $(VENV)/.test $@
 
 setup: $(VENV)/.dev  ## create .venv with all the locked dependencies
+	@$(add-pip)
 
 servers: setup  ## fetch and build the servers that the tests start
 	$(BIN)/python -m tests.servers all
@@ -69,7 +78,7 @@ docs-and-servers: docs ci-servers
 
 # Otherwise every worker would compile the tests and their imports. The tests report any error.
 $(VENV)/.compiled: $(VENV)/.test
-	-@$(BIN)/python -m pytest --collect-only >/dev/null
+	-@$(BIN)/python -m pytest --tier=test --collect-only >/dev/null
 	@touch $@
 
 demo: $(VENV)/.core $(if $(filter --web,$(ARGS)),$(VENV)/.test)  ## make leaders of three real processes fail, and check what happened: ARGS="--rounds 1"
@@ -81,11 +90,12 @@ lint: $(VENV)/.test  ## run the linter and the type checker; changes nothing
 	$(BIN)/mypy
 
 check: lint  ## run `lint` and the fast tests
-	$(PYTEST) -m "not slow and not timing and not long" -n 2
+	$(PYTEST) --tier=test -m "not slow" -n 2
 
 # tests/tiers/membership.py assigns the tests to the tiers. No test gets a second attempt.
+# xdist would start the files with the fewest tests last, and some of those wait longest.
 test: lint quick-servers $(VENV)/.compiled  ## run `check`, and a sample of the tests with real processes and servers
-	$(PACKAGED_ETCD) $(PYTEST) --tier=test $(PARALLEL) --junitxml=$(REPORTS)/test.xml
+	$(PACKAGED_ETCD) $(PYTEST) --tier=test $(PARALLEL) --no-loadscope-reorder --junitxml=$(REPORTS)/test.xml
 
 test-all: setup  ## run .ci/run, the long tests, every version and platform, and every mutant; resumes
 	$(BIN)/python -m tests.tiers
