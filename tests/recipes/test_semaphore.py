@@ -225,6 +225,19 @@ def test_a_slot_that_was_lost_but_not_released_is_gone_around() -> None:
     simulate(story, seed=5)
 
 
+def test_a_slot_that_was_taken_without_waiting_is_held_until_its_block_ends() -> None:
+    async def story(sim: Simulation) -> None:
+        lab = Lab(sim)
+        async with lab.connect() as cluster:
+            async with Semaphore(cluster, "s", 1, holder="a").hold(0) as slot:
+                await asyncio.sleep(TTL_S)
+                assert slot.term.is_valid
+                assert lab.members("semaphore/s/0") == ["a"]
+            assert lab.members("semaphore/s/0") == []
+
+    simulate(story)
+
+
 def test_another_number_of_slots_is_refused_whoever_came_first() -> None:
     async def story(sim: Simulation) -> None:
         lab = Lab(sim)

@@ -43,6 +43,7 @@ REPEATED = (
     "interop/test_judge.py::test_who_never_leads_is_named[left_out1]",
     "leadership/campaign/test_campaign.py::*_is_made_good[far behind]",
     "leadership/core/test_absence.py::*_always_slow_gets_its_turn[semaphore]",
+    "leadership/core/test_absence.py::*_within_the_stated_bound[*-7-",
     "leadership/core/test_healthy_holder.py::*_just_before_a_renewal[*-30]",
     "leadership/hosts/test_generators.py::*_is_not_kept_alive[async cluster-t",
     *(f"leadership/hosts/test_sharing.py::*_however_they_are_shared[{seed}]" for seed in (1, 2)),

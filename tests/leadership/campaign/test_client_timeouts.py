@@ -20,6 +20,7 @@ HOLDS = {
     "lock/x": lambda cluster, timeout: Lock(cluster, "x").hold(timeout),
     "semaphore/x/0": lambda cluster, timeout: Semaphore(cluster, "x", 1).hold(timeout),
     "x": lambda cluster, timeout: cluster.election("x").campaign(timeout=timeout),
+    "semaphore/y": lambda cluster, timeout: cluster.election("semaphore/y").campaign(timeout=timeout),
 }
 """By the group of the holder."""
 
