@@ -59,9 +59,12 @@ async def test_a_follower_is_ready_during_a_slow_write_but_not_during_a_hung_one
     async with cluster(tmp_path, "a", "b", "c", timing=STEADY) as three, three.client() as client:
         leader = await three.leader()
         follower = next(voter for name, voter in three.voters.items() if name != leader)
+        summary = follower.driver.summary
+        # The leader sends no further entries until the follower has acknowledged its first.
+        committed = three.voters[leader].driver.summary().commit
+        await until(lambda: summary().applied >= committed)
         with hanging_disks(follower):
             await client.submit(PutKey(b"k", b""), timeout=TIMEOUT_S)
-            summary = follower.driver.summary
             await until(lambda: summary().applied < summary().last_index)
             await client.submit(PutKey(b"k", b""), timeout=TIMEOUT_S)
             await until(lambda: summary().applied < summary().commit)
