@@ -35,6 +35,9 @@ async def three_members(engine, group):
 
 async def test_routine_claims_of_a_long_queue_list_it_only_for_the_front(url, monkeypatch):
     monkeypatch.setattr("incumbent.leadership.campaign.queue_wait.CLAIM_AGAIN_S", 0.2)
+    # Waiters also read the queue to find dead members. Keep those reads out of the count.
+    monkeypatch.setattr("incumbent.leadership.campaign.queue_wait.STALL_S", 0)
+    monkeypatch.setattr("incumbent.leadership.campaign.election_wait.LOOK_S_EACH", TTL_S)
     async with fleet() as workers:
         for _ in range(20):
             await workers.add(url, "routine", ttl=TTL_S)
