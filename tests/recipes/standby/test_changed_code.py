@@ -303,6 +303,10 @@ async def test_node_with_changed_code_stays_while_only_it_can_lead_a_shard(tmp_p
     ):
         nodes.start("a", machine=WithFee)
         await nodes.leading(a=1, b=1, c=1)
+        # Each node may have won another's shard at first.
+        preferred = [nodes.standbys[name]._shards[number] for number, name in enumerate("abc")]
+        await nodes.until(lambda: all(shard.is_active for shard in preferred), 40)
+        await nodes.leading(a=1, b=1, c=1)
         keys = {client.shard_of(f"S{number}"): f"S{number}" for number in range(30)}
         await asyncio.gather(*(client.send(key, b"100") for key in keys.values()))
         await nodes.until(lambda: all(differs(nodes, name) for name in "abc"))
