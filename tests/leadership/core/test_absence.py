@@ -310,6 +310,23 @@ def test_after_an_outage_a_waiter_has_time_to_reconnect():
     play(story, "election")
 
 
+@pytest.mark.parametrize("kind", ["lock", "election"])
+def test_a_holder_that_only_lost_its_watch_gives_a_waiter_time_to_reconnect(kind):
+    """During a quick restart, none of its requests need fail."""
+
+    async def story(crowd):
+        holder, late, _ = await crowd.add("holder", "late", "early")
+        late.stall_s = 3.0
+        crowd.lab.store.lose_watches()
+        await asyncio.sleep(0.1)
+        holder.release.set()
+        await asyncio.sleep(FREE_WITHIN_S)
+        assert "skip" not in holder.engine.calls
+        await until(lambda: crowd.turns == ["holder", "late"])
+
+    play(story, kind)
+
+
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_third_waiter_gets_past_two_frozen_ones_although_nothing_wakes_it(kind):
     async def story(crowd):

@@ -144,8 +144,10 @@ class TermMonitor:
                 watch.close()
 
     async def _working_watch(self, watch: GroupWatch | None, backoff: Backoff) -> GroupWatch:
-        if watch is not None and not watch.lost:
-            return watch
+        if watch is not None:
+            if not watch.lost:
+                return watch
+            self._context.engine_status.lost_watch()
         roster = await self._context.ask_in(self._lane, lambda: self._context.engine.roster(self._election))
         return await renewed_watch(watch, self._context, self._election, roster.cursor, backoff)
 

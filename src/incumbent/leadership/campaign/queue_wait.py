@@ -152,7 +152,7 @@ class QueueWait:
         if self._watch.lost and (
             self.watched == GROUP or not self._watch.woken
         ):  # some end after their wake-up
-            self._context.engine_status.disturbed_s = self._context.engine_status.now_s()
+            self._context.engine_status.lost_watch()
 
     def wake(self) -> None:
         if self._watch is not None:

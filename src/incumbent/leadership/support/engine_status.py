@@ -67,7 +67,7 @@ class EngineStatus:
         self._reported = ("", 0.0)  # the last report of a wait, and its time
         self._searched_s = -SILENT_S
         self._doubted_s = -math.inf
-        self.disturbed_s = -math.inf  # when a request last failed, or a waiter lost its watch
+        self.disturbed_s = -math.inf  # when a request last failed, or a candidate lost its watch
         self._wait_first_s = self._wait_last_s = -math.inf  # when the engine reported its latest known wait
         self._wait_left_s = 0.0  # at the last report
 
@@ -177,6 +177,10 @@ class EngineStatus:
                 lasted_s,
                 exc_info=trace,
             )
+
+    def lost_watch(self) -> None:
+        """This can be the only sign of a restart, after which other processes need time to reconnect."""
+        self.disturbed_s = self.now_s()
 
     def passed(self, words: str) -> None:
         """A call that had failed with these words succeeds again."""
