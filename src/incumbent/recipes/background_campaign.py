@@ -12,7 +12,7 @@ from incumbent.engines.inputs import check_value
 from incumbent.errors import EngineUnavailable, InvalidInput, LeadershipLost, Unsupported
 from incumbent.leadership.blocking.blocking import Election as BlockingElection
 from incumbent.leadership.election import Contender, Election, new_run
-from incumbent.leadership.hosts.health_probe import application_loop
+from incumbent.leadership.hosts.application_loop import application_loop
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term
 from incumbent.system.backoff import Backoff

@@ -5,16 +5,18 @@ from __future__ import annotations
 import asyncio
 import inspect
 from concurrent.futures import Future
-from contextvars import ContextVar
 from functools import partial
+from typing import Final
 
+from incumbent.leadership.hosts.application_loop import application_loop, run_on, running_application_loop
 from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.support.environment import Tasks
 from incumbent.system import callbacks
 from incumbent.system.background_thread import BackgroundThread
+from incumbent.system.loop_ping import LoopPing
 
-application_loop = ContextVar[asyncio.AbstractEventLoop | None]("incumbent_application_loop", default=None)
-"""On a blocking cluster, the event loop of the ``async with``. The application's clients only work there."""
+TIMEOUT_PARTS: Final = 100
+"""A blocked event loop uses up at most one of this many parts of an async check's time limit."""
 
 
 class HealthProbe:
@@ -26,13 +28,20 @@ class HealthProbe:
         self._tasks = tasks
         self._hanging: asyncio.Task[object] | None = None
         self._in_thread: asyncio.Future[tuple[object, Exception | None]] | None = None
+        self._is_async = inspect.iscoroutinefunction(healthy)  # any other function may block
+        self._running: asyncio.Task[object] | None = None  # in which an async check runs now
 
     async def complaint(self) -> str | None:
         """Return what is wrong, or None if the program is healthy."""
         answer = self._hanging
         if answer is None or answer.done():
+            if (running := self._running) is not None and running.get_loop().is_running():
+                return "has not returned since it was cancelled"
             answer = self._hanging = self._tasks.spawn(self._ask(), "incumbent-probe", calls_back=True)
-        await asyncio.wait({answer}, timeout=self._timeout_s)
+        if self._is_async and (loop := running_application_loop()) is not None:
+            await self._wait_while_loop_runs(answer, loop)
+        else:
+            await asyncio.wait({answer}, timeout=self._timeout_s)
         if not answer.done():
             # A call in a thread cannot be cancelled; the next check waits for its answer.
             if self._in_thread is None or self._in_thread.done():
@@ -44,21 +53,38 @@ class HealthProbe:
             return f"failed with {error!r}"
         return None if answer.result() else f"returned {answer.result()!r}"
 
+    async def _wait_while_loop_runs(
+        self, answer: asyncio.Task[object], loop: asyncio.AbstractEventLoop
+    ) -> None:
+        """The time for which other code blocks the loop doesn't count, because that may be the leader's work."""
+        ping = LoopPing()
+        parts_left = TIMEOUT_PARTS
+        while parts_left and not answer.done():
+            ping.send(loop)
+            await asyncio.wait({answer}, timeout=self._timeout_s / TIMEOUT_PARTS)
+            is_in_check = self._running is not None and asyncio.current_task(loop) is self._running
+            if is_in_check or not ping.is_pending or not loop.is_running():
+                parts_left -= 1
+
     async def _ask(self) -> object:
-        # The type only decides where to call it: any other function may block.
-        if inspect.iscoroutinefunction(self._healthy):
-            result: object = self._healthy()
-        else:
-            self._in_thread = asyncio.get_running_loop().create_future()
-            # Python waits for asyncio's own threads at exit, so a check that hangs needs a daemon.
-            BackgroundThread("incumbent-probe", partial(self._call, self._in_thread))
-            result, error = await self._in_thread
-            if error is not None:
-                raise error
-            if (loop := application_loop.get()) is not None and callbacks.is_pending(result, is_check=True):
-                there = callbacks.awaited(result, is_check=True, wait=_shielded)
-                return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(there, loop))
-        return await callbacks.awaited(result, is_check=True, wait=_shielded)
+        if self._is_async:
+            return await run_on(running_application_loop(), self._call_async())
+        self._in_thread = asyncio.get_running_loop().create_future()
+        # Python waits for asyncio's own threads at exit, so a check that hangs needs a daemon.
+        BackgroundThread("incumbent-probe", partial(self._call, self._in_thread))
+        result, error = await self._in_thread
+        if error is not None:
+            raise error
+        if not callbacks.is_pending(result, is_check=True):
+            return result
+        return await run_on(application_loop.get(), callbacks.awaited(result, is_check=True, wait=_shielded))
+
+    async def _call_async(self) -> object:
+        self._running = asyncio.current_task()
+        try:
+            return await callbacks.awaited(self._healthy(), is_check=True, wait=_shielded)
+        finally:
+            self._running = None
 
     def _call(self, answer: asyncio.Future[tuple[object, Exception | None]]) -> None:
         result, error = None, None

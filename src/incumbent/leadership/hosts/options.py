@@ -21,7 +21,8 @@ Healthy: TypeAlias = Callable[[], object]
 """The type of an election's `healthy` check.
 
 A true result means healthy. A false result, None or an exception means unhealthy. An async function runs on
-the event loop, and any other function in a separate thread. An awaitable result is awaited on the event loop.
+the event loop, and any other function in a separate thread. An awaitable result is awaited on the event loop. That is
+the caller's loop in async code, and otherwise the client's.
 """
 
 
