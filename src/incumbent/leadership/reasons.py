@@ -32,7 +32,7 @@ class Reason(StrEnum):
     DRAINED = "drained"  #: An operator drained this candidate.
     EXPIRED = "expired"  #: The process was paused, suspended or starved of CPU until after the deadline.
     RENEW_TIMEOUT = "renew_timeout"  #: No renewal was confirmed in time.
-    LOOP_STALL = "loop_stall"  #: The event loop was blocked, so renewals could not be sent.
+    LOOP_STALL = "loop_stall"  #: A blocked event loop could not renew the lease or begin the work.
     SESSION_GONE = "session_gone"  #: The engine ended the session.
     EVICTED = "evicted"  #: An operator removed this candidate, or its session ended.
     MAINTENANCE = "maintenance"  #: An operator removed this candidate to work on its host.

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import AbstractContextManager
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from types import TracebackType
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Claimed
 from incumbent.errors import LeadershipLost, LeaseTooShort
+from incumbent.leadership.core.idle_work import IdleWork
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.core.term_state import TermState
 from incumbent.leadership.hosts.body import Body, ThreadMarker
@@ -21,6 +23,7 @@ class Notice:
     def __init__(self) -> None:
         self.heard = False  # the work has checked at least once, so the handover waits for it
         self.given = asyncio.Event()
+        self.is_final = False  # the process is stopping, so it is never taken back
         self.loop = asyncio.events._get_running_loop()  # noqa: SLF001  - the cluster's
 
 
@@ -128,13 +131,13 @@ class Term:
 
     @property
     def handover_requested(self) -> bool:
-        """Whether a handover has started, so that the work should finish soon.
+        """Whether a handover or `incumbent.stop_on_sigterm`'s shutdown has started, so that the work should finish soon.
 
         It becomes False again if the handover fails. Code that never checks this flag or calls
         `wait_handover` is cancelled with no drain period.
         """
         self._notice.heard = True
-        return self._notice.given.is_set()
+        return self._notice.is_final or self._notice.given.is_set()
 
     async def wait_handover(self) -> None:
         """Wait until `handover_requested` is True."""
@@ -175,6 +178,30 @@ def was_told(term: Term) -> bool:
 
 def body_of(term: Term) -> Body:
     return term._body  # noqa: SLF001
+
+
+def notice_of(term: Term) -> Notice:
+    return term._notice  # noqa: SLF001
+
+
+@contextmanager
+def between_runs(term: Term, undo: Callable[[], Awaitable[None]] | None = None) -> Iterator[None]:
+    """Surrounds each of a schedule's own waits, which count as progress. See `IdleWork` for `undo`.
+
+    Raises LeadershipLost at the end if the term was given up meanwhile, because the event loop was blocked.
+    """
+    body = body_of(term)
+    idle = IdleWork(undo)
+    body.idle = idle
+    body.expects_progress = False
+    try:
+        yield
+    finally:
+        has_resumed = idle.resume()
+        term.beat()
+        body.expects_progress = True
+    if not has_resumed:
+        raise LeadershipLost(Reason.LOOP_STALL)
 
 
 class Guard:

@@ -16,12 +16,14 @@ import math
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from datetime import UTC, datetime, tzinfo
-from typing import Any, Final, TypeAlias, TypeVar
+from functools import partial
+from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 from incumbent.durations import Duration, seconds
 from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import (
     IncarnationChanged,
+    IncumbentError,
     InvalidInput,
     LeadershipLost,
     MemberGone,
@@ -30,8 +32,9 @@ from incumbent.errors import (
 )
 from incumbent.leadership.campaign.work import CancellationWatch, LeaderWork
 from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.reports.scheduled import SCHEDULE_CELL
-from incumbent.leadership.term import Term
+from incumbent.leadership.term import Term, between_runs
 from incumbent.recipes.cron import cron_ticks
 from incumbent.recipes.ticks import (
     Mark,
@@ -103,6 +106,10 @@ class Schedule:
         candidate: This process's name in the election. The default is unique for each start of a process.
         fenced: Pass True if every resource checks fencing tokens. This removes the release delay.
         ttl: The TTL of its election, instead of the cluster's. An outage that outlasts it interrupts a run.
+        healthy: A health check, as for `incumbent.Cluster.election`. A failure interrupts a run.
+        progress_timeout: End the term if a run takes this long without calling ``term.beat()``. The wait for the
+            next run doesn't count.
+        on_stuck: What to do if a run continues after its term has ended, as for `incumbent.Cluster.election`.
 
     Raises:
         InvalidInput: An argument is invalid.
@@ -127,6 +134,9 @@ class Schedule:
         candidate: str | None = None,
         fenced: bool = False,
         ttl: Duration | None = None,
+        healthy: Healthy | None = None,
+        progress_timeout: Duration | None = None,
+        on_stuck: Literal["raise", "exit", "kill"] | None = None,
     ) -> None:
         self.name = name
         self._ticks = ticks_of(every, at, cron, timezone)
@@ -135,7 +145,15 @@ class Schedule:
         self._at_least_once = at_least_once
         self._wall: Callable[[], float] = lambda: callbacks.call("wall", wall)
         self._context = context_of(cluster)
-        self._election = cluster.election(f"schedule/{name}", candidate=candidate, fenced=fenced, ttl=ttl)
+        self._election = cluster.election(
+            f"schedule/{name}",
+            candidate=candidate,
+            fenced=fenced,
+            ttl=ttl,
+            healthy=healthy,
+            progress_timeout=progress_timeout,
+            on_stuck=on_stuck,
+        )
         # `run_async` replaces `_lead` and `_ask`, and a lifespan `_around_tick`.
         self._lead: Callable[[LeaderWork], Awaitable[Any]] = self._election.run
         self._around_tick: Callable[[], AbstractAsyncContextManager[object]] = nullcontext
@@ -178,12 +196,13 @@ class Schedule:
 
     async def _step(self, term: Term, work: Work) -> None:
         """Do the ticks of one term, until another process writes the record."""
-        cell = await self._read()
-        if cell.value is None:
-            if await self._write(term, cell.version, self._wall(), ran=False) is None:
-                await asyncio.sleep(RETRY_S)
-            return
-        last, version = decode(cell.value).at, cell.version
+        with between_runs(term):
+            cell = await self._read()
+            if cell.value is None:
+                if await self._write(term, cell.version, self._record(term, self._wall(), ran=False)) is None:
+                    await asyncio.sleep(RETRY_S)
+                return
+        last = decode(cell.value).at
         if (ahead_s := last - self._wall()) > SKEW_S_MAX:
             logger.warning(
                 "schedule %s: the last tick is %.0f s in the future, and nothing runs until then; "
@@ -197,20 +216,39 @@ class Schedule:
             self._report_skipped(last, math.nextafter(now, math.inf) if tick is None else tick.at)
             if tick is None:
                 left_s = next_after(self._ticks, max(last, now)) - now
-                with suppress(TimeoutError):
+                with between_runs(term), suppress(TimeoutError):
                     async with asyncio.timeout(min(max(left_s, LOOK_S_MIN), LOOK_S_MAX)):
                         await term.wait_handover()
                 continue
             async with self._around_tick():
-                if self._at_least_once:
-                    await self._run_tick(work, tick, term)
-                marked = await self._write(term, version, tick.at)
-                if marked is not None and not self._at_least_once:
-                    await self._run_tick(work, tick, term)
-            if marked is None:
-                await asyncio.sleep(RETRY_S)
+                recorded = await self._record_and_run(work, tick, term, cell)
+            if recorded is None:
+                with between_runs(term):
+                    await asyncio.sleep(RETRY_S)
                 return
-            last, version = tick.at, marked
+            last = tick.at
+            cell = recorded
+
+    async def _record_and_run(self, work: Work, tick: Tick, term: Term, before: Cell) -> Cell | None:
+        """Return the new record, or None if it was not written."""
+        if self._at_least_once:
+            await self._run_tick(work, tick, term)
+            with between_runs(term):
+                return await self._write(term, before.version, self._record(term, tick.at))
+        # Jobs that share an event loop are often due together, so another one may hang it during this write.
+        with between_runs(term, undo=partial(self._restore, term, before)):
+            recorded = await self._write(term, before.version, self._record(term, tick.at))
+        if recorded is not None:
+            await self._run_tick(work, tick, term)
+        return recorded
+
+    async def _restore(self, term: Term, before: Cell) -> None:
+        """Leave a tick whose work will never begin here to the next leader."""
+        try:
+            # If the tick's own write is still on its way, the new version makes it fail.
+            await self._write(term, None, before.value)
+        except IncumbentError as error:
+            logger.warning("schedule %s: a run may be recorded although it never began: %s", self.name, error)
 
     async def _run_tick(self, work: Work, tick: Tick, term: Term) -> None:
         overdue_s = next_after(self._ticks, tick.at) + self._policy.on_time - self._wall()
@@ -261,12 +299,14 @@ class Schedule:
     async def _read(self) -> Cell:
         return await self._ask(lambda: self._context.engine.read_cell(self._election.name, CELL))
 
-    async def _write(self, term: Term, version: int, at: float, *, ran: bool = True) -> int | None:
-        """Record the tick over that version. Returns the new version, or None if the record was not written: then read it again."""
+    def _record(self, term: Term, at: float, *, ran: bool = True) -> bytes:
         following = self._ticks(at)
-        value = encode(
+        return encode(
             Mark(at, term.token), by=term.candidate, ran=ran, next=following if following < math.inf else None
         )
+
+    async def _write(self, term: Term, version: int | None, value: bytes | None) -> Cell | None:
+        """Write the record over that version, or over any with None. Returns None if it was not written: then read it again."""
         write = CellWrite(CELL, value, version)
         try:
             (cell,) = await self._ask(
@@ -275,12 +315,12 @@ class Schedule:
         except VersionConflict:
             cell = await self._read()
             # The same value means that our write succeeded and its answer was lost: no other term has this token.
-            return cell.version if cell.value == value else None
+            return cell if cell.value == value else None
         except (NotFirst, MemberGone, IncarnationChanged) as error:
             term.check()  # raises if the term is over; else the engine knew it first
             logger.info("schedule %s: no longer the leader: %r", self.name, error)
             return None
-        return cell.version
+        return cell
 
 
 def _shown(at: float) -> str:

@@ -252,6 +252,10 @@ class ThreadOrGreenlet:
         return self._greenlet is _gevent().getcurrent()
 
     @property
+    def name(self) -> str:
+        return self._thread.name
+
+    @property
     def is_alive(self) -> bool:
         return self._thread.is_alive() if self._greenlet is None else not self._greenlet.dead
 

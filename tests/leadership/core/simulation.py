@@ -2,7 +2,8 @@
 
 Hosts compete for one lock while operators use every command. A block has several workers, which start and stop
 late, and each host's event loop is sometimes busy, so that waiters are skipped. A host can have two callers, which share a
-place. In every third seed, promotions end the terms. The check records when the work runs, and ignores its term:
+place. In every third seed, promotions end the terms. In every fifth, the callers use clients, and their own event loops
+hang for up to three TTLs. The check records when the work runs, and ignores its term:
 
 - Two holders never work at once, unless the earlier one's session has expired or it was removed by force.
 - Once a holder's work has ended, its member leaves.
@@ -20,6 +21,7 @@ from contextlib import asynccontextmanager, contextmanager, nullcontext, suppres
 from functools import partial
 from unittest.mock import patch
 
+import incumbent
 from incumbent import recipes
 from incumbent.errors import EngineUnavailable, LeadershipLost, LockTaken, OutcomeUnknown, Overloaded
 from incumbent.recipes import Lock
@@ -33,6 +35,10 @@ COMMANDS = {
 }  # fmt: skip
 """How often operators use each command."""
 HAS_ALL_FORMS = hasattr(Lock, "acquire")  # not in 0.4.0
+HAS_CLIENTS = hasattr(incumbent, "stop_on_sigterm")  # in 0.6.0, a hung loop keeps its terms
+if HAS_CLIENTS:
+    from incumbent.leadership.core.idle_work import IdleWork
+    from tests.leadership.simulated_client import client_of, watching_hosts
 MAX_HOLD_S = 0.5
 FREE_WITHIN_S = 10 * TTL_S
 
@@ -55,6 +61,15 @@ class HostLoops:
         task = asyncio.create_task(work)
         self._current = before
         return task
+
+    def call_soon_on(self, host, callback, context=None):
+        before = self._current
+        self._current = host
+        self._schedule(self._call_soon, callback, context=context)
+        self._current = before
+
+    def host_of(self, task):
+        return self._of_tasks.get(task)
 
     async def block(self, host, seconds):
         self._delayed[host] = calls = []
@@ -89,7 +104,8 @@ async def acquired(lock):
 
 
 class Run:
-    def __init__(self, sim, *, has_promotions):
+    def __init__(self, sim, *, has_promotions, has_clients):
+        self.has_clients = has_clients
         self.has_promotions, self.engines = has_promotions, []
         self.lab, self.rng, self.loops = Lab(sim), sim.rng, HostLoops(sim.loop)
         self.violations, self.seen = [], Counter()
@@ -190,13 +206,14 @@ class Run:
         finally:
             await campaign.stop_async()
 
-    async def _requests(self, cluster, name):
+    async def _requests(self, cluster, client, name):
         while not self.is_over:
             try:
                 async with asyncio.timeout(self.rng.choice([0.5, 5, 30])):  # the client disconnects
-                    await (self._check_flag if HAS_ALL_FORMS and self.rng.random() < 0.1 else self._block)(
-                        cluster, name
-                    )
+                    if HAS_ALL_FORMS and not client and self.rng.random() < 0.1:
+                        await self._check_flag(cluster, name)
+                    else:
+                        await self._block(client or cluster, name)
             except LeadershipLost as lost:
                 self.seen[lost.reason] += 1
             except (TimeoutError, EngineUnavailable, LockTaken):
@@ -204,12 +221,13 @@ class Run:
                     return
             await asyncio.sleep(self.rng.expovariate(10))
 
-    async def _host(self, name, finished):
+    async def _host(self, host, name, finished):
         while not finished.is_set():
             async with self.lab.connect(self._engine(), ppm=self.rng.randint(-1000, 1000)) as cluster:
-                requests = asyncio.gather(
-                    *(self._requests(cluster, name) for _ in range(self.rng.choice([1, 2])))
-                )
+                client = client_of(cluster, self.loops, host) if self.has_clients else None
+                start = partial(self.loops.start, ("application", host) if client else host)
+                callers = range(self.rng.choice([1, 2]))
+                requests = asyncio.gather(*(start(self._requests(cluster, client, name)) for _ in callers))
                 await asyncio.sleep(self.rng.expovariate(1 / 20))
                 if self.is_over:
                     await finished.wait()  # closing would hide a lock that is still held
@@ -219,6 +237,11 @@ class Run:
         while not self.is_over:
             await self.loops.block(host, self.rng.uniform(0, TTL_S * (1.5 if self.has_expiries else 0.4)))
             await asyncio.sleep(self.rng.expovariate(1 / 8))
+
+    async def _keep_hanging(self, host):
+        while not self.is_over:
+            await asyncio.sleep(self.rng.expovariate(1 / 4))
+            await self.loops.block(("application", host), self.rng.uniform(0, 3 * TTL_S))
 
     async def _promote(self):
         while not self.is_over:
@@ -248,10 +271,26 @@ class Run:
                     await getattr(operations, command)(*names, **options)
 
     async def play(self):
+        if not self.has_clients:
+            return await self._play()
+        with watching_hosts(self.loops), patch.object(IdleWork, "dismiss", self._counting(IdleWork.dismiss)):
+            return await self._play()
+
+    def _counting(self, dismiss):
+        def counting(*arguments):
+            was_dismissed = dismiss(*arguments)
+            self.seen["dismissed" if was_dismissed else "kept by its work"] += 1
+            return was_dismissed
+
+        return counting
+
+    async def _play(self):
         finished = asyncio.Event()
-        hosts = [self.loops.start(host, self._host(name, finished)) for host, name in enumerate(NAMES)]
+        hosts = [self.loops.start(host, self._host(host, name, finished)) for host, name in enumerate(NAMES)]
         for host in range(len(hosts)):
             self._in_background(self._keep_busy(host))
+            if self.has_clients:
+                self._in_background(self._keep_hanging(host))
         if self.has_promotions:
             self._in_background(self._promote())
         forces = [False, False, True] if self.uses_force else [False, False]
@@ -273,7 +312,8 @@ def run_seed(seed):
     """Even seeds keep unused sessions, whose end would also remove a member that was left behind."""
     kept = patch("incumbent.leadership.core.pool.UNUSED_S_MAX", 100 * FREE_WITHIN_S)
     with kept if HAS_ALL_FORMS and seed % 2 == 0 else nullcontext():
-        return simulate(lambda sim: Run(sim, has_promotions=seed % 3 == 2).play(), seed=seed)
+        new_run = partial(Run, has_promotions=seed % 3 == 2, has_clients=HAS_CLIENTS and seed % 5 == 4)
+        return simulate(lambda sim: new_run(sim).play(), seed=seed)
 
 
 def main():

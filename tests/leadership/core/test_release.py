@@ -60,7 +60,7 @@ def test_holders_never_work_at_once_under_operators_threads_and_busy_loops(seeds
         run = simulation.run_seed(seed)
         assert run.violations == [], f"seed {seed}"
         seen += run.seen
-    assert {"term", "evicted", "drained", "skip", "void skip"} <= set(seen)
+    assert {"term", "evicted", "drained", "skip", "void skip", "dismissed", "kept by its work"} <= set(seen)
 
 
 @pytest.mark.slow

@@ -169,7 +169,14 @@ class Remote(Generic[R]):
             async with block(inner, wait._replace(used_s=used_s)) as value:
                 yield value
 
+        began_s: float | None = None
+
         def make(connection: Connection) -> AbstractAsyncContextManager[T | None]:
+            nonlocal began_s
+            now_s = connection.status.now_s()
+            if began_s is not None:  # the caller queues again
+                return block(self.inner, wait.resumed(now_s - began_s))
+            began_s = now_s
             if connection.cluster is None:
                 return asynccontextmanager(after_connecting)(connection)
             return block(self.on(connection.cluster), wait)

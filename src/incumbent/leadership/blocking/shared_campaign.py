@@ -12,7 +12,6 @@ from incumbent.leadership.blocking.remote import Remote
 from incumbent.leadership.campaign.campaign import CampaignRun
 from incumbent.leadership.hosts.hold import HoldRequest
 from incumbent.leadership.reasons import Reason
-from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term, was_told
 
 LEAVE_S_MAX: Final = 1.0
@@ -64,23 +63,9 @@ class SharedCampaign:
                 with suppress(TimeoutError, EngineUnavailable):
                     await asyncio.wait_for(self._portal.call_async(self._run.wait_gone()), LEAVE_S_MAX)
             raise
-        self._watching = self._portal.begin(self._report_blocked(asyncio.get_running_loop()))
         return self._term
 
-    async def _report_blocked(self, loop: asyncio.AbstractEventLoop) -> None:
-        """The term is kept, because the work itself may be what blocks the loop."""
-        with suppress(RuntimeError):  # the loop is closed
-            while True:
-                ran: list[None] = []
-                loop.call_soon_threadsafe(ran.append, None)
-                await asyncio.sleep(self.ttl)
-                if not ran:
-                    log.error(
-                        "%s: the leader's event loop is blocked, and nobody else can lead", self.election
-                    )
-
     async def __aexit__(self, *exception: Any) -> None:
-        self._watching.cancel()
         await self._hold.__aexit__(*exception)
 
     @property

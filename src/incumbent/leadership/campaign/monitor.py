@@ -20,6 +20,7 @@ from incumbent.leadership.campaign.queue_wait import claim_again_s
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.core.term_state import TermState
+from incumbent.leadership.hosts.body import Body
 from incumbent.leadership.hosts.health_probe import HealthProbe
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.support.engine_status import in_words
@@ -45,6 +46,7 @@ class TermMonitor:
         candidacy: Candidacy,
         claimed: Claimed,
         term_state: TermState,
+        body: Body,
         lane: Lane,
         policy: Callable[[], LeaderPolicy],
     ) -> None:
@@ -56,6 +58,7 @@ class TermMonitor:
             candidacy.ttl,
         )
         self._lane, self._policy, self._deadlines = lane, policy, context.environment.deadlines
+        self._body = body
         self._tasks: list[asyncio.Task[None]] = []
         # Many terms are over by then, and never need the task.
         self._starts = context.timers(LOOK_AGAIN_S_MIN)
@@ -173,6 +176,8 @@ class TermMonitor:
     def _on_progress_due(self) -> None:
         if self._term_state.over:
             return
+        if not self._body.expects_progress:
+            self._term_state.beat_ns = self._term_state.now_ns()
         if self._term_state.now_ns() < self._progress_due_ns:
             self._expect_progress()
             return

@@ -10,7 +10,8 @@ bound. A `Client` adds a `ClientLimit`, which ends the wait at the latest after:
     timeout + outage_s + MARGIN_S + RECHECK_S
 
 Its `outage_s` is 5 s, so ``hold(timeout=2)`` has a result within 7.55 s. That includes the wait for the engine in a
-process's first call, but not the local work of connecting (see `Connection.wait_for`).
+process's first call, but not the local work of connecting (see `Connection.wait_for`). An async caller
+gets that result once its own event loop runs.
 
 This module only ends waits and reads queues, so a wrong guess costs time and never safety.
 """
@@ -49,11 +50,15 @@ class TimedWait(NamedTuple):
     outlasts_dead: bool = False
     """Whether even a `Client` waits until a dead holder has expired."""
     used_s: float = 0.0
-    """How much of the timeout has passed while connecting."""
+    """How much of the timeout has passed while connecting, or while the caller's event loop was blocked."""
 
     def timeout_s(self) -> float:
         """Raises InvalidInput."""
         return seconds("timeout", self.timeout, least=0)
+
+    def resumed(self, waited_s: float) -> TimedWait:
+        """Return the rest of this wait. Even if the time is up, it is long enough to get a lock that is free."""
+        return self._replace(used_s=min(waited_s, max(0.0, self.timeout_s() - BRIEFLY_S)))
 
 
 @asynccontextmanager

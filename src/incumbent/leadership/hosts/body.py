@@ -11,6 +11,8 @@ from functools import partial
 from typing import Final
 
 from incumbent.errors import LeadershipLost
+from incumbent.leadership.core.idle_work import IdleWork
+from incumbent.leadership.core.term_state import TermState
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.hosts.block import Block
 from incumbent.leadership.hosts.cancellation import Cancellation
@@ -36,6 +38,8 @@ class WorkEnded(Exception):
     """How that work failed, if it did."""
     finished = False
     """Whether it returned."""
+    reason: Reason | None = None
+    """Why the term ends, unless that is the usual end of a block."""
 
 
 class BlockFailed(WorkEnded):
@@ -47,6 +51,18 @@ class BlockFailed(WorkEnded):
 
 class BodyDied(WorkEnded):
     """The program has dropped a block without leaving it."""
+
+    reason = Reason.BODY_DIED
+
+
+class LoopBlocked(WorkEnded):
+    """The block was dismissed while it waited for its event loop. See `IdleWork` for `undo`."""
+
+    reason = Reason.LOOP_STALL
+
+    def __init__(self, cause: str, undo: Callable[[], Awaitable[None]] | None) -> None:
+        self.cause = cause
+        self.undo = undo
 
 
 def error_of(exception: BaseException | None) -> str | None:
@@ -71,16 +87,26 @@ def error_of(exception: BaseException | None) -> str | None:
 class Body:
     """The work of one term. `is_wanted` returns whether somebody else has asked for the lock since its last call."""
 
+    term_state: TermState  # set by `ActiveTerm`, like `ttl`
+    ttl: float
     error: str | None = None  # how the work failed
     finished = False  # whether it returned by itself, rather than failing or being stopped
     before_close: Callable[[], Awaitable[None]] | None = None  # runs in the task that closes the cluster
     host: tuple[Cancellation, native.ThreadOrGreenlet] | None = None  # if it runs on another event loop
+    idle: IdleWork | None = None  # its latest wait for that event loop
+    expects_progress = True  # not between a schedule's runs, nor after a lifespan's work has returned
+    cause = ""  # why it was dismissed
     _has_outcome = _is_raising = _was_raised = False
 
     def __init__(
-        self, workers: Workers, cancellation: Cancellation, is_wanted: Callable[[], Awaitable[bool]]
+        self,
+        workers: Workers,
+        cancellation: Cancellation,
+        is_wanted: Callable[[], Awaitable[bool]],
     ) -> None:
-        self.workers, self.cancellation, self.is_wanted = workers, cancellation, is_wanted
+        self.workers = workers
+        self.cancellation = cancellation
+        self.is_wanted = is_wanted
 
     def marked(self) -> list[Block]:
         return [block for block in self.workers.unfinished(Block) if block.is_marked and block.is_running()]
@@ -110,6 +136,8 @@ class Body:
 
     def set_exception(self, exception: BaseException | None) -> None:
         """Set the outcome from what ended the block."""
+        if isinstance(exception, LoopBlocked):
+            self.cause = exception.cause
         finished = exception is None or (isinstance(exception, WorkEnded) and exception.finished)
         self.set_outcome(None if finished else error_of(exception), finished=finished)
 

@@ -7,6 +7,8 @@ import weakref
 from contextvars import Context
 from typing import Any, Final
 
+from incumbent.leadership.core.lease import NS_PER_S
+from incumbent.leadership.core.term_state import TermState
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.hosts.block import holding_blocks
 from incumbent.leadership.hosts.frames import awaited_generators
@@ -24,6 +26,7 @@ class Cancellation:
 
     workers: Workers | None = None  # if the application's blocks run on this event loop
     sent = is_withdrawn = False
+    _timer: asyncio.TimerHandle | None = None
 
     def __init__(self, name: str) -> None:
         task = asyncio.current_task()
@@ -31,6 +34,17 @@ class Cancellation:
         self._name, self.loop = name, task.get_loop()
         self.entering_task = self.task = weakref.ref(task)  # `task` is the one last known to run the block
         self._cancelling_before = task.cancelling()
+
+    def send_at_deadline(self, term: TermState) -> None:
+        """After a pause, this loop's timers fire before its tasks resume. A call from another thread comes too late."""
+        left_s = term.remaining_ns() / NS_PER_S
+        self._timer = self.loop.call_later(left_s, self._on_deadline, term, context=Context())
+
+    def _on_deadline(self, term: TermState) -> None:
+        if term.over:
+            self.send()
+        else:
+            self.send_at_deadline(term)
 
     def send(self) -> None:
         """Cancel each task once."""
@@ -59,6 +73,8 @@ class Cancellation:
         If the program has cancelled the task at the same moment, the CancelledError must propagate.
         """
         self.is_withdrawn = True
+        if self._timer is not None:
+            self._timer.cancel()
         if not self.sent:
             return False
         before = {self.entering_task(): self._cancelling_before}

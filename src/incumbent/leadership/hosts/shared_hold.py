@@ -2,6 +2,7 @@
 
 A task on the portal's event loop enters the real context manager, and leaves it when the application's block has
 ended or can no longer be left. If the term ends first, that task waits for the block, and cancels it if it is async.
+If an async block can't begin because its event loop is blocked, that task leaves, and the caller later starts another.
 """
 
 # ruff: noqa: SLF001  - nested blocks read each other's state
@@ -14,18 +15,20 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import copy_context
 from functools import partial
-from types import TracebackType
+from types import FrameType, TracebackType
 from typing import Any, Final, Protocol, TypeVar, cast
 
 from incumbent.errors import Unsupported
+from incumbent.leadership.core.idle_work import IdleWork
 from incumbent.leadership.core.workers import Workers
 from incumbent.leadership.hosts import misuse
+from incumbent.leadership.hosts.application_loop import application_loop
 from incumbent.leadership.hosts.block import HoldingBlock, holding_blocks
+from incumbent.leadership.hosts.blocked_loops import BlockWatch
 from incumbent.leadership.hosts.body import BlockFailed, BodyDied, body_in, error_of
 from incumbent.leadership.hosts.cancellation import Cancellation
 from incumbent.leadership.hosts.entered_holds import Key
 from incumbent.leadership.hosts.frames import NO_SITE, block_site, running_statement, tracked_exit
-from incumbent.leadership.hosts.health_probe import application_loop
 from incumbent.leadership.hosts.hold import Hold, HoldRequest, HoldState, HoldUsage
 from incumbent.system import native
 from incumbent.system.portal import Job, Outlasted, Portal
@@ -60,6 +63,7 @@ class SharedAcquisition(Job[None]):
     entered: tuple[Any] | None = None
     workers: Workers  # set on entering, like `outlasted`
     outlasted: Outlasted
+    _idle: IdleWork | None = None  # until an async block begins
 
     def __init__(
         self,
@@ -75,15 +79,31 @@ class SharedAcquisition(Job[None]):
         """Return those that run, or the first while it waits."""
         return holding_blocks(self.workers) if self.entered else [self.first] * self.first.is_running()
 
+    def has_entered(self) -> bool:
+        return self.entered is not None
+
+    def begin(self, block: HoldingBlock) -> bool:
+        """Call this before an async block runs. Returns False if its term was given up."""
+        return block is not self.first or self._idle is None or self._idle.resume()
+
     async def _hold(self, make: Callable[[], AbstractAsyncContextManager[Any]]) -> None:
         async with make() as value:
             body = body_in(value)
             self.workers = workers = Workers() if body is None else body.workers
             workers.add(self.first)
-            self.outlasted = Outlasted(self.portal, partial(_is_held, workers))
+            watch = None
+            if body is not None and self.first.is_async and self.first.loop is not None:
+                self._idle = IdleWork()
+                body.idle = self._idle
+                watch = BlockWatch(self.name, self.first, self.first.loop, body)
+            self.outlasted = Outlasted(self.portal, partial(_is_held, workers, watch))
             self.entered = (value,)
             self.notify()
             await self.outlasted.wait()
+            if watch is not None and watch.given_up is not None:
+                if watch.given_up.undo is not None:
+                    await watch.given_up.undo()
+                raise watch.given_up
             if not all(block.has_left or block.has_closed for block in workers.unfinished(HoldingBlock)):
                 misuse.report_dropped(self.name)
                 raise BodyDied
@@ -93,7 +113,9 @@ class SharedAcquisition(Job[None]):
                 raise asyncio.CancelledError
 
 
-def _is_held(workers: Workers) -> bool:
+def _is_held(workers: Workers, watch: BlockWatch | None) -> bool:
+    if watch is not None:
+        watch.check()
     blocks = holding_blocks(workers)
     for block in blocks:
         block.forget_ended_host()
@@ -106,7 +128,7 @@ def acquisitions_of(portal: Portal) -> list[SharedAcquisition]:
 
 
 class SharedHold(Hold[T_co]):
-    """`make` returns the real context manager, and is called on the portal's event loop.
+    """`make` returns the real context manager. It is called on the portal's event loop, and again after a term was given up.
 
     `before_block` is called when a blocking block is entered, and its result, if any, after the release. With
     `marks_thread`, the value is a `Term`, and ``on_stuck="raise"`` applies to the thread that enters. With
@@ -136,7 +158,7 @@ class SharedHold(Hold[T_co]):
         self._block = block = HoldingBlock(self._presence, running_statement(self))
         try:
             key, held = self._acquire(block, in_generator=in_generator)
-            held.wait(lambda: held.entered)
+            held.wait(held.has_entered)
             value = self._entered_value(held)
             self._set_result(key, value, frame)
             if self._state is HoldState.HOLDING:
@@ -170,10 +192,8 @@ class SharedHold(Hold[T_co]):
         self._set_entered()
         require_asyncio()
         frame, in_generator = NO_SITE if self._usage is HoldUsage.ACQUIRE else block_site()
-        block = self._new_async_block(frame, in_generator=in_generator)
         try:
-            key, held = self._acquire(block, in_generator=in_generator)
-            await held.wait_async(lambda: held.entered)
+            key, held = await self._acquire_async(frame, in_generator=in_generator)
             value = self._entered_value(held)
         except BaseException as error:
             if ending := self._leave(error):
@@ -186,9 +206,23 @@ class SharedHold(Hold[T_co]):
             held.outlasted.on_cancelled = interrupt = partial(_interrupt, cancellation)
             if held.outlasted.cancelled:
                 interrupt()
-            if self._marks_thread and (body := body_in(value)) is not None:
-                body.host = cancellation, native.ThreadOrGreenlet()
+            if (body := body_in(value)) is not None and self._usage is not HoldUsage.ACQUIRE:
+                cancellation.send_at_deadline(body.term_state)
+                if self._marks_thread:
+                    body.host = cancellation, native.ThreadOrGreenlet()
         return value
+
+    async def _acquire_async(
+        self, frame: FrameType | None, *, in_generator: bool
+    ) -> tuple[Key, SharedAcquisition]:
+        """Wait for the result, and queue again if the term was given up while this event loop was blocked."""
+        while True:
+            block = self._new_async_block(frame, in_generator=in_generator)
+            key, held = self._acquire(block, in_generator=in_generator)
+            await held.wait_async(held.has_entered)
+            if held.begin(block):
+                return key, held
+            self._held = None
 
     @property
     def was_cancelled(self) -> bool:
