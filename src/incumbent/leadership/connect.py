@@ -30,6 +30,7 @@ from incumbent.leadership.core.pool import SessionPool
 from incumbent.leadership.core.seen_tokens import SeenTokens, seen_at
 from incumbent.leadership.election import Election
 from incumbent.leadership.events import Listener, announce_candidate
+from incumbent.leadership.hosts.block import Block
 from incumbent.leadership.hosts.death_watches import DeathWatches
 from incumbent.leadership.hosts.options import Healthy, SupervisionOptions, WorkEnder
 from incumbent.leadership.hosts.sigterm import end_on_sigterm
@@ -311,8 +312,9 @@ def context_of(cluster: object) -> ClientContext:
         raise InvalidInput(
             "cluster",
             f"has type {type(cluster).__module__}.{type(cluster).__name__}",
-            "pass the value of `async with incumbent.connect(url)`; with a Client or incumbent.blocking.connect(url), "
-            "use client.schedule() or the classes of incumbent.recipes.blocking",
+            "pass the value of `async with incumbent.connect(url)`, which you can open beside a Client. A Client "
+            "itself only supports client.schedule(), and Membership, Ring, Sequence and LeaderValue from "
+            "incumbent.recipes.blocking",
         )
     return cast(Cluster, cluster)._context  # noqa: SLF001  - one subject in two layers, and nothing for users
 
@@ -320,6 +322,17 @@ def context_of(cluster: object) -> ClientContext:
 def is_working(cluster: Cluster) -> bool:
     """Whether the work of a term still runs. Any thread can call this."""
     return any(campaign.body_runs for campaign in tuple(cluster._campaigns))  # noqa: SLF001
+
+
+def running_blocks(cluster: Cluster) -> list[Block]:
+    """Return the blocks and threads that work under a term. Any thread can call this."""
+    return [block for campaign in tuple(cluster._campaigns) for block in campaign.running_blocks()]  # noqa: SLF001
+
+
+def has_ended_its_terms(cluster: Cluster) -> bool:
+    """Whether closing has come that far. Any thread can call this."""
+    campaigns = tuple(cluster._campaigns)  # noqa: SLF001
+    return context_of(cluster).closed and not any(campaign.leads for campaign in campaigns)
 
 
 def is_in_use(cluster: Cluster) -> bool:

@@ -30,7 +30,8 @@ from incumbent.leadership.campaign.timed_wait import TimedWait
 from incumbent.leadership.campaign.work import AsyncWork, BlockingWork, LeaderWork
 from incumbent.leadership.events import Listener
 from incumbent.leadership.hosts.block import Block
-from incumbent.leadership.hosts.calling_thread import CallingThread, run_until_cancelled
+from incumbent.leadership.hosts.body import MarkedBlock
+from incumbent.leadership.hosts.calling_thread import CallingThread, is_serving, run_until_cancelled
 from incumbent.leadership.hosts.hold import Hold, HoldRequest
 from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.hosts.shared_hold import SharedAcquisition, acquisitions_of
@@ -118,7 +119,8 @@ class Cluster:
         """End this process's terms, wait up to 30 seconds for other threads' blocks to finish, and disconnect.
 
         A block that is still running keeps others out until it ends. What the calling thread got from ``acquire()``
-        is released. Calling it again is harmless.
+        is released. It doesn't wait for its own caller, so a job or a signal handler can call it. Calling it again
+        is harmless.
 
         Raises:
             Unsupported: It would block an event loop whose tasks still hold a lock.
@@ -132,7 +134,9 @@ class Cluster:
         self._stop_sharing()
         connection, task = self._connection(), asyncio.current_task()
         _mark_closing(connection, [each for each in _blocks_here(connection) if each[1].task is task], None)
-        await in_thread(connection.close)
+        # The async context manager of a blocking `run` is entered on the client's own event loop.
+        is_in_work = connection.is_started and connection.portal.thread.is_current
+        await in_thread(connection.close, caller=[] if is_in_work else None)
         self._connections.closed = True
 
     @property
@@ -239,7 +243,17 @@ def _close(connection: Connection, within_s: float | None) -> None:
             "use `await cluster.close_async()` or `await asyncio.to_thread(cluster.close)`"
         )
     _mark_closing(connection, here, within_s)
-    connection.close(within_s)
+    connection.close(within_s, _work_of_run_here(connection) if within_s is None else None)
+
+
+def _work_of_run_here(connection: Connection) -> list[Block] | None:
+    """Return this thread's blocks if it works for a `run`, or was interrupted in one. Otherwise return None."""
+    if connection.cluster is None:
+        return None
+    blocks = [block for block in asynchronous.running_blocks(connection.cluster) if block.is_in_this_thread]
+    if is_serving(connection.portal) or any(isinstance(block, MarkedBlock) for block in blocks):
+        return blocks
+    return None
 
 
 def _mark_closing(

@@ -17,7 +17,15 @@ from typing import Any, Final, Protocol, Self
 from incumbent.engines.api import TTL_MAX_S
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership.campaign.wait_limit import POSTPONE_S_MIN, TimeIsUp, within
-from incumbent.leadership.connect import Cluster, is_in_use, is_working, unconnected, unfinished_close
+from incumbent.leadership.connect import (
+    Cluster,
+    has_ended_its_terms,
+    is_in_use,
+    is_working,
+    running_blocks,
+    unconnected,
+    unfinished_close,
+)
 from incumbent.leadership.hosts.block import Block
 from incumbent.leadership.hosts.shared_hold import SharedAcquisition
 from incumbent.leadership.support.engine_status import EngineStatus, in_words
@@ -198,28 +206,42 @@ class Connection:
             return None
         return max(0.0, self._responded_s - began_s)
 
-    def close(self, within_s: float | None = None) -> None:
+    def close(self, within_s: float | None = None, caller: list[Block] | None = None) -> None:
         """End the terms, wait for their blocks, and disconnect. `within_s` is for the end of the program.
+
+        If some work can't end before this call returns, pass its blocks as `caller`, even if it has none right now.
 
         The event loop continues for as long as a block runs, and renews its session.
         """
         was_closed, self.closed = self.closed, True
         if not self.is_started or self.portal.closed or (was_closed and within_s is None):
             return
+        continues = False  # in the background
         try:
             job = self.portal.begin(self._disconnect(at_exit=within_s is not None))
-            job.wait(timeout_s=within_s)
+            if caller is None:
+                job.wait(timeout_s=within_s)
+            else:
+                while not (job.has_ended or self._only_waits_for(caller)):
+                    job.wait(timeout_s=POSTPONE_S_MIN)
+                continues = not job.has_ended
             if job.has_ended and not self.portal.closed:
                 job.result()
         finally:
             cluster = self.cluster
             if cluster is not None and (
-                is_working(cluster) or (within_s is None and unfinished_close(cluster))
+                continues or is_working(cluster) or (within_s is None and unfinished_close(cluster))
             ):
                 self.portal.soon(self.close_when_unused, Context())  # also if the wait was interrupted
             else:
                 self.portal.close()
                 _open.discard(self)
+
+    def _only_waits_for(self, caller: list[Block]) -> bool:
+        cluster = self.cluster
+        if cluster is None or not has_ended_its_terms(cluster) or not is_working(cluster):
+            return False
+        return all(block in caller for block in running_blocks(cluster))
 
     def close_when_unused(self) -> None:
         """On the portal's event loop. It doesn't set `closed`, so the end of the program still waits for it."""

@@ -6,13 +6,27 @@ import asyncio
 import threading
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from incumbent.leadership.hosts.body import BlockFailed, error_of
 from incumbent.system import callbacks, native
 from incumbent.system.portal import Job, Outlasted, Portal, Work
 
 T = TypeVar("T")
+_serving: Final = dict["CallingThread", Job[Any]]()
+
+
+def is_serving(portal: Portal) -> bool:
+    """Whether the caller is inside `CallingThread.run`: in one of its functions, or in a signal handler."""
+    return any(job.portal is portal and each.thread.is_current for each, job in _serving.copy().items())
+
+
+def exit_other_threads() -> None:
+    """Make `CallingThread.run` raise SystemExit in every other thread, once its current function has returned."""
+    for each, job in _serving.copy().items():
+        if not each.thread.is_current:
+            each.must_exit = True
+            job.notify()
 
 
 class CallingThread:
@@ -20,6 +34,7 @@ class CallingThread:
 
     def __init__(self) -> None:
         self.thread = native.ThreadOrGreenlet()
+        self.must_exit = False
         self._calls = deque[_ThreadCall[Any]]()
         self._job: Job[Any] | None = None
         self._has_left = False
@@ -33,9 +48,10 @@ class CallingThread:
         """Like `run`, for a job that another thread may cancel. It must not have been started."""
         self._job = job
         try:
+            _serving[self] = job
             job.start()
             self._serve(job, is_stopping=False)
-        except BaseException:  # from a signal handler
+        except BaseException:  # from a signal handler, or `must_exit`
             try:
                 job.cancel()
                 if job in job.portal.jobs and not job.portal.forked:
@@ -43,6 +59,8 @@ class CallingThread:
             finally:
                 self._has_left = True
             raise
+        finally:
+            _serving.pop(self, None)
         try:
             return job.result()
         except BlockFailed:
@@ -50,8 +68,13 @@ class CallingThread:
             raise self._error from None
 
     def _serve(self, job: Job[T], *, is_stopping: bool) -> None:
+        def exits() -> bool:
+            return self.must_exit and not is_stopping
+
         while not job.has_ended:
-            job.wait(lambda: self._calls)
+            job.wait(lambda: self._calls or exits())
+            if exits():
+                raise SystemExit(0)
             if self._calls:
                 call = self._calls[0]
                 if call.has_begun or (is_stopping and not call.cleans_up):
