@@ -121,7 +121,10 @@ def test_lazy_exports_match_what_type_checkers_see(module: ModuleType) -> None:
 def test_exports_show_a_public_path(module: ModuleType) -> None:
     for value in exports(module):
         if isinstance(value, type) or inspect.isfunction(value):
-            assert value.__module__ in (module.__name__, "incumbent.errors")
+            home = (
+                "incumbent.recipes" if value is incumbent.Tick else module.__name__
+            )  # as in its old pickles
+            assert value.__module__ in (home, "incumbent.errors")
             assert pickle.loads(pickle.dumps(value)) is value
 
 
@@ -274,7 +277,7 @@ def test_every_public_name_is_in_the_reference(module: ModuleType) -> None:
     overview = (ROOT / "docs" / "reference" / "api.md").read_text()
     assert [page for page in pages if f"(../api/{page})" not in overview] == []
     assert "automodule:: incumbent.errors\n   :members:\n" in pages["exceptions.rst"]
-    elsewhere = {"blocking", *vars(incumbent.errors)}  # these have their own pages
+    elsewhere = {"blocking", "Tick", *vars(incumbent.errors)}  # these have their own pages
     listed, current = [], ""
     for kind, name, options in re.findall(
         r"^\.\. (\w+):: ([\w.]+).*\n((?:   :.*\n)*)", "".join(pages.values()), re.MULTILINE

@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from incumbent.client import Client
     from incumbent.durations import Duration, TimeDelta
     from incumbent.leadership.campaign.preference import Preference
+    from incumbent.leadership.campaign.shutdown import stop_on_sigterm
     from incumbent.leadership.connect import Cluster, connect
     from incumbent.leadership.election import Campaign, Election
     from incumbent.leadership.events import EventKind, Listener, TermEvent
@@ -67,6 +68,7 @@ if TYPE_CHECKING:
     from incumbent.leadership.support.environment import Environment
     from incumbent.leadership.term import Guard, Term
     from incumbent.net.tls import TlsFiles
+    from incumbent.recipes.ticks import Tick
 
 __version__ = "0.7.0.dev0"
 
@@ -123,6 +125,7 @@ __all__ = [
     "Successor",
     "Term",
     "TermEvent",
+    "Tick",
     "TimeDelta",
     "TlsFiles",
     "Unknown",
@@ -130,6 +133,7 @@ __all__ = [
     "WorkEnder",
     "blocking",
     "connect",
+    "stop_on_sigterm",
 ]
 
 # Most of these import asyncio, which a program that needs only the errors should not pay for. So each is imported on first use.
@@ -170,12 +174,14 @@ _HOMES = {
     "Successor": "leadership.state.control",
     "Term": "leadership.term",
     "TermEvent": "leadership.events",
+    "Tick": "recipes",
     "TimeDelta": "durations",
     "TlsFiles": "net.tls",
     "UNKNOWN": "leadership.reports.leader",
     "Unknown": "leadership.reports.leader",
     "WorkEnder": "leadership.hosts.options",
     "connect": "leadership.connect",
+    "stop_on_sigterm": "leadership.campaign.shutdown",
 }
 
 
@@ -183,7 +189,9 @@ def _set_public_paths() -> None:
     """Give every export that is loaded by now its public path, including those that a program receives and never imports."""
     from incumbent._public import set_public_module
 
-    loaded = (getattr(sys.modules.get(f"{__name__}.{home}"), name, None) for name, home in _HOMES.items())
+    # A recipe's class keeps its path in `incumbent.recipes`, where earlier releases look for it when they unpickle it.
+    own = {name: home for name, home in _HOMES.items() if home != "recipes"}
+    loaded = (getattr(sys.modules.get(f"{__name__}.{home}"), name, None) for name, home in own.items())
     set_public_module(__name__, loaded)
 
 

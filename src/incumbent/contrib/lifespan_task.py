@@ -10,10 +10,9 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from incumbent.errors import LeadershipLost
+from incumbent.leadership.campaign.shutdown import STOP_GRACE_S
 from incumbent.system.tasks import start_task
 
-STOP_GRACE_S: Final = 8.0
-"""How long a shutdown waits for running jobs, all together. Docker kills the process after 10 s."""
 GAP_S_MAX: Final = 30.0
 """Stops that are further apart don't belong to one shutdown."""
 

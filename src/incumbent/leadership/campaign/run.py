@@ -8,6 +8,7 @@ from types import TracebackType
 from typing import Any, Final, TypeVar, cast
 
 from incumbent.errors import LeadershipLost
+from incumbent.leadership.campaign.shutdown import StoppableRun
 from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, WorkFinished
 from incumbent.leadership.campaign.work_campaign import WorkCampaign
 from incumbent.leadership.context import ClientContext
@@ -27,6 +28,7 @@ STEADY_TTLS: Final = 2
 
 async def run(
     context: ClientContext,
+    election: str,
     new_campaign: Callable[[], WorkCampaign],
     work: AsyncWork[T],
     standby: Callable[[], Awaitable[object]] | None,
@@ -35,9 +37,27 @@ async def run(
     exits: bool,
 ) -> T:
     """See `Election.run`."""
+    stoppable = StoppableRun(context, election, exits=exits)
+    campaigns = _campaigns(
+        context, new_campaign, work, standby, stoppable, supervision=supervision, exits=exits
+    )
+    return await stoppable.run(campaigns)
+
+
+async def _campaigns(
+    context: ClientContext,
+    new_campaign: Callable[[], WorkCampaign],
+    work: AsyncWork[T],
+    standby: Callable[[], Awaitable[object]] | None,
+    stoppable: StoppableRun,
+    *,
+    supervision: SupervisionOptions,
+    exits: bool,
+) -> T:
     leader_work = work if isinstance(work, LeaderWork) else LeaderWork(work)
     clock = context.environment.clock
     backoff = Backoff(context.environment.rng, max_s=STAND_AGAIN_S_MAX)
+    stoppable.set_term(None)
     while True:
         campaign = new_campaign()
         campaign.kept_task = asyncio.current_task()
@@ -48,6 +68,7 @@ async def run(
                 elected_ns = clock.now_ns()
                 # Inside the term, so that a standby which does not end cannot outlast the lease (P25).
                 await waiting.stop()
+                stoppable.set_term(term)
                 result = await leader_work.lead(
                     term, campaign, ttl=campaign.ttl, supervision=supervision, exits=exits
                 )
@@ -72,6 +93,7 @@ async def run(
                 return cast(T, result)
         if elected_ns is not None and clock.now_ns() - elected_ns > STEADY_TTLS * campaign.ttl * 1e9:
             backoff.reset()
+        stoppable.set_term(None)
         await backoff.pause()
 
 

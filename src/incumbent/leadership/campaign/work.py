@@ -27,6 +27,7 @@ from functools import partial
 from typing import Any, Final, NoReturn, TypeAlias, TypeVar
 
 from incumbent.errors import InvalidInput, LeadershipLost
+from incumbent.leadership.campaign.shutdown import is_stopping
 from incumbent.leadership.campaign.stop_timer import StopTimer
 from incumbent.leadership.campaign.work_campaign import WorkCampaign
 from incumbent.leadership.hosts.body import EXIT_CODE, WorkEnded
@@ -185,6 +186,7 @@ class LeaderWork:
             if leftovers is not None and not shuts_down and not isinstance(sys.exception(), GeneratorExit):
                 self._warn_about(leftovers.running(), term)
         if stays:
+            body_of(term).expects_progress = exits  # such work continues in the background
             await cancellation.wait()
         return result
 
@@ -211,13 +213,14 @@ class LeaderWork:
 
     def _exit(self, term: Term, campaign: WorkCampaign) -> NoReturn:
         """Exit without leaving the queue, so that no successor starts until this process is dead."""
+        exit_code = 0 if is_stopping() else self.exit_code
         try:
             reason = campaign.ended_for or "the work was stopped"
-            report = log.warning if self.exit_code else log.info
+            report = log.warning if exit_code else log.info
             report("%s: this process exits with its term (%s)", term.election, reason)
             sys.stdout.flush()
         finally:
-            os._exit(self.exit_code)
+            os._exit(exit_code)
 
 
 def name_of(work: object) -> str:

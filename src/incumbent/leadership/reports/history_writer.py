@@ -122,11 +122,15 @@ class HistoryWriter:
     def restarted(self, election: str, token: int, error: str) -> None:
         self._note(election, partial(with_restart, token=token, error=error, at_ms=self._wall_ms()), GATHER_S)
 
-    async def close(self, timeout_s: float | None = None) -> None:
-        """Write what is left, by default for at most a third of `outage_s`."""
-        self._closing.set()
+    async def flush(self, timeout_s: float | None = None) -> None:
+        """Wait for the entries so far, by default for at most a third of `outage_s`."""
         if self._writing:
             await asyncio.wait(tuple(self._writing), timeout=timeout_s or self._outage_s / CLOSE_PARTS)
+
+    async def close(self, timeout_s: float | None = None) -> None:
+        """Write what is left, with the time limit of `flush`."""
+        self._closing.set()
+        await self.flush(timeout_s)
         for election in self._pending:
             log.warning(
                 "%s: the history lacks this process's last entries; the engine did not respond", election

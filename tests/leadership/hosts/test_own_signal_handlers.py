@@ -1,4 +1,4 @@
-"""The program of docs/start/production.md and its variants, stopped with SIGTERM."""
+"""Programs that handle SIGTERM themselves, as the manual of 0.6.0 did."""
 
 import os
 import subprocess
@@ -8,11 +8,43 @@ import time
 import pytest
 
 import incumbent
-from tests.examples import ROOT, programs
 
-(SHOWN,) = (program.text for program in programs(ROOT / "docs/start/production.md"))
+BLOCKING = """
+import os
+import signal
+import sys
+import time
+from contextlib import contextmanager
+
+import incumbent
+
+
+@contextmanager
+def uninterrupted():
+    received = []
+    previous = signal.signal(signal.SIGTERM, lambda *_: received.append(True))
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+        if received:
+            sys.exit()
+
+
+def work(term):
+    while True:
+        term.check()
+        with uninterrupted():
+            print("job started", flush=True)
+            time.sleep(1)
+            print("job finished", flush=True)
+
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+incumbent.Client(os.environ["INCUMBENT_URL"]).election("jobs").run(work)
+"""
 INTERRUPTED = (
-    SHOWN.partition("def work")[0]
+    BLOCKING.partition("def work")[0]
     + """
 def work(term):
     try:
@@ -21,10 +53,10 @@ def work(term):
     finally:
         print("cleaning up", flush=True)
 """
-    + SHOWN[SHOWN.index("\nsignal.signal") :]
+    + BLOCKING[BLOCKING.index("\nsignal.signal") :]
 )
 SCHEDULED = (
-    SHOWN.replace("work(term)", "work(tick, term)")
+    BLOCKING.replace("work(term)", "work(tick, term)")
     .replace("while True", "if True")
     .replace('election("jobs")', 'schedule("jobs", every=0.2)')
 )
@@ -57,7 +89,7 @@ asyncio.run(main())
 @pytest.mark.parametrize(
     ("program", "name", "last_line"),
     [
-        pytest.param(SHOWN, "jobs", "job finished", id="blocking"),
+        pytest.param(BLOCKING, "jobs", "job finished", id="blocking"),
         pytest.param(INTERRUPTED, "jobs", "cleaning up", id="interrupted"),
         pytest.param(SCHEDULED, "schedule/jobs", "job finished", id="scheduled"),
         pytest.param(ASYNC, "jobs", "job finished", id="async"),

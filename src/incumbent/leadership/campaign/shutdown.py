@@ -1,0 +1,270 @@
+"""`stop_on_sigterm`: stops every `Election.run` of the process, and then ends it.
+
+1. The signal handler tells each run. A candidate leaves, and a leader's work is notified as in a handover.
+2. A thread waits for those runs. After the grace period, it ends the terms that remain.
+3. It sends the signal again, and this time the handler raises SystemExit, as every blocking `run` then does.
+4. If the process is still there, the thread ends it. Its members stay in their queues until it is dead.
+
+A run that has stopped never returns, because its caller would end the program while other jobs are running.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import sys
+import threading
+import weakref
+from asyncio import events
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from types import FrameType
+from typing import Any, Final, TypeVar
+
+from incumbent.durations import Duration, seconds
+from incumbent.errors import Unsupported
+from incumbent.leadership.context import ClientContext
+from incumbent.leadership.hosts.body import BlockFailed, WorkEnded
+from incumbent.leadership.hosts.calling_thread import exit_other_threads
+from incumbent.leadership.reasons import Reason
+from incumbent.leadership.support.environment import log, log_aside
+from incumbent.leadership.term import Term, body_of, notice_of
+from incumbent.system import native
+from incumbent.system.background_thread import BackgroundThread
+from incumbent.system.fork import call_in_child
+from incumbent.system.portal import Portal
+
+T = TypeVar("T")
+
+STOP_GRACE_S: Final = 8.0
+"""How long a shutdown waits for running jobs, all together. Docker kills the process after 10 s."""
+CLEAN_UP_S: Final = 0.75
+"""After the grace period, cancelled work gets this long to end, and then the program as long again to exit."""
+POLL_S: Final = 0.01
+
+_runs: Final = set["weakref.ref[StoppableRun]"]()
+"""Another thread can change a `WeakSet` while it is being copied."""
+_stopped: Final = set[asyncio.Future[Any]]()
+"""What the stopped runs wait for. asyncio doesn't keep their tasks alive."""
+
+
+def stop_on_sigterm(grace: Duration = STOP_GRACE_S) -> None:
+    """Make SIGTERM stop this process's elections and schedules gracefully, and then exit with code 0.
+
+    Call it in the main thread, before `run` or `run_async`. It replaces any handler for that signal, and a forked
+    child gets the previous one back.
+
+    After the signal, candidates leave, and each schedule finishes its current run. An election's work sees
+    `Term.handover_requested`, or loses its term immediately if it has never checked that. An exception from the work
+    is only logged now. Once all of them have stopped, `SystemExit` is raised in the main thread, and wherever `run`
+    or an event loop with `run_async` runs.
+
+    Args:
+        grace: How long the work has to finish before its term ends. The process exits at most 1.5 seconds later,
+            if necessary without its clean-up.
+
+    Raises:
+        InvalidInput: `grace` is not a duration.
+        Unsupported: It was not called in the main thread.
+    """
+    grace_s = seconds("grace", grace, least=0)
+    if threading.current_thread() is not threading.main_thread():
+        raise Unsupported("only the main thread can handle signals; call stop_on_sigterm() there")
+    _shutdown.install(grace_s)
+
+
+def is_stopping() -> bool:
+    return _shutdown.is_requested
+
+
+class Stopping(WorkEnded):
+    """Ends a run's campaigns."""
+
+    reason = Reason.HANDED_OVER
+
+
+class StoppableRun:
+    """One call of `Election.run`. If it `exits` with its term, that term lasts until the other runs have stopped."""
+
+    def __init__(self, context: ClientContext, election: str, *, exits: bool) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.is_on_portal = Portal.current() is not None
+        self.term: Term | None = None  # until its campaign has ended
+        self._context = context
+        self._election = election
+        self._exits = exits
+        self._waiting: asyncio.Timeout | None = None  # while it campaigns
+        self._has_stopped = False
+
+    async def run(self, campaigns: Coroutine[Any, Any, T]) -> T:
+        """Return the result of `campaigns`, unless the process stops. Then wait until cancelled."""
+        entry = weakref.ref(self)
+        _runs.add(entry)
+        try:
+            with suppress(Stopping):
+                return await self._until_stopped(campaigns)
+            if self._context.loop is self.loop:
+                await self._context.history_writer.flush()  # the end of this loop would cancel its writes
+            self._has_stopped = True
+            never: asyncio.Future[T] = self.loop.create_future()
+            _stopped.add(never)
+            return await never
+        finally:
+            _runs.discard(entry)
+
+    async def _until_stopped(self, campaigns: Coroutine[Any, Any, T]) -> T:
+        """Raises Stopping."""
+        waiting = asyncio.timeout(None)
+        try:
+            async with waiting:
+                self._waiting = waiting
+                result = await campaigns
+        except (Stopping, BlockFailed):  # the second stands for SystemExit or Ctrl-C in the work
+            raise
+        except Exception as error:
+            if not is_stopping():
+                raise
+            if not (waiting.expired() and isinstance(error, TimeoutError)):
+                log.exception("%s: the work failed while it was being stopped", self._election)
+            raise Stopping from None
+        finally:
+            self._waiting = None
+            self.term = None
+        if is_stopping():
+            raise Stopping
+        return result
+
+    def set_term(self, term: Term | None) -> None:
+        """Call this before each campaign, and before its work. Raises Stopping."""
+        self.term = term  # before the check, so that a signal in between finds it
+        if is_stopping():
+            raise Stopping
+
+    @property
+    def delays_exit(self) -> bool:
+        term = self.term
+        if self._exits and term is not None:
+            return notice_of(term).heard
+        return not self._has_stopped
+
+    def stop(self) -> None:
+        """A signal handler calls this, so it takes no lock."""
+        with suppress(RuntimeError):  # the event loop is closed
+            if (term := self.term) is None:
+                self.loop.call_soon_threadsafe(self._stop_waiting)
+                return
+            notice = notice_of(term)
+            notice.is_final = True
+            (notice.loop or self.loop).call_soon_threadsafe(self._notify, term)
+
+    def end_term(self) -> None:
+        if (term := self.term) is not None and not self._exits:
+            body_of(term).term_state.end(Reason.HANDED_OVER)
+
+    def _stop_waiting(self) -> None:
+        if self.term is None and self._waiting is not None:
+            self._waiting.reschedule(self.loop.time())
+
+    def _notify(self, term: Term) -> None:
+        notice = notice_of(term)
+        notice.given.set()
+        if not notice.heard:
+            self.end_term()
+
+
+class _Shutdown:
+    """The process's only one."""
+
+    def __init__(self) -> None:
+        self.is_requested = False
+        self._may_exit = False
+        self._grace_s = STOP_GRACE_S
+        self._requests = native.new_queue()
+        self._thread: BackgroundThread | None = None
+        self._previous: Callable[[int, FrameType | None], object] | int = signal.SIG_DFL
+        call_in_child(self)
+
+    def install(self, grace_s: float) -> None:
+        self._grace_s = grace_s
+        previous = signal.signal(signal.SIGTERM, self._on_signal)
+        if self._thread is None:
+            self._previous = signal.SIG_DFL if previous is None else previous
+            # Started now, because Python 3.12 starts none after the main thread has ended.
+            self._thread = BackgroundThread("incumbent-shutdown", self._supervise)
+
+    def on_forked(self) -> None:
+        """The child has no such thread, and `multiprocessing` relies on SIGTERM to end it."""
+        _runs.clear()
+        if signal.getsignal(signal.SIGTERM) == self._on_signal:
+            signal.signal(signal.SIGTERM, self._previous)
+        _Shutdown.__init__(self)
+
+    def _on_signal(self, _signal: int, _frame: FrameType | None) -> None:
+        if self._may_exit:
+            self._may_exit = False  # a further signal would interrupt the program's clean-up
+            _raise_exit()
+        elif not self.is_requested:
+            self.is_requested = True
+            self._requests.put(None)
+            for run in _live_runs():
+                run.stop()
+
+    def _supervise(self) -> None:
+        self._requests.get()
+        grace_end_s = native.time.monotonic() + self._grace_s
+        log_aside(logging.INFO, "stopping after SIGTERM; running work has %g s to finish", self._grace_s)
+        _wait_for_runs(grace_end_s)
+        for run in _live_runs():
+            if run.delays_exit and (term := run.term) is not None:
+                run.end_term()
+                text = "%s: the work has not finished %g s after SIGTERM, so it is stopped"
+                log_aside(logging.WARNING, text, term.election, self._grace_s)
+        _wait_for_runs(grace_end_s + CLEAN_UP_S)
+        self._may_exit = True
+        _signal_main_thread()
+        native.sleep(max(0.0, grace_end_s + 2 * CLEAN_UP_S - native.time.monotonic()))
+        try:
+            log_aside(
+                logging.WARNING, "the program has not ended after SIGTERM, so it exits without its clean-up"
+            )
+            BackgroundThread("incumbent-flush", sys.stdout.flush).join(POLL_S)  # a full pipe would block it
+        finally:
+            os._exit(0)
+
+
+_shutdown: Final = _Shutdown()
+
+
+def _live_runs() -> list[StoppableRun]:
+    runs = (entry() for entry in tuple(_runs))
+    return [run for run in runs if run is not None and not run.loop.is_closed()]
+
+
+def _wait_for_runs(until_s: float) -> None:
+    while native.time.monotonic() < until_s and any(run.delays_exit for run in _live_runs()):
+        native.sleep(POLL_S)
+
+
+def _signal_main_thread() -> None:
+    if sys.platform == "win32":
+        signal.raise_signal(signal.SIGTERM)
+    else:
+        os.kill(os.getpid(), signal.SIGTERM)
+
+
+def _raise_exit() -> None:
+    """In the main thread. An event loop raises between two callbacks, and `asyncio.run` then cancels its tasks."""
+    main_loop = events._get_running_loop()  # noqa: SLF001  - get_running_loop() raises without one
+    loops = {run.loop for run in _live_runs() if not run.is_on_portal}
+    if main_loop is not None:
+        loops.add(main_loop)
+    for loop in loops:
+        with suppress(RuntimeError):  # it is closed
+            loop.call_soon_threadsafe(sys.exit, 0)
+    exit_other_threads()
+    if (
+        main_loop is None and threading.main_thread().is_alive()
+    ):  # or Python is already waiting for the threads
+        sys.exit(0)

@@ -1,0 +1,356 @@
+"""`stop_on_sigterm` in real processes. A job continues until the test creates the file `finish`."""
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+from contextlib import contextmanager
+
+import pytest
+
+import incumbent
+from tests.contrib.other_packages import UVICORN_STANDARD
+from tests.contrib.server import SRC
+from tests.engines import programs
+from tests.examples import ROOT
+from tests.examples import programs as examples
+from tests.guardian.harness import PATIENCE_S, wait_until
+from tests.surroundings.programs import installed
+
+pytestmark = [pytest.mark.slow, pytest.mark.linux]
+
+HEAD = """
+import asyncio, atexit, contextlib, os, sys, threading, time
+from concurrent.futures import ThreadPoolExecutor
+import incumbent
+
+URL = os.environ["INCUMBENT_URL"]
+client = incumbent.Client(URL)
+NAMES = "abc"
+OPTIONS = {"every": 0.05, "missed": "run_all"}
+
+def say(text):
+    os.write(1, f"{text}\\n".encode())
+
+def job(*arguments):
+    say("started")
+    while not os.path.exists("finish"):
+        arguments[-1].check()
+        time.sleep(0.01)
+    time.sleep(NAMES.find(arguments[-1].election[-1]) * 0.1)  # one of them ends first
+    say("finished")
+
+async def async_job(*arguments):
+    say("started")
+    while not os.path.exists("finish"):
+        await asyncio.sleep(0.01)
+    await asyncio.sleep(NAMES.find(arguments[-1].election[-1]) * 0.1)
+    say("finished")
+
+def run(name):
+    client.schedule(name, **OPTIONS).run(job)
+    say("returned")
+
+async def run_async(name):
+    await client.schedule(name, **OPTIONS).run_async(async_job)
+    say("returned")
+
+def start(name, **options):
+    thread = threading.Thread(target=run, args=[name], **options)
+    thread.start()
+    return thread
+
+atexit.register(say, "exited")
+incumbent.stop_on_sigterm(grace=float(os.environ["GRACE"]))
+"""
+THREE_JOBS = {
+    "main and daemon threads": "start('b', daemon=True); start('c', daemon=True); run('a')",
+    "joined threads": "for thread in [start(name) for name in NAMES]: thread.join()",
+    "ended main thread": "for name in NAMES: start(name)",
+    "sleeping main thread": "for name in NAMES: start(name)\nthreading.Event().wait()",
+    "thread pool": "with ThreadPoolExecutor(3) as pool: list(pool.map(run, NAMES))",
+    "gather": "async def main(): await asyncio.gather(*map(run_async, NAMES))\nasyncio.run(main())",
+    "task group": """
+async def main():
+    async with asyncio.TaskGroup() as group:
+        group.create_task(run_async("a"))
+        group.create_task(run_async("b"))
+        group.create_task(asyncio.to_thread(run, "c"))
+asyncio.run(main())
+""",
+    "loops in threads": """
+for name in "ab":
+    threading.Thread(target=asyncio.run, args=[run_async(name)]).start()
+run("c")
+""",
+    "connect": """
+async def main():
+    async with incumbent.connect(URL, ttl=30) as cluster:
+        await asyncio.gather(*(incumbent.recipes.Schedule(cluster, name, **OPTIONS).run(async_job) for name in NAMES))
+asyncio.run(main())
+""",
+    "uvloop": "import uvloop\nasync def main(): await asyncio.gather(*map(run_async, NAMES))\nuvloop.run(main())",
+}
+
+
+class Worker:
+    def __init__(self, process, log):
+        self.process = process
+        self._log = log
+
+    @property
+    def lines(self):
+        return self._log.read_text().splitlines()
+
+    def wait_for(self, line, count=1):
+        wait_until(lambda: self.lines.count(line) >= count, f"{line}: {self.lines}")
+
+    def stop(self):
+        self.process.terminate()
+        return self.process.wait(PATIENCE_S)
+
+
+@pytest.fixture
+def client(tmp_path):
+    with incumbent.Client(tmp_path / "engine") as client:
+        yield client
+
+
+@pytest.fixture
+def running(tmp_path):
+    @contextmanager
+    def running(program, *, grace=60, name="leader"):
+        log = tmp_path / name
+        settings = {"INCUMBENT_URL": f"local://{tmp_path}/engine", "GRACE": str(grace)}
+        command = [sys.executable, "-c", program]
+        with (
+            log.open("w") as output,
+            subprocess.Popen(
+                command, cwd=tmp_path, env=os.environ | settings, stdout=output, stderr=output
+            ) as process,
+        ):
+            try:
+                yield Worker(process, log)
+            finally:
+                process.kill()
+
+    return running
+
+
+def count_candidates(client, *names):
+    return sum(len(client.election(name).candidates()) for name in names)
+
+
+@pytest.mark.parametrize("form", THREE_JOBS)
+def test_followers_leave_and_each_job_finishes_its_run_and_starts_no_other(
+    form, running, client, tmp_path, monkeypatch
+):
+    if form == "uvloop":
+        monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, [installed(UVICORN_STANDARD), SRC])))
+    names = [f"schedule/{name}" for name in "abc"]
+    with running(HEAD + THREE_JOBS[form]) as leader:
+        leader.wait_for("started", 3)
+        with running(HEAD + THREE_JOBS[form], name="follower") as follower:
+            wait_until(lambda: count_candidates(client, *names) == 6, "the follower has joined")
+            assert follower.stop() == 0
+        assert follower.lines == ["exited"]
+        assert count_candidates(client, *names) == 3
+        leader.process.terminate()
+        leader.process.terminate()
+        with pytest.raises(subprocess.TimeoutExpired):
+            leader.process.wait(0.3)
+        (tmp_path / "finish").touch()
+        assert leader.process.wait(PATIENCE_S) == 0
+    assert leader.lines == ["started"] * 3 + ["finished"] * 3 + ["exited"]
+    for name in names:
+        (record,) = client.election(name).operations.history()
+        assert record.reason == "handed_over"
+        assert record.error is None
+
+
+ELECTIONS = {
+    "checks the handover": """
+def work(term):
+    while not term.handover_requested:
+        say("started")
+        time.sleep(0.05)
+    time.sleep(0.2)
+    say(term.is_valid)
+say(client.election("e").run(work))
+""",
+    "awaits the handover": """
+async def work(term):
+    say("started")
+    await term.wait_handover()
+    await asyncio.sleep(0.2)
+    say(term.is_valid)
+say(asyncio.run(client.election("e").run_async(work)))
+""",
+    "checks the term": """
+def work(term):
+    while term.is_valid:
+        say("started")
+        time.sleep(0.05)
+    say(term.reason == "handed_over")
+say(client.election("e").run(work))
+""",
+    "never checks": """
+async def work(term):
+    try:
+        say("started")
+        await asyncio.Event().wait()
+    finally:
+        await asyncio.sleep(0.2)
+        say(term.reason == "handed_over")
+say(asyncio.run(client.election("e").run_async(work)))
+""",
+    "service": """
+@contextlib.contextmanager
+def work(term):
+    say("started")
+    yield
+    time.sleep(0.2)
+    say(bool(client.election("e").candidates()))
+say(client.election("e").run(work))
+""",
+}
+
+
+@pytest.mark.parametrize("form", ELECTIONS)
+def test_the_work_of_an_election_is_notified_as_in_a_handover(form, running, client):
+    with running(HEAD + ELECTIONS[form]) as leader:
+        leader.wait_for("started")
+        assert leader.stop() == 0
+    assert [line for line in leader.lines if line != "started"] == ["True", "exited"]
+    assert count_candidates(client, "e") == 0
+
+
+STUCK = {
+    "checks": ("run('a')", "was interrupted"),
+    "async": ("asyncio.run(run_async('a'))", "was interrupted"),
+    "hangs in the main thread": (
+        "def job(*_): say('started'); time.sleep(999)\nrun('a')",
+        "has not finished",
+    ),
+    "hangs in another thread": (
+        "def job(*_): say('started'); time.sleep(999)\nstart('a').join()",
+        "without its clean-up",
+    ),
+    "blocks its loop": (
+        "async def async_job(*_): say('started'); time.sleep(999)\nasyncio.run(run_async('a'))",
+        "without its clean-up",
+    ),
+}
+
+
+@pytest.mark.parametrize("form", STUCK)
+def test_a_job_that_outlasts_the_grace_period_is_stopped_and_the_exit_code_is_0(form, running, client):
+    program, message = STUCK[form]
+    with running(HEAD + program, grace=0.2) as leader:
+        leader.wait_for("started")
+        assert leader.stop() == 0
+    assert message in "\n".join(leader.lines)
+    assert "Traceback" not in "\n".join(leader.lines)
+    with client.election("schedule/a").campaign(timeout=PATIENCE_S) as term:
+        assert term.is_valid
+
+
+def test_a_job_that_fails_during_the_shutdown_is_logged_and_the_others_finish(running, tmp_path):
+    program = """
+def fail(_, term):
+    say("started")
+    while not term.handover_requested:
+        time.sleep(0.01)
+    raise KeyError("failed")
+start("a", daemon=True)
+client.schedule("b", **OPTIONS).run(fail)
+"""
+    with running(HEAD + program) as leader:
+        leader.wait_for("started", 2)
+        leader.process.terminate()
+        leader.wait_for("KeyError: 'failed'")
+        (tmp_path / "finish").touch()
+        assert leader.process.wait(PATIENCE_S) == 0
+    assert leader.lines[-2:] == ["finished", "exited"]
+
+
+def test_a_leader_that_exits_with_its_term_lets_the_other_jobs_finish(running, tmp_path):
+    program = "start('a')\nclient.election('e').run(lambda _: say('started'), exit_with_term=True)"
+    with running(HEAD + program) as leader:
+        leader.wait_for("started", 2)
+        leader.process.terminate()
+        with pytest.raises(subprocess.TimeoutExpired):
+            leader.process.wait(0.3)
+        (tmp_path / "finish").touch()
+        assert leader.process.wait(PATIENCE_S) == 0
+    assert leader.lines == ["started", "started", "finished"]
+
+
+def test_a_blocking_scheduler_finishes_its_running_job(running, tmp_path):
+    program = """
+from incumbent.contrib.apscheduler import BlockingScheduler
+import logging
+logging.disable(logging.WARNING)
+scheduler = BlockingScheduler(client, "a")
+
+@scheduler.scheduled_job("interval", id="job", seconds=0.2)
+def slow():
+    say("started")
+    while not os.path.exists("finish"):
+        time.sleep(0.01)
+    say("finished")
+
+scheduler.start()
+"""
+    with running(HEAD + program) as leader:
+        leader.wait_for("started")
+        leader.process.terminate()
+        with pytest.raises(subprocess.TimeoutExpired):
+            leader.process.wait(1)
+        (tmp_path / "finish").touch()
+        assert leader.process.wait(PATIENCE_S) == 0
+    assert leader.lines == ["started", "finished", "exited"]
+
+
+@pytest.mark.parametrize("program", ["run('a')", "asyncio.run(run_async('a'))", "start('a').join()"])
+def test_a_worker_that_has_never_reached_its_engine_exits_with_0(program, running, tmp_path):
+    unreachable = f"client = incumbent.Client('postgresql:///app?host={tmp_path}')\n"
+    with running(HEAD + unreachable + program) as worker:
+        wait_until(lambda: worker.lines, "it has tried to connect")
+        assert worker.stop() == 0
+    assert worker.lines[-1] == "exited"
+
+
+def test_a_forked_child_gets_the_previous_handler_back():
+    program = """
+import multiprocessing, time, warnings, incumbent
+warnings.simplefilter("ignore")
+incumbent.stop_on_sigterm()
+context = multiprocessing.get_context("fork")
+started = context.Event()
+child = context.Process(target=lambda: started.set() or time.sleep(999))
+child.start()
+started.wait()
+child.terminate()
+child.join()
+print(child.exitcode)
+"""
+    assert programs.run(program) == (0, f"{-signal.SIGTERM}\n")
+
+
+async def test_bad_calls_are_rejected_and_install_nothing():
+    before = signal.getsignal(signal.SIGTERM)
+    with pytest.raises(incumbent.InvalidInput, match="grace"):
+        incumbent.stop_on_sigterm(-1)
+    with pytest.raises(incumbent.Unsupported, match="main thread"):
+        await asyncio.to_thread(incumbent.stop_on_sigterm)
+    assert signal.getsignal(signal.SIGTERM) is before
+
+
+def test_the_manuals_program_finishes_its_job(running):
+    (example,) = examples(ROOT / "docs/start/production.md")
+    with running(example.text) as worker:
+        worker.wait_for("job started")
+        assert worker.stop() == 0
+    assert worker.lines[-1] == "job finished"
