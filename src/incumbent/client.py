@@ -7,12 +7,13 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from datetime import tzinfo
 from functools import partial
-from typing import Final, Self
+from typing import Final, Literal, Self
 
 from incumbent.durations import Duration
 from incumbent.leadership.blocking.blocking import Cluster
 from incumbent.leadership.blocking.connection import Opener
 from incumbent.leadership.connect import checked_opener, checked_ttl
+from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.hosts.sigterm import end_on_sigterm
 from incumbent.recipes import decorator
 from incumbent.recipes.blocking import Lock, Schedule, Semaphore
@@ -139,6 +140,9 @@ class Client(Cluster):
         candidate: str | None = None,
         fenced: bool = False,
         ttl: Duration | None = None,
+        healthy: Healthy | None = None,
+        progress_timeout: Duration | None = None,
+        on_stuck: Literal["raise", "exit", "kill"] | None = None,
     ) -> Schedule:
         """Return a schedule whose ``run(job)`` calls ``job(tick, term)`` in one process at each scheduled time.
 
@@ -147,7 +151,8 @@ class Client(Cluster):
         return Schedule(
             self, name, every=every, at=at, cron=cron, timezone=timezone, missed=missed, on_time=on_time,
             missed_within=missed_within, missed_max=missed_max, at_least_once=at_least_once,
-            candidate=candidate, fenced=fenced, ttl=ttl,
+            candidate=candidate, fenced=fenced, ttl=ttl, healthy=healthy, progress_timeout=progress_timeout,
+            on_stuck=on_stuck,
         )  # fmt: skip
 
     locked = decorator.locked

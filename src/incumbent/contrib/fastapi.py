@@ -21,9 +21,9 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from datetime import tzinfo
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 
-from incumbent.client import DEFAULT_TTL, own_ttl
+from incumbent.client import DEFAULT_TTL, TTL_S, own_ttl
 from incumbent.contrib.lifespan_task import LifespanTask
 from incumbent.durations import Duration
 from incumbent.engines.inputs import check_name
@@ -33,6 +33,7 @@ from incumbent.leadership.blocking.blocking import Cluster as SharedCluster
 from incumbent.leadership.blocking.blocking import connect_async, connection_of
 from incumbent.leadership.campaign.work import AsyncWork, LeaderWork, is_manager, is_manager_object
 from incumbent.leadership.connect import Cluster, connect
+from incumbent.leadership.hosts.options import Healthy, SupervisionOptions
 from incumbent.leadership.reports.instruments import declare_election
 from incumbent.leadership.term import Term
 from incumbent.recipes import blocking
@@ -59,6 +60,9 @@ def leader_lifespan(
     ttl: Duration = DEFAULT_TTL,
     fenced: bool = False,
     exit_with_term: bool = False,
+    healthy: Healthy | None = None,
+    progress_timeout: Duration | None = None,
+    on_stuck: Literal["raise", "exit", "kill"] | None = None,
 ) -> Lifespan:
     """Return a lifespan that runs ``work(term)`` while this worker is the leader.
 
@@ -81,6 +85,9 @@ def leader_lifespan(
         fenced: Passed to `Cluster.election`.
         exit_with_term: For work that can't be stopped. The worker process exits when its term ends, so that
             the server replaces it. At shutdown, the leader exits when this lifespan ends.
+        healthy: Passed to `Cluster.election`. An async check runs on the application's event loop.
+        progress_timeout: Passed to `Cluster.election`. It stops counting once `work` has returned.
+        on_stuck: Passed to `Cluster.election`.
 
     Raises:
         InvalidInput: An argument is invalid.
@@ -91,12 +98,13 @@ def leader_lifespan(
         _check_async(work)
     if callable(work) and not is_manager_object(work):
         _check_arguments(work, "term")
+    supervision = _checked_supervision(healthy=healthy, progress_timeout=progress_timeout, on_stuck=on_stuck)
 
     async def run(cluster: Cluster | SharedCluster, _: LifespanTask) -> None:
         if isinstance(cluster, SharedCluster):
-            lead = cluster.election(election, fenced=fenced, ttl=own_ttl(ttl)).run_async
+            lead = cluster.election(election, fenced=fenced, ttl=own_ttl(ttl), **supervision).run_async
         else:
-            lead = cluster.election(election, fenced=fenced).run
+            lead = cluster.election(election, fenced=fenced, **supervision).run
         await lead(leader_work, exit_with_term=exit_with_term)
 
     lifespan = _lifespan(url, election, ttl, run)
@@ -132,6 +140,9 @@ def schedule_lifespan(
     at_least_once: bool = False,
     ttl: Duration = DEFAULT_TTL,
     fenced: bool = False,
+    healthy: Healthy | None = None,
+    progress_timeout: Duration | None = None,
+    on_stuck: Literal["raise", "exit", "kill"] | None = None,
 ) -> Lifespan:
     """Return a lifespan that awaits ``work(tick, term)`` on a schedule, on one worker at a time.
 
@@ -153,6 +164,7 @@ def schedule_lifespan(
         "at": ticks, "missed": missed, "on_time": on_time, "missed_within": missed_within, "missed_max": missed_max,
         "at_least_once": at_least_once, "fenced": fenced, "ttl": own_ttl(ttl),
     }  # fmt: skip
+    options |= _checked_supervision(healthy=healthy, progress_timeout=progress_timeout, on_stuck=on_stuck)
 
     async def run(cluster: Cluster | SharedCluster, task: LifespanTask) -> None:
         if isinstance(cluster, SharedCluster):
@@ -163,6 +175,12 @@ def schedule_lifespan(
         await schedule.run(work)
 
     return _lifespan(url, f"schedule/{check_name('name', name)}", ttl, run)
+
+
+def _checked_supervision(**options: Any) -> dict[str, Any]:
+    """Raise InvalidInput now, because the election is only created in the background. No limit depends on the TTL."""
+    SupervisionOptions.of(TTL_S, **options)
+    return options
 
 
 def _lifespan(

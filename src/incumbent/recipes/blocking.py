@@ -19,7 +19,7 @@ from collections.abc import Callable, Generator
 from copy import copy
 from datetime import tzinfo
 from functools import partial
-from typing import TypeAlias, TypeVar
+from typing import Literal, TypeAlias, TypeVar
 
 from incumbent.durations import Duration
 from incumbent.leadership import connect as asynchronous
@@ -29,6 +29,7 @@ from incumbent.leadership.blocking.shared_campaign import SharedCampaign
 from incumbent.leadership.election import Contender, run_campaigns
 from incumbent.leadership.hosts.calling_thread import CallingThread
 from incumbent.leadership.hosts.hold import Hold, HoldRequest
+from incumbent.leadership.hosts.options import Healthy
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting, Unknown
 from incumbent.leadership.term import Term
 from incumbent.recipes import leader_value, lock, membership, ring, schedule, semaphore, sequence
@@ -47,8 +48,16 @@ Work: TypeAlias = Callable[[Tick, Term], object]
 class BlockingRecipe(BlockingWrapper[R]):
     """A recipe that lives on a cluster object's event loop."""
 
-    def __init__(self, cluster: Cluster, make: Callable[[asynchronous.Cluster], R]) -> None:
-        super().__init__(Remote(connection_of(cluster), make))
+    def __init__(
+        self,
+        cluster: Cluster,
+        make: Callable[[asynchronous.Cluster], R],
+        *,
+        marks_thread: bool = False,
+        has_callbacks: bool = False,
+    ) -> None:
+        connection = connection_of(cluster)
+        super().__init__(Remote(connection, make, marks_thread=marks_thread, has_callbacks=has_callbacks))
 
 
 class Lock(lock.BaseLock):
@@ -141,27 +150,31 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         candidate: str | None = None,
         fenced: bool = False,
         ttl: Duration | None = None,
+        healthy: Healthy | None = None,
+        progress_timeout: Duration | None = None,
+        on_stuck: Literal["raise", "exit", "kill"] | None = None,
     ) -> None:
-        super().__init__(
-            cluster,
-            lambda inner: schedule.Schedule(
-                inner,
-                name,
-                every=every,
-                at=at,
-                cron=cron,
-                timezone=timezone,
-                missed=missed,
-                on_time=on_time,
-                missed_within=missed_within,
-                missed_max=missed_max,
-                at_least_once=at_least_once,
-                wall=wall,
-                candidate=candidate,
-                fenced=fenced,
-                ttl=ttl,
-            ),
+        make = partial(
+            schedule.Schedule,
+            name=name,
+            every=every,
+            at=at,
+            cron=cron,
+            timezone=timezone,
+            missed=missed,
+            on_time=on_time,
+            missed_within=missed_within,
+            missed_max=missed_max,
+            at_least_once=at_least_once,
+            wall=wall,
+            candidate=candidate,
+            fenced=fenced,
+            ttl=ttl,
+            healthy=healthy,
+            progress_timeout=progress_timeout,
+            on_stuck=on_stuck,
         )
+        super().__init__(cluster, make, marks_thread=True, has_callbacks=healthy is not None)
         self.name = name
 
     def run(self, work: Work) -> None:
@@ -172,9 +185,13 @@ class Schedule(BlockingRecipe[schedule.Schedule]):
         """
         reject_async(work)
 
+        def marked(tick: Tick, term: Term) -> None:
+            with term.in_this_thread():  # so that ``on_stuck="raise"`` reaches it
+                callbacks.call("work", work, tick, term)
+
         async def run(inner: schedule.Schedule, here: CallingThread) -> None:
             async def work_there(tick: Tick, term: Term) -> None:
-                await here.do(lambda: callbacks.call("work", work, tick, term))
+                await here.do(partial(marked, tick, term))
 
             await inner.run(work_there)
 

@@ -16,6 +16,7 @@ from tests.mutants.catalogue.fences import FENCES
 from tests.mutants.catalogue.frameworks import FRAMEWORKS
 from tests.mutants.catalogue.gates import GATES
 from tests.mutants.catalogue.guests import GUESTS
+from tests.mutants.catalogue.hung_workers import HUNG_WORKERS
 from tests.mutants.catalogue.kubernetes import KUBERNETES
 from tests.mutants.catalogue.leaders import LEADERS
 from tests.mutants.catalogue.leases import LEASES
@@ -69,6 +70,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *WAITERS,
     *OUTLASTING,
     *CLIENTS,
+    *HUNG_WORKERS,
     *PICKLES,
     *OVERDUE,
     *WRITE_OUTAGES,
