@@ -6,12 +6,11 @@ from fastapi.responses import JSONResponse
 
 import incumbent
 from incumbent.contrib.fastapi import schedule_lifespan
-from incumbent.recipes import Tick
 
 client = incumbent.Client(os.environ["INCUMBENT_URL"])
 
 
-async def clean_up(tick: Tick, term: incumbent.Term) -> None:
+async def clean_up(tick: incumbent.Tick, term: incumbent.Term) -> None:
     print("cleaning up, with token", term.token, flush=True)
 
 
