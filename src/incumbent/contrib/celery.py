@@ -29,6 +29,7 @@ from incumbent.client import DEFAULT_TTL
 from incumbent.contrib.job_leader import RETRY_S, STEP_S_MAX, JobLeader
 from incumbent.durations import seconds
 from incumbent.errors import InvalidInput
+from incumbent.leadership.reports.job_runs import RunOutcome
 from incumbent.leadership.support.engine_status import TOLD_AGAIN_S
 from incumbent.leadership.term import Term
 from incumbent.text import get_logger
@@ -81,6 +82,7 @@ class _LeaderBeat(beat.Scheduler):
         self._term: Term | None = None  # the term for which the heap was built
         self._names = frozenset[str]()
         self._unpredictable = frozenset[str]()  # tasks for which `_next_run` has logged a warning
+        self._first_runs = dict[str, float]()  # for metrics: of the tasks not sent since the heap was built
         self._reserved: dict[str, bool] | None = None  # during a tick: whether to send each reserved task
         self._asleep = (0.0, 0.0)  # the Unix times between which the wrapped scheduler has nothing to do
         self._ticked_s = time.monotonic()
@@ -97,6 +99,7 @@ class _LeaderBeat(beat.Scheduler):
             scheduled=lambda: self._names,
             setting="incumbent_election",
         )
+        self._leader.report.upcoming = self._upcoming
         super().__init__(app=app, lazy=lazy, **options)
         if not lazy:  # Celery creates a lazy instance only to print its banner
             self._broker.check()
@@ -149,6 +152,9 @@ class _LeaderBeat(beat.Scheduler):
         for entry in entries:
             self._restore(entry)
             _skip_repeated_hour(entry)
+        if self._leader.report.is_wanted:
+            next_runs = {entry.name: self._next_run(entry, entry.last_run_at) for entry in entries}
+            self._first_runs = {name: at for name, at in next_runs.items() if at is not None}
         super().populate_heap(*args, **options)
 
     def is_due(self, entry: Any) -> Any:
@@ -184,6 +190,8 @@ class _LeaderBeat(beat.Scheduler):
             raise
         self._broker.trust()
         self._leader.done(entry.name)  # a custom scheduler may bypass `apply_entry`
+        self._leader.report.started(entry.name, time.time())
+        self._leader.report.count(entry.name, RunOutcome.SENT)
         return result
 
     def close(self) -> None:
@@ -196,6 +204,10 @@ class _LeaderBeat(beat.Scheduler):
         if time.monotonic() - self._ticked_s > STEP_S_MAX:
             return f"beat's main loop has not run for {STEP_S_MAX:g} s"
         return self._broker.problem
+
+    def _upcoming(self, recorded: dict[str, float]) -> dict[str, float]:
+        """The record lacks new tasks, and its times are wrong for a task whose schedule was changed."""
+        return recorded | self._first_runs
 
     def _take_over(self) -> None:
         """Discard what was computed earlier, because another beat may have sent tasks since."""
@@ -235,13 +247,13 @@ class _LeaderBeat(beat.Scheduler):
         last = self._leader.last(entry.name) or 0.0
         return max(_timestamp(entry.default_now()), math.nextafter(last, math.inf))
 
-    def _next_run(self, entry: Any) -> float | None:
-        """Return when a task that is sent now will be due again, for intervals and crontabs."""
+    def _next_run(self, entry: Any, last: datetime | None = None) -> float | None:
+        """Return when a task that was sent at `last`, or now, is due again, for intervals and crontabs."""
         if not isinstance(entry.schedule, schedule | crontab):
             return None
         try:
             now = entry.schedule.now()
-            return _timestamp(now) + float(entry.schedule.remaining_estimate(now).total_seconds())
+            return _timestamp(now) + float(entry.schedule.remaining_estimate(last or now).total_seconds())
         except Exception as error:  # a subclass may implement only `is_due`, and must still be sent
             if entry.name not in self._unpredictable:
                 self._unpredictable = self._unpredictable & self._names | {entry.name}
@@ -264,6 +276,7 @@ class _LeaderBeat(beat.Scheduler):
         )
         if begun is None:
             raise _StaysDue
+        self._first_runs.pop(entry.name, None)
         self._own_delay_s += time.monotonic() - started_s
         return bool(begun)
 

@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 
 from incumbent.client import DEFAULT_TTL, TTL_S, Client, own_ttl
 from incumbent.contrib.running_jobs import RunningJobs
+from incumbent.contrib.scheduler_report import SchedulerReport
 from incumbent.contrib.tick_record import LastTick, TickCell, TickRecord, digest
 from incumbent.durations import Duration
 from incumbent.engines.inputs import check_name
@@ -127,6 +128,9 @@ class JobLeader:
         self._finished = deque[Callable[[], None]]()
         self._save_failures = 0
         self._catch_up_at = 0.0
+        self.report = SchedulerReport(
+            election, lambda: self._record.last, self._running, self.running_elsewhere
+        )
 
         self._step_lock = threading.RLock()
         self._step: tuple[int, float] | None = None  # the thread in `acting`, and when it last made progress
@@ -297,6 +301,7 @@ class JobLeader:
 
     def caught_up(self, now: float) -> None:
         """Say that nothing is due at this time, so that paused and removed jobs do not become overdue."""
+        self.report.forget_before(now - CAUGHT_UP_S)
         # The lock is held during writes, which must not delay the scheduler. The next call catches up.
         if now >= self._catch_up_at and self._record_lock.acquire(blocking=False):
             try:
@@ -499,6 +504,7 @@ class JobLeader:
                 self.term, self._is_leaving = term, False
             self._attempted.set()
             logger.info("%s: this process is the leader (token %d)", self._name, term.token)
+            self.report.resume(stored)
             self._hold(term)
         except LeadershipLost as lost:
             logger.warning("%s: this process is no longer the leader (%s)", self._name, lost.reason)
@@ -514,6 +520,8 @@ class JobLeader:
                 if self.term is not None:
                     self._wait_for_jobs(term, self._jobs)
             self._flush(term)
+            if self.term is not None:
+                self.report.refresh(force=True)
             self.term = self._cell = None
 
     def _wait_for_jobs(self, term: Term, runs: RunningJobs) -> None:
@@ -550,6 +558,7 @@ class JobLeader:
                 logger.warning("%s: resigning: %s", self._name, problem)
                 return
             self._flush(term)
+            self.report.refresh()
         logger.info("%s: handing over leadership", self._name)
 
     @contextmanager

@@ -20,6 +20,7 @@ from incumbent.errors import Unsupported
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.events import EventKind, TermEvent
 from incumbent.leadership.reports.instruments import INSTRUMENTS, CampaignReport
+from incumbent.leadership.reports.job_runs import JOB_INSTRUMENTS
 from incumbent.net.tls import first_expiry_s
 from incumbent.server import certificate
 from incumbent.server.board import HOLDING
@@ -33,6 +34,8 @@ try:
     from prometheus_client import REGISTRY, CollectorRegistry, Counter, Gauge, Histogram, Metric
     from prometheus_client.core import GaugeMetricFamily
     from prometheus_client.multiprocess import mark_process_dead
+
+    from incumbent.contrib.job_metrics import JobFamilies, JobSeries, job_families
 except ImportError as error:
     raise Unsupported("metrics need prometheus_client: pip install prometheus-client") from error
 
@@ -100,11 +103,13 @@ class ElectionCollector:
             waits=histogram("incumbent_campaign_duration_seconds", "time until a campaign was won"),
             lengths=histogram("incumbent_term_duration_seconds", "length of the terms that have ended"),
         )
+        self._job_families = job_families()
         registry.register(self)
         INSTRUMENTS.append(self._begin)
+        JOB_INSTRUMENTS.append(self._jobs_of)
 
     def collect(self) -> Iterator[Metric]:
-        for family in self._families:
+        for family in (*self._families, *self._job_families):
             yield from family.collect()
         yield GaugeMetricFamily(certificate.NAME, certificate.HELP, first_expiry_s())
 
@@ -116,15 +121,24 @@ class ElectionCollector:
             if _collectors.get(self._registry) is self:
                 del _collectors[self._registry]
                 INSTRUMENTS.remove(self._begin)
+                JOB_INSTRUMENTS.remove(self._jobs_of)
                 self._registry.unregister(self)
 
     def _begin(self, election: str, _candidate: str) -> CampaignReport:
         # There is no candidate label, because its default value changes with every start of a worker.
+        return _CampaignMetrics(self._series_of(election))
+
+    def _jobs_of(self, election: str) -> JobSeries:
+        return self._series_of(election).jobs
+
+    def _series_of(self, election: str) -> _Series:
         label, _ = self._labels.of(election)
         with self._lock:
             if label not in self._series:
-                self._series[label] = _Series(self._families, label, is_shared=label != election)
-        return _CampaignMetrics(self._series[label])
+                self._series[label] = _Series(
+                    self._families, self._job_families, label, is_shared=label != election
+                )
+        return self._series[label]
 
 
 class _Families(NamedTuple):
@@ -144,7 +158,7 @@ class _Families(NamedTuple):
 class _Series:
     """The metrics with one value of the label `election`. They start at 0, so "nobody leads" is not missing data."""
 
-    def __init__(self, families: _Families, label: str, *, is_shared: bool) -> None:
+    def __init__(self, families: _Families, jobs: JobFamilies, label: str, *, is_shared: bool) -> None:
         self.leads = families.leads.labels(label)
         self.jeopardy = families.jeopardy.labels(label)
         self.campaigns = families.campaigns.labels(label)
@@ -161,6 +175,13 @@ class _Series:
         self.terms = dict[object, TermEvent]()  # the last event of each term that has not ended
         self._is_shared = is_shared
         self._directory = os.environ.get("PROMETHEUS_MULTIPROC_DIR")
+        self.jobs = JobSeries(
+            jobs,
+            label,
+            self._count_valid_terms,
+            is_shared=is_shared,
+            is_multiprocess=self._directory is not None,
+        )
         if self._directory is None:
             self.leads.set_function(self._count_valid_terms)
         else:
@@ -228,6 +249,8 @@ class _CampaignMetrics:
                 series.failed.inc()
             elif event.idle_after:
                 series.idle.set(1)
+        if before is None or event.kind not in HOLDING:
+            series.jobs.write()
 
     def close(self) -> None:
         self._series.campaigns.dec()

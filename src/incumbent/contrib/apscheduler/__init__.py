@@ -27,9 +27,10 @@ from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
 from apscheduler.schedulers import background, blocking
 from apscheduler.util import convert_to_datetime, undefined
 
-from incumbent.contrib.apscheduler.dispatch import DispatchingScheduler, Override, is_shared
+from incumbent.contrib.apscheduler.dispatch import Override, is_shared
 from incumbent.contrib.apscheduler.event_loop import LoopScheduler
 from incumbent.contrib.apscheduler.job_ids import DefaultIds, NewJob
+from incumbent.contrib.apscheduler.reporting import ReportingScheduler
 from incumbent.contrib.apscheduler.stored_jobs import UnloadableJob, copy_job
 from incumbent.contrib.apscheduler.triggers import describe, is_one_off
 from incumbent.errors import InvalidInput
@@ -55,7 +56,7 @@ _JOB_OPTIONS: Final = (
 _USE_SHARED_STORE: Final = "use a job store that all processes share, such as SQLAlchemyJobStore"
 
 
-class _LeaderScheduler(DispatchingScheduler):
+class _LeaderScheduler(ReportingScheduler):
     """Gives jobs stable ids, and keeps changes to them consistent between processes."""
 
     _in_decorator = False  # guarded by `_jobstores_lock`

@@ -1,0 +1,141 @@
+"""Reports this process's scheduled jobs to metrics: when they ran, how that ended, and when they are next due.
+
+Only a leader reports, from what it has in memory, so reports cause no requests to the engine.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Mapping
+from enum import StrEnum
+from typing import Final, Protocol
+
+from incumbent.errors import LeadershipLost
+from incumbent.leadership.reports.scheduled import SCHEDULE_CELL, ScheduledJob, read_jobs
+from incumbent.leadership.reports.tracing import logged_failure
+
+OTHER_JOBS: Final = "(other)"
+"""Stands for one-off jobs, whose ids may never recur, and for jobs beyond the limit on labels."""
+ONLY_JOB: Final = ""
+"""The id of a `Schedule`'s job, as in listings."""
+
+
+class RunOutcome(StrEnum):
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"
+    INTERRUPTED = "interrupted"
+    SKIPPED = "skipped"
+    SENT = "sent"
+
+
+class JobInstrument(Protocol):
+    """Follows the jobs of one election. Called on any thread, so it must not block. Times are Unix times."""
+
+    def expect(self, due: Mapping[str, float]) -> None:
+        """Replace the times of all next runs."""
+        ...
+
+    def ran(self, job: str, at: float) -> None: ...
+
+    def count(self, job: str, outcome: RunOutcome) -> None: ...
+
+
+JOB_INSTRUMENTS: Final = list[Callable[[str], JobInstrument]]()
+"""Each is called with an election's name."""
+
+
+def outcome_of(error: BaseException | None) -> RunOutcome:
+    if error is None:
+        return RunOutcome.SUCCEEDED
+    is_interruption = isinstance(error, asyncio.CancelledError | LeadershipLost | KeyboardInterrupt)
+    return RunOutcome.INTERRUPTED if is_interruption else RunOutcome.FAILED
+
+
+class JobsReport:
+    """Calls each instrument. An error in one is logged, and never affects a job."""
+
+    def __init__(self, election: str) -> None:
+        self._election = election
+
+    @property
+    def is_wanted(self) -> bool:
+        return bool(JOB_INSTRUMENTS)
+
+    def expect(self, due: Mapping[str, float]) -> None:
+        self._each(lambda instrument: instrument.expect(due))
+
+    def ran(self, job: str, at: float) -> None:
+        self._each(lambda instrument: instrument.ran(job, at))
+
+    def count(self, job: str, outcome: RunOutcome) -> None:
+        self._each(lambda instrument: instrument.count(job, outcome))
+
+    def _each(self, call: Callable[[JobInstrument], None]) -> None:
+        for instrument_of in JOB_INSTRUMENTS.copy():
+            with logged_failure(self._election):
+                call(instrument_of(self._election))
+
+
+def recorded_jobs(cell: str, value: bytes | None) -> tuple[ScheduledJob, ...]:
+    """Return what listings show for a cell, apart from whether its jobs are overdue."""
+    return () if value is None else read_jobs({cell: value}, (), now_ms=0)
+
+
+class ScheduleReport:
+    """Follows a `Schedule`. `ticks` returns the first tick after a time.
+
+    While a run is going, the following tick is the next one due. So a run that hangs becomes overdue without
+    any further report, and a long run that ends before that tick does not.
+    """
+
+    def __init__(self, election: str, ticks: Callable[[float], float], *, at_least_once: bool) -> None:
+        self._election = election
+        self._report = JobsReport(election)
+        self._ticks = ticks
+        self._at_least_once = at_least_once
+        self._unfinished = math.inf  # the first tick after the record, until a run has finished here
+
+    # Not `contextmanager`, which replaces an exception whose attributes are read-only with its own.
+    def __enter__(self) -> None:
+        """Wrap all of the schedule's campaigns."""
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        """A schedule that is stopped on purpose expects no further run. One that fails still does."""
+        if error is None or isinstance(error, asyncio.CancelledError):
+            self._report.expect({})
+
+    def resume(self, value: bytes, last: float) -> None:
+        """Continue from the stored record, whose tick is `last`."""
+        if not self._report.is_wanted:
+            return
+        with logged_failure(self._election):
+            self._unfinished = self._ticks(last)
+            for job in recorded_jobs(SCHEDULE_CELL, value):
+                if job.last_run_ms is not None:
+                    self._report.ran(ONLY_JOB, last)
+                if job.next_run_ms is not None:  # later if a deployment has made the ticks more frequent
+                    self._unfinished = max(self._unfinished, job.next_run_ms / 1000)
+        self._expect_after(last)
+
+    def waiting(self, until: float) -> None:
+        self._report.expect({ONLY_JOB: until} if until < math.inf else {})
+
+    async def run(self, at: float, work: Awaitable[object]) -> None:
+        """Await the work for the tick `at`."""
+        self._report.ran(ONLY_JOB, at)
+        # Each attempt may be for a newer tick, so a run that never finishes would always look punctual.
+        self._expect_after(min(at, self._unfinished) if self._at_least_once else at)
+        try:
+            await work
+        except BaseException as error:
+            self._report.count(ONLY_JOB, outcome_of(error))
+            raise
+        self._report.count(ONLY_JOB, RunOutcome.SUCCEEDED)
+        self._unfinished = math.inf
+        self._expect_after(at)
+
+    def _expect_after(self, at: float) -> None:
+        if self._report.is_wanted:
+            with logged_failure(self._election):
+                self.waiting(self._ticks(at))
