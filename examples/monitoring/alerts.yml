@@ -71,6 +71,29 @@ groups:
           summary: Lease renewals of {{ $labels.election }} are often late
           description: Run `incumbent doctor URL` on the leader's host, and consider a longer TTL.
 
+  - name: incumbent-jobs
+    rules:
+      # A run is overdue a minute after it was due, as in `incumbent list`. The first part is what the leader expects,
+      # and its range bridges a failover. The second is for an election without a leader, or whose leader no longer
+      # responds to scrapes. It uses what former leaders last knew.
+      - alert: IncumbentJobOverdue
+        expr: >-
+          time() - (
+            max by (election, job_id) (max_over_time(incumbent_job_next_run_time_seconds{role="leader"}[2m])) > 0
+            or (
+              max by (election, job_id) (last_over_time(incumbent_job_next_run_time_seconds[1h])) > 0
+              and on (election) sum by (election) (incumbent_leads) == 0
+            )
+          ) > 60
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: A run of {{ $labels.election }} {{ $labels.job_id }} is {{ $value | humanizeDuration }} overdue
+          description: >-
+            The previous run hangs, or its scheduler is blocked or has ended. Run `incumbent list URL`, and read the
+            last leader's log.
+
   - name: incumbent-voters
     rules:
       - alert: IncumbentVoterWithoutLeader

@@ -13,7 +13,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 import incumbent
 from incumbent.contrib.prometheus import instrument
-from incumbent.recipes import Lock
+from incumbent.recipes import Lock, Schedule
 from incumbent.server import certificate, terms, voter
 from incumbent.server.board import Board
 from incumbent.server.http import TEXT, StatusServer
@@ -36,6 +36,14 @@ def elections(job, instances, *, led, handovers):
         for name, values in (("terms_led", led), ("handovers", handovers))
         for instance in instances
     }
+
+
+def next_run(election, instance="a", role="leader"):
+    return f'incumbent_job_next_run_time_seconds{{election="{election}",instance="{instance}",role="{role}"}}'
+
+
+def leads(election, instance="a"):
+    return f'incumbent_leads{{election="{election}",instance="{instance}"}}'
 
 
 # For each alert: series with one sample a minute. After 20 minutes it must fire for "bad" and nothing else.
@@ -88,6 +96,23 @@ CASES = {
     "IncumbentRenewalsLate": {
         'incumbent_jeopardy{election="bad"}': "0 1 " * 11,
         'incumbent_jeopardy{election="once"}': "0x19 1",
+    },
+    "IncumbentJobOverdue": {
+        next_run("bad"): "600x20",
+        next_run("punctual"): "60+60x20",
+        next_run("daily"): "86400x20",
+        next_run("removed"): "900x14 0x5",
+        next_run("stale-worker"): "60x20",
+        next_run("stale-worker", "b"): "60+60x20",
+        # The new leader reports no jobs, because it runs 0.6.0 or they were removed.
+        next_run("older-leader"): "600x9 0x10",
+        next_run("older-leader", role="former_leader"): "0x9 600x10",
+        leads("older-leader"): "1x9 0x10",
+        leads("older-leader", "b"): "0x9 1x10",
+        next_run("failover", role="former_leader"): "60x20",
+        leads("failover"): "1x18 0x1",
+        next_run("no-longer-deployed"): "600x9 stale",
+        leads("no-longer-deployed"): "1x9 stale",
     },
     "IncumbentVoterWithoutLeader": {
         'incumbent_voter_has_leader{instance="bad"}': "1x10 0x10",
@@ -160,6 +185,14 @@ def test_elections_that_nobody_wins_fire_an_alert(tmp_path):
     assert fired_alerts(FILES / "alerts.yml", scrapes, 60, tmp_path) == {"IncumbentVoterElectionsFrequent"}
 
 
+@pytest.mark.parametrize("gap", [range(3, 20), range(1, 20, 2)], ids=["unresponsive", "replaced repeatedly"])
+def test_a_job_is_overdue_although_its_leader_is_missing_from_scrapes(tmp_path, gap):
+    follower = {leads("e", "b"): 0}
+    leader = {leads("e"): 1, next_run("e"): 300}
+    scrapes = [follower if minute in gap else follower | leader for minute in range(20)]
+    assert "IncumbentJobOverdue" in fired_alerts(FILES / "alerts.yml", scrapes, 60, tmp_path)
+
+
 async def test_every_query_of_the_dashboard_returns_data(tmp_path):
     panels = json.loads((FILES / "grafana.json").read_text())["panels"]
     queries = [
@@ -176,6 +209,9 @@ async def test_every_query_of_the_dashboard_returns_data(tmp_path):
         await stack.enter_async_context(cluster.election("led").campaign())
         async with Lock(cluster, "order-1").hold():
             pass
+        schedule = asyncio.create_task(Schedule(cluster, "often", every=0.5).run(lambda *_: asyncio.sleep(0)))
+        stack.push_async_callback(asyncio.wait, [schedule])
+        stack.callback(schedule.cancel)
         cluster.election("never-led", listener=board)
         pages = [
             {"/metrics": lambda _: (HTTPStatus.OK, TEXT, generate_latest(registry).decode())},

@@ -52,12 +52,18 @@ def fired_alerts(
 
 
 @contextmanager
-def prometheus(directory: Path, targets: list[tuple[str, int]]) -> Iterator[Callable[[str], list]]:
-    """Run a server that scrapes `targets` every second, and yield a function that evaluates a query."""
+def prometheus(
+    directory: Path, targets: list[tuple[str, int]], rules: Sequence[Path] = ()
+) -> Iterator[Callable[[str], list]]:
+    """Run a server that scrapes `targets` and evaluates `rules` every second. Yields a function for queries."""
     host, port = free_addresses("prometheus")["prometheus"]
     scraped = {"job_name": "test", "static_configs": [{"targets": [f"{h}:{p}" for h, p in targets]}]}
     config = directory / "prometheus.yml"
-    config.write_text(json.dumps({"global": {"scrape_interval": "1s"}, "scrape_configs": [scraped]}))
+    intervals = {"scrape_interval": "1s", "evaluation_interval": "1s"}
+    rule_files = [str(path) for path in rules]
+    config.write_text(
+        json.dumps({"global": intervals, "scrape_configs": [scraped], "rule_files": rule_files})
+    )
     flags = {
         "config.file": config,
         "storage.tsdb.path": directory / "tsdb",
