@@ -33,6 +33,7 @@ from incumbent.errors import (
 from incumbent.leadership.campaign.work import CancellationWatch, LeaderWork
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.hosts.options import Healthy
+from incumbent.leadership.reports.job_runs import ScheduleReport
 from incumbent.leadership.reports.scheduled import SCHEDULE_CELL
 from incumbent.leadership.term import Term, between_runs
 from incumbent.recipes.cron import cron_ticks
@@ -154,6 +155,7 @@ class Schedule:
             progress_timeout=progress_timeout,
             on_stuck=on_stuck,
         )
+        self._report = ScheduleReport(self._election.name, self._ticks, at_least_once=at_least_once)
         # `run_async` replaces `_lead` and `_ask`, and a lifespan `_around_tick`.
         self._lead: Callable[[LeaderWork], Awaitable[Any]] = self._election.run
         self._around_tick: Callable[[], AbstractAsyncContextManager[object]] = nullcontext
@@ -178,8 +180,9 @@ class Schedule:
             while not term.handover_requested:
                 await self._step(term, cancellable)
 
-        while True:  # after a hand-over, campaign again
-            await self._lead(LeaderWork(lead, name="the scheduled work"))
+        with self._report:
+            while True:  # after a handover, campaign again
+                await self._lead(LeaderWork(lead, name="the scheduled work"))
 
     async def last(self) -> Mark | None:
         """Return the last recorded tick, or None if there has never been a leader.
@@ -203,6 +206,7 @@ class Schedule:
                     await asyncio.sleep(RETRY_S)
                 return
         last = decode(cell.value).at
+        self._report.resume(cell.value, last)
         if (ahead_s := last - self._wall()) > SKEW_S_MAX:
             logger.warning(
                 "schedule %s: the last tick is %.0f s in the future, and nothing runs until then; "
@@ -215,7 +219,9 @@ class Schedule:
             tick = due(self._ticks, last, now, self._policy)
             self._report_skipped(last, math.nextafter(now, math.inf) if tick is None else tick.at)
             if tick is None:
-                left_s = next_after(self._ticks, max(last, now)) - now
+                following = next_after(self._ticks, max(last, now))
+                self._report.waiting(following)
+                left_s = following - now
                 with between_runs(term), suppress(TimeoutError):
                     async with asyncio.timeout(min(max(left_s, LOOK_S_MIN), LOOK_S_MAX)):
                         await term.wait_handover()
@@ -263,7 +269,7 @@ class Schedule:
             )
         try:
             term.check()
-            await work(tick, term)
+            await self._report.run(tick.at, work(tick, term))
         except (asyncio.CancelledError, LeadershipLost):
             logger.warning(
                 "schedule %s: the run for %s was interrupted (%s) and may be incomplete; %s",
