@@ -119,6 +119,29 @@ def test_a_wait_that_always_seems_about_to_end_raises_retry_later_at_the_stated_
     play(story, group)
 
 
+def test_an_engine_that_hangs_just_before_the_term_is_reported_within_the_stated_bound(group):
+    is_semaphore = group == "semaphore/x/0"
+
+    async def story(caller):
+        calls = []
+
+        async def on_request(method):
+            calls.append(method)
+            has_joined_the_queue = calls.count("stand") > is_semaphore
+            if has_joined_the_queue and method != "renew" and caller.elapsed_s < 20:
+                if caller.elapsed_s < 3.9:
+                    raise known_wait(EngineUnavailable("promoted"), 3.9 - caller.elapsed_s)
+                await asyncio.sleep(20)
+
+        caller.engine.on_request = on_request
+        with pytest.raises(EngineUnavailable):
+            await caller.acquire()
+        assert caller.elapsed_s <= LATEST_S + (OUTAGE_S / 3 if is_semaphore else 0)
+        assert (caller.elapsed_s > LATEST_S) == is_semaphore
+
+    play(story, group)
+
+
 def test_an_outage_is_reported_as_such_within_the_stated_bound(group):
     async def story(caller):
         cut(caller.engine)

@@ -11,7 +11,8 @@ bound. A `Client` adds a `ClientLimit`, which ends the wait at the latest after:
 
 Its `outage_s` is 5 s, so ``hold(timeout=2)`` has a result within 7.55 s. That includes the wait for the engine in a
 process's first call, but not the local work of connecting (see `Connection.wait_for`). An async caller
-gets that result once its own event loop runs.
+gets that result once its own event loop runs. A semaphore can take a third of `outage_s` more, 9.22 s in all, because its
+caller then leaves the queue as a holder would (`CampaignRun.wait_left`).
 
 This module only ends waits and reads queues, so a wrong guess costs time and never safety.
 """
