@@ -97,6 +97,7 @@ def test_a_server_that_is_not_there_is_one_line(capsys: pytest.CaptureFixture[st
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 @pytest.mark.parametrize("verb", ["leader", "pause"])
 def test_the_timeout_bounds_connecting(capsys: pytest.CaptureFixture[str], verb: str) -> None:
     """A client of a cluster looks for a voter for 10 s by itself; the reason is told all the same."""

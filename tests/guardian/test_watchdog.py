@@ -304,6 +304,7 @@ HELD = """
 """
 
 
+@pytest.mark.timing
 @pytest.mark.parametrize("way", ["blocked", "forked", "closed", "ended after closing"])
 def test_what_is_held_is_killed(way: str) -> None:
     """P27, P75: a blocked loop moves nothing, a forked child takes nothing back, and closing does not while a body runs; a

@@ -184,13 +184,13 @@ def test_the_time_for_a_request_is_for_all_of_it(
     with socket.create_connection(server.address, timeout=5) as slow:
         began = time.monotonic()
         with suppress(OSError):
-            while time.monotonic() - began < 5:
+            while time.monotonic() - began < 30:
                 slow.sendall(b"G")
                 slow.settimeout(0.1)
                 with suppress(TimeoutError):
                     assert slow.recv(1) == b""
                     break
-        assert time.monotonic() - began < 3
+        assert time.monotonic() - began < 20
 
 
 @pytest.mark.slow

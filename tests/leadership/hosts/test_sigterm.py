@@ -69,6 +69,7 @@ def namespaces() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timing
 @pytest.mark.parametrize("program", [BLOCKING, ASYNC], ids=["blocking", "async"])
 def test_a_first_process_that_is_told_to_end_is_succeeded_at_once(tmp_path: Path, program: str) -> None:
     url = f"local://{tmp_path}/x"
