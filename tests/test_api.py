@@ -121,9 +121,7 @@ def test_lazy_exports_match_what_type_checkers_see(module: ModuleType) -> None:
 def test_exports_show_a_public_path(module: ModuleType) -> None:
     for value in exports(module):
         if isinstance(value, type) or inspect.isfunction(value):
-            home = (
-                "incumbent.recipes" if value is incumbent.Tick else module.__name__
-            )  # as in its old pickles
+            home = "incumbent.recipes.ticks" if value is incumbent.Tick else module.__name__
             assert value.__module__ in (home, "incumbent.errors")
             assert pickle.loads(pickle.dumps(value)) is value
 

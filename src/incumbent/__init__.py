@@ -189,7 +189,7 @@ def _set_public_paths() -> None:
     """Give every export that is loaded by now its public path, including those that a program receives and never imports."""
     from incumbent._public import set_public_module
 
-    # A recipe's class keeps its path in `incumbent.recipes`, where earlier releases look for it when they unpickle it.
+    # A recipe's class keeps its own path, because earlier releases look there when they unpickle it.
     own = {name: home for name, home in _HOMES.items() if home != "recipes"}
     loaded = (getattr(sys.modules.get(f"{__name__}.{home}"), name, None) for name, home in own.items())
     set_public_module(__name__, loaded)

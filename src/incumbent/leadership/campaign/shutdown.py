@@ -165,7 +165,7 @@ class StoppableRun:
 
     def _stop_waiting(self) -> None:
         if self.term is None and self._waiting is not None:
-            self._waiting.reschedule(self.loop.time())
+            self._waiting.reschedule(0)
 
     def _notify(self, term: Term) -> None:
         notice = notice_of(term)
