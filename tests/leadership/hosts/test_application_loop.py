@@ -13,6 +13,9 @@ import pytest
 from incumbent import Client, LeadershipLost, Preference, Reason
 from incumbent.contrib.fastapi import leader_lifespan, schedule_lifespan
 from incumbent.leadership.hosts import shared_hold
+from incumbent.leadership.hosts.application_loop import application_loop
+from incumbent.leadership.hosts.health_probe import HealthProbe
+from incumbent.leadership.support.environment import Tasks
 from incumbent.recipes import BackgroundCampaign
 from tests.engines.programs import stop_outside_a_write
 from tests.guardian.harness import wait_until
@@ -113,6 +116,37 @@ async def test_work_that_blocks_the_loop_for_longer_than_the_time_limit_fails_no
         assert await work(term)
 
 
+@pytest.mark.slow
+async def test_a_check_whose_own_timeout_fires_because_the_loop_was_blocked_is_repeated(client):
+    checks = []
+
+    async def healthy():
+        checks.append(None)
+        if len(checks) == 1:
+            async with asyncio.timeout(0.05):
+                asyncio.get_running_loop().call_soon(time.sleep, 1)
+                await asyncio.sleep(0.1)
+        return True
+
+    probe = HealthProbe(healthy, 5, Tasks(), ttl=30)
+    application_loop.set(asyncio.get_running_loop())
+    assert await client._connection().portal.call_async(probe.complaint()) is None
+    assert len(checks) == 2
+
+
+@pytest.mark.slow
+async def test_an_async_check_fails_once_the_loop_has_been_blocked_for_a_ttl(client):
+    async def healthy():
+        return True
+
+    terms = []
+    with suppress(LeadershipLost):
+        async with client.election("e", ttl=3, healthy=healthy, probe_interval=0.01).campaign() as term:
+            terms.append(term)
+            wait_until(lambda: term.reason, "the term has ended")
+    assert terms[0].reason is Reason.UNHEALTHY
+
+
 @pytest.mark.parametrize("hang", ["awaits", "blocks the loop", "ignores its cancellation"])
 async def test_a_check_that_hangs_ends_the_term_and_no_other_begins_beside_it(client, hang, caplog):
     terms = []
@@ -151,11 +185,14 @@ async def test_a_block_is_cancelled_at_its_deadline_without_help_from_the_client
     tmp_path, monkeypatch
 ):
     monkeypatch.setattr(shared_hold, "_interrupt", bool)
+    terms = []
     async with Client(tmp_path) as client:
-        with pytest.raises(LeadershipLost) as raised:
-            async with client.lock("x", max_hold=0.2):
-                await forever()
-    assert raised.value.reason is Reason.STUCK
+        while not terms:  # on a busy machine, the limit can pass before the block begins
+            with suppress(LeadershipLost):
+                async with client.lock("x", max_hold=0.2) as term:
+                    terms.append(term)
+                    await forever()
+    assert terms[0].reason is Reason.STUCK
 
 
 PAUSED = """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import math
 from concurrent.futures import Future
 from functools import partial
 from typing import Final
@@ -17,14 +18,17 @@ from incumbent.system.loop_ping import LoopPing
 
 TIMEOUT_PARTS: Final = 100
 """A blocked event loop uses up at most one of this many parts of an async check's time limit."""
+ATTEMPTS_MAX: Final = 2
+"""An async check that fails after its loop was blocked is repeated, because a timeout inside it may have fired."""
 
 
 class HealthProbe:
     """The health check of one election. One call at a time, also across terms: while one hangs, no other begins."""
 
-    def __init__(self, healthy: Healthy, timeout_s: float, tasks: Tasks) -> None:
+    def __init__(self, healthy: Healthy, timeout_s: float, tasks: Tasks, ttl: float = math.inf) -> None:
         self._healthy = healthy
         self._timeout_s = timeout_s
+        self._ttl = ttl
         self._tasks = tasks
         self._hanging: asyncio.Task[object] | None = None
         self._in_thread: asyncio.Future[tuple[object, Exception | None]] | None = None
@@ -33,15 +37,31 @@ class HealthProbe:
 
     async def complaint(self) -> str | None:
         """Return what is wrong, or None if the program is healthy."""
-        answer = self._hanging
-        if answer is None or answer.done():
-            if (running := self._running) is not None and running.get_loop().is_running():
-                return "has not returned since it was cancelled"
-            answer = self._hanging = self._tasks.spawn(self._ask(), "incumbent-probe", calls_back=True)
-        if self._is_async and (loop := running_application_loop()) is not None:
-            await self._wait_while_loop_runs(answer, loop)
-        else:
+        loop = running_application_loop() if self._is_async else None
+        if loop is None:
+            answer = self._start()
             await asyncio.wait({answer}, timeout=self._timeout_s)
+            return self._complaint_about(answer)
+        was_cancelled = self._hanging is not None and self._hanging.done()
+        if was_cancelled and (running := self._running) is not None and running.get_loop().is_running():
+            return "has not returned since it was cancelled"
+        complaint = None
+        for _ in range(ATTEMPTS_MAX):
+            answer = self._start()
+            blocked_s = await self._wait_while_loop_runs(answer, loop)
+            complaint = self._complaint_about(answer)
+            if complaint is not None and blocked_s >= self._ttl:
+                return f"could not run, because the event loop has been blocked for {blocked_s:.1f} s"
+            if complaint is None or not blocked_s or not answer.done():
+                break
+        return complaint
+
+    def _start(self) -> asyncio.Task[object]:
+        if self._hanging is None or self._hanging.done():
+            self._hanging = self._tasks.spawn(self._ask(), "incumbent-probe", calls_back=True)
+        return self._hanging
+
+    def _complaint_about(self, answer: asyncio.Task[object]) -> str | None:
         if not answer.done():
             # A call in a thread cannot be cancelled; the next check waits for its answer.
             if self._in_thread is None or self._in_thread.done():
@@ -55,16 +75,23 @@ class HealthProbe:
 
     async def _wait_while_loop_runs(
         self, answer: asyncio.Task[object], loop: asyncio.AbstractEventLoop
-    ) -> None:
-        """The time for which other code blocks the loop doesn't count, because that may be the leader's work."""
+    ) -> float:
+        """Return the longest time for which other code blocked the loop.
+
+        That time doesn't count, because the code may be the leader's work. But a TTL of it ends the wait.
+        """
         ping = LoopPing()
         parts_left = TIMEOUT_PARTS
-        while parts_left and not answer.done():
+        blocked_s = 0.0
+        while parts_left and blocked_s < self._ttl and not answer.done():
             ping.send(loop)
             await asyncio.wait({answer}, timeout=self._timeout_s / TIMEOUT_PARTS)
             is_in_check = self._running is not None and asyncio.current_task(loop) is self._running
             if is_in_check or not ping.is_pending or not loop.is_running():
                 parts_left -= 1
+            elif not answer.done():
+                blocked_s = max(blocked_s, ping.age_s())
+        return blocked_s
 
     async def _ask(self) -> object:
         if self._is_async:
