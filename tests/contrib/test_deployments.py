@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 from collections import defaultdict
 from contextlib import ExitStack
 from itertools import pairwise
@@ -58,6 +59,7 @@ def with_job(program, options='missed="run_all"'):
 SHOP = blocks(ROOT / "docs/frameworks/fastapi.md", "python")[0]
 COMMANDS = {"worker": ("main",), "fastapi": ("uvicorn", "--port=0", "main:app")}
 PROGRAMS = {"worker": WORKER, "fastapi": SHOP}
+EXIT_CODES = {"worker": 0, "fastapi": -signal.SIGTERM}  # uvicorn ends itself with the signal
 NAMES = {
     "worker": ["schedule/clean-up", "schedule/invoices", "schedule/report"],
     "fastapi": ["schedule/clean-up"],
@@ -113,7 +115,7 @@ def test_ten_deployments_interrupt_and_repeat_no_run(form, url, tmp_path):
             server.wait(lambda _, pid=leader.pid: started_by(server, pid))
             for old in copies.copy() if number % 2 else reversed(copies.copy()):
                 old.terminate()
-                assert old.wait(PATIENCE_S) == 0 or form == "fastapi"  # uvicorn ends itself with the signal
+                assert old.wait(PATIENCE_S) == EXIT_CODES[form]
                 copies.remove(old)
                 copies.append(stack.enter_context(server.running(*COMMANDS[form])))
                 wait_for_candidates(client, NAMES[form], 2)

@@ -34,6 +34,7 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.leadership.blocking.blocking import AT_EXIT_S_MAX, Cluster, connect, connection_of, portal_of
+from incumbent.leadership.campaign.shutdown import is_stopping
 from incumbent.leadership.connect import checked_ttl, context_of, new_candidate
 from incumbent.leadership.core.lease import RELEASE_DELAY_S
 from incumbent.leadership.election import Election
@@ -525,9 +526,12 @@ class JobLeader:
             self.term = self._cell = None
 
     def _wait_for_jobs(self, term: Term, runs: RunningJobs) -> None:
-        """Keep the next leader waiting while jobs run: for `handover_s`, and until it is sure to know of them."""
+        """Keep the next leader waiting while jobs run: for `handover_s`, and until it is sure to know of them.
+
+        `stop_on_sigterm` has its own limit, and would end the process as soon as this returns.
+        """
         deadline_s = time.monotonic() + self._handover_s
-        if term.reason in _STILL_FIRST and (jobs := self._running()):
+        if term.reason in _STILL_FIRST and not is_stopping() and (jobs := self._running()):
             logger.warning(
                 "%s: waiting up to %g s for running jobs before the handover: %s",
                 self._name,
@@ -535,7 +539,7 @@ class JobLeader:
                 _listed(jobs),
             )
         while (jobs := self._running()) and term.reason in _STILL_FIRST:
-            if time.monotonic() >= deadline_s and runs.is_published:
+            if time.monotonic() >= deadline_s and runs.is_published and not is_stopping():
                 logger.warning(
                     "%s: these jobs are still running, and count toward the next leader's max_instances: %s",
                     self._name,

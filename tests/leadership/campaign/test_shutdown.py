@@ -70,6 +70,7 @@ THREE_JOBS = {
     "ended main thread": "for name in NAMES: start(name)",
     "sleeping main thread": "for name in NAMES: start(name)\nthreading.Event().wait()",
     "thread pool": "with ThreadPoolExecutor(3) as pool: list(pool.map(run, NAMES))",
+    "thread pool of an ended main thread": "pool = ThreadPoolExecutor(3)\nfor name in NAMES: pool.submit(run, name)",
     "gather": "async def main(): await asyncio.gather(*map(run_async, NAMES))\nasyncio.run(main())",
     "task group": """
 async def main():
@@ -244,6 +245,7 @@ STUCK = {
 }
 
 
+@pytest.mark.timing  # the process exits at a fixed time, even if it has not logged yet
 @pytest.mark.parametrize("form", STUCK)
 def test_a_job_that_outlasts_the_grace_period_is_stopped_and_the_exit_code_is_0(form, running, client):
     program, message = STUCK[form]
@@ -292,7 +294,7 @@ def test_a_blocking_scheduler_finishes_its_running_job(running, tmp_path):
 from incumbent.contrib.apscheduler import BlockingScheduler
 import logging
 logging.disable(logging.WARNING)
-scheduler = BlockingScheduler(client, "a")
+scheduler = BlockingScheduler(client, "a", handover_timeout=0.1)
 
 @scheduler.scheduled_job("interval", id="job", seconds=0.2)
 def slow():
@@ -322,21 +324,34 @@ def test_a_worker_that_has_never_reached_its_engine_exits_with_0(program, runnin
     assert worker.lines[-1] == "exited"
 
 
-def test_a_forked_child_gets_the_previous_handler_back():
+def test_a_forked_child_is_ended_by_a_signal_that_arrives_immediately():
     program = """
 import multiprocessing, time, warnings, incumbent
 warnings.simplefilter("ignore")
 incumbent.stop_on_sigterm()
-context = multiprocessing.get_context("fork")
-started = context.Event()
-child = context.Process(target=lambda: started.set() or time.sleep(999))
-child.start()
-started.wait()
-child.terminate()
-child.join()
-print(child.exitcode)
+for _ in range(20):
+    child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[999], daemon=True)
+    child.start()
+    child.terminate()
+    child.join()
+    print(child.exitcode)
 """
-    assert programs.run(program) == (0, f"{-signal.SIGTERM}\n")
+    assert programs.run(program) == (0, f"{-signal.SIGTERM}\n" * 20)
+
+
+def test_the_program_ends_although_no_thread_can_be_started_any_more(running):
+    program = """
+def job(*_):
+    def fail(*_):
+        raise RuntimeError("can't start new thread")
+    threading.Thread.start = fail
+    say("started")
+    time.sleep(999)
+start("a")
+"""
+    with running(HEAD + program, grace=0.1) as leader:
+        leader.wait_for("started")
+        assert leader.stop() == 0
 
 
 async def test_bad_calls_are_rejected_and_install_nothing():

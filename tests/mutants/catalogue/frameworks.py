@@ -183,8 +183,8 @@ FRAMEWORKS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a leader hands over before its running jobs are published",
         JOB_LEADER,
-        " and runs.is_published:",
-        ":",
+        " and runs.is_published and",
+        " and",
         (suite(f"{OF_LONG_JOBS}::test_handover_waits_for_a_run_that_cannot_be_published"),),
     ),
     Mutant(

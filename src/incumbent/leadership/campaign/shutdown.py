@@ -33,7 +33,7 @@ from incumbent.leadership.support.environment import log, log_aside
 from incumbent.leadership.term import Term, body_of, notice_of
 from incumbent.system import native
 from incumbent.system.background_thread import BackgroundThread
-from incumbent.system.fork import call_in_child
+from incumbent.system.fork import before_fork, call_in_child
 from incumbent.system.portal import Portal
 
 T = TypeVar("T")
@@ -194,6 +194,20 @@ class _Shutdown:
             # Started now, because Python 3.12 starts none after the main thread has ended.
             self._thread = BackgroundThread("incumbent-shutdown", self._supervise)
 
+    def block_during_fork(self) -> Callable[[], None] | None:
+        """A new child would drop a signal that arrives before it has its handler back."""
+        if self._thread is None or sys.platform == "win32":
+            return None
+        parent = os.getpid()
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+
+        def unblock() -> None:
+            if os.getpid() != parent:
+                self.on_forked()
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+        return unblock
+
     def on_forked(self) -> None:
         """The child has no such thread, and `multiprocessing` relies on SIGTERM to end it."""
         _runs.clear()
@@ -214,19 +228,19 @@ class _Shutdown:
     def _supervise(self) -> None:
         self._requests.get()
         grace_end_s = native.time.monotonic() + self._grace_s
-        log_aside(logging.INFO, "stopping after SIGTERM; running work has %g s to finish", self._grace_s)
+        _report(logging.INFO, "stopping after SIGTERM; running work has %g s to finish", self._grace_s)
         _wait_for_runs(grace_end_s)
         for run in _live_runs():
             if run.delays_exit and (term := run.term) is not None:
                 run.end_term()
                 text = "%s: the work has not finished %g s after SIGTERM, so it is stopped"
-                log_aside(logging.WARNING, text, term.election, self._grace_s)
+                _report(logging.WARNING, text, term.election, self._grace_s)
         _wait_for_runs(grace_end_s + CLEAN_UP_S)
         self._may_exit = True
         _signal_main_thread()
         native.sleep(max(0.0, grace_end_s + 2 * CLEAN_UP_S - native.time.monotonic()))
         try:
-            log_aside(
+            _report(
                 logging.WARNING, "the program has not ended after SIGTERM, so it exits without its clean-up"
             )
             BackgroundThread("incumbent-flush", sys.stdout.flush).join(POLL_S)  # a full pipe would block it
@@ -235,11 +249,20 @@ class _Shutdown:
 
 
 _shutdown: Final = _Shutdown()
+before_fork.append(_shutdown.block_during_fork)
 
 
 def _live_runs() -> list[StoppableRun]:
     runs = (entry() for entry in tuple(_runs))
     return [run for run in runs if run is not None and not run.loop.is_closed()]
+
+
+def _report(level: int, text: str, *values: object) -> None:
+    """A hung job can hold the log's lock, so this uses another thread, unless none can be started."""
+    try:
+        log_aside(level, text, *values)
+    except RuntimeError:
+        log.log(level, text, *values)
 
 
 def _wait_for_runs(until_s: float) -> None:
@@ -264,7 +287,10 @@ def _raise_exit() -> None:
         with suppress(RuntimeError):  # it is closed
             loop.call_soon_threadsafe(sys.exit, 0)
     exit_other_threads()
-    if (
-        main_loop is None and threading.main_thread().is_alive()
-    ):  # or Python is already waiting for the threads
+    if main_loop is None and not _has_main_code_ended():
         sys.exit(0)
+
+
+def _has_main_code_ended() -> bool:
+    """Python then waits for other threads. While those are a thread pool's, the main thread still counts as alive."""
+    return getattr(threading, "_SHUTTING_DOWN", False) or not threading.main_thread().is_alive()
