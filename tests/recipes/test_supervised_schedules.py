@@ -8,7 +8,9 @@ import pytest
 
 from incumbent import Client, InvalidInput, Reason
 from incumbent.contrib.fastapi import leader_lifespan, schedule_lifespan
+from incumbent.contrib.lifespan_task import LifespanTask
 from incumbent.leadership.campaign.work import LeaderWork
+from incumbent.leadership.term import notice_of
 from incumbent.recipes import Schedule
 from incumbent.sim.loop import simulate
 from tests.leadership.blocking.test_run_async import forever, running
@@ -163,3 +165,31 @@ def test_a_bad_option_is_rejected_before_anything_starts(field, tmp_path):
                 new_lifespan(client, "x", forever, **{field: "never"})
         with pytest.raises(InvalidInput, match=field):
             client.schedule("x", every=1, **{field: "never"})
+
+
+@pytest.mark.parametrize("stop", ["handover", "lifespan"])
+def test_a_run_whose_write_is_delayed_into_a_stop_is_left_to_the_next_leader(stop):
+    async def story(lab, engine, new_schedule):
+        runs = []
+
+        async def job(tick, term):
+            runs.append((tick.at, term))
+
+        async def run(task):
+            schedule._around_tick = task.working
+            await schedule.run(job)
+
+        schedule = new_schedule()
+        task = LifespanTask(run, "test")
+        await until(lambda: runs, within_s=200)
+        cut(engine, "write_cells")
+        await asyncio.sleep(101)
+        asyncio.get_running_loop().call_later(1, mend, engine)
+        if stop == "handover":
+            notice_of(runs[0][1]).given.set()
+            await until(lambda: not runs[0][1].is_valid)
+        await task.stop()
+        assert [term for _, term in runs].count(runs[0][1]) == 1
+        assert (await schedule.last()).at == runs[-1][0]
+
+    play(story)

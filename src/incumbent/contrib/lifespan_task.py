@@ -42,13 +42,16 @@ class LifespanTask:
         self._task = start_task(campaign(self), name=name)
 
     @asynccontextmanager
-    async def working(self) -> AsyncIterator[None]:
-        """Surrounds each job. None starts while an inner lifespan stops, because this one is probably next."""
+    async def working(self) -> AsyncIterator[Callable[[], bool]]:
+        """Surrounds each job, and provides a function that tells whether it is too late to start it.
+
+        None starts while an inner lifespan stops, because this one is probably next.
+        """
         while not self._nested.none_stops.is_set():
             await self._nested.none_stops.wait()
         self._is_working = True
         try:
-            yield
+            yield lambda: self.is_stopping
         except (asyncio.CancelledError, LeadershipLost):
             if self.is_stopping:
                 self._cancel()  # or it would campaign again

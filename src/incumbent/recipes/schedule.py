@@ -70,6 +70,7 @@ OVERRUN_S_MIN: Final = 60.0
 """Work that delays the next tick is reported while it runs, but not before it has taken this long."""
 
 Work: TypeAlias = Callable[[Tick, Term], Awaitable[object]]
+IsStopping: TypeAlias = Callable[[], bool]
 
 
 def wall_s() -> float:
@@ -158,7 +159,7 @@ class Schedule:
         self._report = ScheduleReport(self._election.name, self._ticks, at_least_once=at_least_once)
         # `run_async` replaces `_lead` and `_ask`, and a lifespan `_around_tick`.
         self._lead: Callable[[LeaderWork], Awaitable[Any]] = self._election.run
-        self._around_tick: Callable[[], AbstractAsyncContextManager[object]] = nullcontext
+        self._around_tick: Callable[[], AbstractAsyncContextManager[IsStopping]] = _never_stopping
 
     async def run(self, work: Work) -> None:
         """Campaign until cancelled and, while leading, await ``work(tick, term)`` for each tick in turn.
@@ -215,6 +216,7 @@ class Schedule:
                 ahead_s,
             )
         while not term.handover_requested:
+            term.check()  # a job that closes its own client is not cancelled
             now = self._wall()
             tick = due(self._ticks, last, now, self._policy)
             self._report_skipped(last, math.nextafter(now, math.inf) if tick is None else tick.at)
@@ -226,8 +228,8 @@ class Schedule:
                     async with asyncio.timeout(min(max(left_s, LOOK_S_MIN), LOOK_S_MAX)):
                         await term.wait_handover()
                 continue
-            async with self._around_tick():
-                recorded = await self._record_and_run(work, tick, term, cell)
+            async with self._around_tick() as is_stopping:
+                recorded = await self._record_and_run(work, tick, term, cell, is_stopping)
             if recorded is None:
                 with between_runs(term):
                     await asyncio.sleep(RETRY_S)
@@ -235,24 +237,33 @@ class Schedule:
             last = tick.at
             cell = recorded
 
-    async def _record_and_run(self, work: Work, tick: Tick, term: Term, before: Cell) -> Cell | None:
+    async def _record_and_run(
+        self, work: Work, tick: Tick, term: Term, before: Cell, is_stopping: IsStopping
+    ) -> Cell | None:
         """Return the new record, or None if it was not written."""
         if self._at_least_once:
             await self._run_tick(work, tick, term)
             with between_runs(term):
                 return await self._write(term, before.version, self._record(term, tick.at))
         # Jobs that share an event loop are often due together, so another one may hang it during this write.
-        with between_runs(term, undo=partial(self._restore, term, before)):
+        with between_runs(term, undo=partial(self._restore, term, before, None)):
             recorded = await self._write(term, before.version, self._record(term, tick.at))
+            # After a slow write, the run might not have time to finish.
+            if recorded is not None and (term.handover_requested or is_stopping()):
+                await self._restore(term, before, recorded.version)
+                recorded = None
         if recorded is not None:
             await self._run_tick(work, tick, term)
         return recorded
 
-    async def _restore(self, term: Term, before: Cell) -> None:
-        """Leave a tick whose work will never begin here to the next leader."""
+    async def _restore(self, term: Term, before: Cell, version: int | None) -> None:
+        """Leave a tick whose work hasn't begun to the next leader.
+
+        Without a `version`, this also makes the tick's own write fail if that is still on its way. The term must
+        then end, because a delayed copy of this write could undo a later tick.
+        """
         try:
-            # If the tick's own write is still on its way, the new version makes it fail.
-            await self._write(term, None, before.value)
+            await self._write(term, version, before.value)
         except IncumbentError as error:
             logger.warning("schedule %s: a run may be recorded although it never began: %s", self.name, error)
 
@@ -327,6 +338,10 @@ class Schedule:
             logger.info("schedule %s: no longer the leader: %r", self.name, error)
             return None
         return cell
+
+
+def _never_stopping() -> AbstractAsyncContextManager[IsStopping]:
+    return nullcontext(bool)
 
 
 def _shown(at: float) -> str:

@@ -138,3 +138,17 @@ def test_a_job_that_closes_its_client_waits_for_the_block_of_another_thread(clie
     client.election("e").run(work)
     thread.join()
     assert events == ["held", "left", "closed"]
+
+
+async def test_an_async_job_that_closes_its_client_ends_the_schedule_and_records_no_further_run(
+    client, other
+):
+    ticks = []
+
+    async def job(tick, _):
+        ticks.append(tick.at)
+        await client.close_async()
+
+    with pytest.raises(LeadershipLost):
+        await client.schedule("s", every=0.01).run_async(job)
+    assert [(await other.schedule("s", every=0.01).last_async()).at] == ticks

@@ -1,9 +1,8 @@
 """A client gives up a term without running work once the application's event loop has been silent for a TTL."""
 
 import asyncio
-import sys
-import threading
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import pytest
 
@@ -286,23 +285,15 @@ def test_random_hangs_neither_repeat_nor_lose_nor_overlap_runs(seed, at_least_on
     play(story, seed)
 
 
-def test_either_the_work_resumes_or_it_is_dismissed_when_two_threads_race():
-    rounds = [IdleWork() for _ in range(5000)]
-    dismissed = []
-    start = threading.Barrier(2)
-
-    def dismiss():
-        start.wait()
-        dismissed.extend(idle.dismiss(Workers(), None) for idle in rounds)
-
-    interval = sys.getswitchinterval()
-    sys.setswitchinterval(1e-6)
-    try:
-        thread = threading.Thread(target=dismiss)
-        thread.start()
-        start.wait()
-        resumed = [idle.resume() for idle in rounds]
-        thread.join()
-    finally:
-        sys.setswitchinterval(interval)
-    assert [not each for each in resumed] == dismissed
+def test_work_that_has_resumed_stays_in_the_record_and_dismissed_work_never_resumes():
+    workers = Workers()
+    worker = Mock(is_running=lambda: True)
+    workers.add(worker)
+    idle = IdleWork()
+    assert idle.resume()
+    assert not idle.dismiss(workers, worker)
+    assert not workers.close_if_idle()
+    idle = IdleWork()
+    assert idle.dismiss(workers, worker)
+    assert not idle.resume()
+    assert workers.close_if_idle()

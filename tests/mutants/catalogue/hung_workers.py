@@ -19,6 +19,20 @@ def mutant(name, file, text, instead, test):
 
 HUNG_WORKERS = (
     mutant(
+        "a run starts during a stop",
+        "recipes/schedule",
+        "(term.handover_requested or is_stopping())",
+        "False",
+        SCHEDULES,
+    ),
+    mutant(
+        "a schedule outlives its term",
+        "recipes/schedule",
+        "term.check()  # a job that closes",
+        "# ",
+        f"{CLOSING}test_an_async_job_that_closes_its_client_ends_the_schedule_and_records_no_further_run",
+    ),
+    mutant(
         "running work is dismissed",
         "leadership/core/idle_work",
         "if not self._take_ticket():",
@@ -67,7 +81,7 @@ HUNG_WORKERS = (
     mutant(
         "a run that never began stays recorded",
         "recipes/schedule",
-        "undo=partial(self._restore, term, before)",
+        "undo=partial(self._restore, term, before, None)",
         "undo=None",
         LOOPS,
     ),

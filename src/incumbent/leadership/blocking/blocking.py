@@ -119,8 +119,8 @@ class Cluster:
         """End this process's terms, wait up to 30 seconds for other threads' blocks to finish, and disconnect.
 
         A block that is still running keeps others out until it ends. What the calling thread got from ``acquire()``
-        is released. It doesn't wait for its own caller, so a job or a signal handler can call it. Calling it again
-        is harmless.
+        is released. It doesn't wait for its own caller, so the work of `run` can call it, and so can a signal handler
+        that interrupts `run`. Calling it again is harmless.
 
         Raises:
             Unsupported: It would block an event loop whose tasks still hold a lock.
