@@ -17,6 +17,7 @@ from incumbent.contrib.apscheduler import BlockingScheduler
 from incumbent.contrib.job_metrics import JOB_LABELS_MAX
 from incumbent.contrib.prometheus import instrument
 from incumbent.contrib.pytest import election_engine
+from incumbent.contrib.tick_record import LastTick
 from incumbent.leadership.events import EventKind
 from incumbent.leadership.reports import job_runs
 from incumbent.leadership.reports.instruments import report_campaign
@@ -150,6 +151,18 @@ async def test_the_first_run_after_a_change_of_schedule_is_not_late(hourly, job,
         assert job.next_run() == 20 * HOUR + after
 
 
+async def test_a_punctual_run_after_a_skipped_one_is_not_late(hourly, job):
+    async with hourly.running(at_least_once=True):
+        await processes.until(job.next_run)
+    hourly.now = 11.5 * HOUR
+    async with hourly.running(at_least_once=True, missed="skip"):
+        await processes.until(lambda: job.next_run() == 12 * HOUR)
+        await asyncio.sleep(0.05)
+        hourly.now = 12 * HOUR
+        await processes.until(job.last_run)
+        assert job.next_run() == 13 * HOUR
+
+
 async def test_a_schedule_without_further_ticks_expects_no_run(hourly, job):
     async with hourly.running(at=lambda after: 11 * HOUR if after < 11 * HOUR else math.inf):
         await processes.until(job.next_run)
@@ -255,11 +268,58 @@ def test_a_job_that_hangs_in_apscheduler_stays_due_until_it_ends(registry, new, 
         skipped = until(lambda: job.runs().get("skipped"))
         first_skip = time.time()
         until(lambda: job.runs()["skipped"] >= skipped + 8)
-        assert job.last_run() < job.next_run() <= first_skip
+        until(lambda: job.last_run() < job.next_run() <= first_skip)
+        token = scheduler.term.token
+        scheduler._leader.resign("test", pause_s=0.5)
+        until(lambda: (term := scheduler._leader.term) and term.token > token)
+        skipped = job.runs()["skipped"]
+        until(lambda: job.runs()["skipped"] >= skipped + 3)
+        assert 0 < job.next_run() <= first_skip
         ended = time.time()
     finally:
         released.set()
     until(lambda: job.next_run() > ended)
+
+
+@pytest.mark.slow
+def test_a_job_whose_runs_may_overlap_stays_due_while_none_of_them_ends(registry, new):
+    job = Job(registry, "jobs", "a")
+    released = threading.Event()
+    scheduler = new()
+    scheduler.add_job(released.wait, "interval", seconds=0.1, id="a", max_instances=1000)
+    try:
+        leading(scheduler)
+        first = until(job.last_run)
+        until(lambda: job.last_run() > first + 1)
+        assert 0 < job.next_run() < job.last_run()
+        ended = time.time()
+    finally:
+        released.set()
+    until(lambda: job.next_run() > ended)
+
+
+@pytest.mark.slow
+def test_a_run_that_its_executor_cannot_start_counts_as_failed(registry, new):
+    scheduler = new()
+    scheduler.add_executor("processpool", "processes", max_workers=1)
+    unpicklable = threading.Lock()
+    now = datetime.now(UTC)
+    scheduler.add_job(
+        print, "interval", [unpicklable], hours=1, id="a", next_run_time=now, executor="processes"
+    )
+    leading(scheduler)
+    assert until(Job(registry, "jobs", "a").runs) == {"failed": 1}
+
+
+def test_the_schedulers_thread_writes_no_metrics(registry):
+    """A signal handler that interrupts it would wait for jobs that need the same locks."""
+    recorded = {"a": LastTick(1, next=2)}
+    report = scheduler_report.SchedulerReport("e", lambda: recorded, tuple, lambda _: 0)
+    report.started("a", 1)
+    report.dispatched("a", RunOutcome.SENT)
+    assert job_labels(registry) == set()
+    report.refresh()
+    assert Job(registry, "e", "a").runs() == {"sent": 1}
 
 
 @pytest.mark.slow
@@ -279,7 +339,7 @@ def test_a_job_that_hangs_on_a_former_leader_stays_due(registry, new):
         until(lambda: job.runs().get("skipped", 0) > skipped)
         first_skip = time.time()
         until(lambda: job.runs()["skipped"] >= skipped + 8)
-        assert 0 < job.next_run() <= first_skip
+        until(lambda: 0 < job.next_run() <= first_skip)
     finally:
         released.set()
 
@@ -353,7 +413,8 @@ def test_celery_beat_exports_a_task_before_and_after_it_is_sent(registry, beats)
     assert job.last_run() is None
     assert beats.run(HOUR) == ["a"]
     until(lambda: job.next_run() == start + 2 * HOUR)
-    assert (job.last_run(), job.runs()) == (start + HOUR, {"sent": 1})
+    assert until(job.runs) == {"sent": 1}
+    assert job.last_run() == start + HOUR
 
 
 @pytest.mark.slow

@@ -193,6 +193,19 @@ def test_a_job_is_overdue_although_its_leader_is_missing_from_scrapes(tmp_path, 
     assert "IncumbentJobOverdue" in fired_alerts(FILES / "alerts.yml", scrapes, 60, tmp_path)
 
 
+@pytest.mark.parametrize(
+    ("due_at", "fires"),
+    [
+        pytest.param(lambda now: now - 30, False, id="always a little late"),
+        pytest.param(lambda now: now + 5 if now < 300 else 0, False, id="frequent job that is removed"),
+        pytest.param(lambda now: 300 if now % 90 else 0, True, id="each new leader needs a moment"),
+    ],
+)
+def test_the_overdue_alert_allows_for_delays_and_removals_but_survives_failovers(tmp_path, due_at, fires):
+    scrapes = [{leads("e"): 1, next_run("e"): due_at(now)} for now in range(0, 900, 15)]
+    assert ("IncumbentJobOverdue" in fired_alerts(FILES / "alerts.yml", scrapes, 15, tmp_path)) == fires
+
+
 async def test_every_query_of_the_dashboard_returns_data(tmp_path):
     panels = json.loads((FILES / "grafana.json").read_text())["panels"]
     queries = [

@@ -191,7 +191,7 @@ class _LeaderBeat(beat.Scheduler):
         self._broker.trust()
         self._leader.done(entry.name)  # a custom scheduler may bypass `apply_entry`
         self._leader.report.started(entry.name, time.time())
-        self._leader.report.count(entry.name, RunOutcome.SENT)
+        self._leader.report.dispatched(entry.name, RunOutcome.SENT)
         return result
 
     def close(self) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import Final, TypeAlias
 
 from incumbent.contrib.tick_record import CELL, LastTick
@@ -12,6 +14,8 @@ from incumbent.leadership.reports.tracing import logged_failure
 
 REFRESH_S: Final = 1.0
 """How often a leader reports the next runs."""
+QUEUED_MAX: Final = 100_000
+"""Reports that may wait for the leader's thread. After that, the oldest are dropped."""
 NOT_STARTED: Final = ("MaxInstancesReachedError", "EVENT_JOB_MISSED")
 """With these errors, the record's last tick was not run."""
 
@@ -21,6 +25,9 @@ Upcoming: TypeAlias = Callable[[dict[str, float]], dict[str, float]]
 
 class SchedulerReport:
     """One scheduler's reports. Thread-safe without a lock, so that they never delay the scheduler.
+
+    The scheduler's thread only queues its reports, because a signal handler may interrupt it, and then wait for jobs
+    that need the locks of the metrics.
 
     `recorded` returns the record's entries. `running` and `running_elsewhere` are those of `JobLeader`.
     """
@@ -40,6 +47,7 @@ class SchedulerReport:
         self._running_elsewhere = running_elsewhere
         self._due: Mapping[str, float] = {}  # as last reported
         self._held_up = dict[str, float]()  # each job's first tick that an unfinished run has prevented
+        self._queued = deque[Callable[[], None]](maxlen=QUEUED_MAX)
         self._passed = 0.0
         self._refresh_at_s = 0.0
 
@@ -49,7 +57,6 @@ class SchedulerReport:
 
     def resume(self, stored: bytes | None) -> None:
         """Begin a term with the stored record."""
-        self._held_up.clear()
         if not self.is_wanted:
             return
         with logged_failure(self._election):
@@ -63,19 +70,35 @@ class SchedulerReport:
         """Say that whatever was expected before that time is no longer scheduled."""
         self._passed = at
 
-    def started(self, job: str, at: float) -> None:
-        self._held_up.pop(job, None)
-        self._report.ran(self._name_of(job), at)
+    def started(self, job: str, at: float, *, overlaps: bool = False) -> None:
+        """A run that `overlaps` with an earlier one stays due until one of them ends, because all of them may hang."""
+        if not self.is_wanted:
+            return
+        if overlaps:
+            self.held_up(job, at)
+        else:
+            self._held_up.pop(job, None)
+        self._queued.append(partial(self._report.ran, self._name_of(job), at))
 
     def held_up(self, job: str, at: float) -> None:
         """Say that a tick was skipped because of an earlier run. It stays due for as long as that runs."""
         if self.is_wanted:
             self._held_up.setdefault(job, at)
 
-    def count(self, job: str, outcome: RunOutcome) -> None:
+    def dispatched(self, job: str, outcome: RunOutcome) -> None:
+        """Count an outcome that the scheduler's own thread has found."""
+        if self.is_wanted:
+            self._queued.append(partial(self._report.count, self._name_of(job), outcome))
+
+    def ended(self, job: str, outcome: RunOutcome) -> None:
+        """Count an outcome from an executor. It isn't queued, because a run can outlast its term."""
+        self._held_up.pop(job, None)
         self._report.count(self._name_of(job), outcome)
 
     def refresh(self, *, force: bool = False) -> None:
+        """Call this on the leader's thread."""
+        while self._queued:
+            self._queued.popleft()()
         if self.is_wanted and (force or time.monotonic() >= self._refresh_at_s):
             self._refresh_at_s = time.monotonic() + REFRESH_S
             with logged_failure(self._election):

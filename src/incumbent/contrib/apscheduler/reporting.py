@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import Any
 
 from apscheduler.events import (
@@ -28,18 +29,24 @@ class ReportingScheduler(DispatchingScheduler):
         self._leader.report.upcoming = self._upcoming
         super()._on_elected()
 
+    def _on_finished(self, report: Callable[..., None], job_id: str, *args: Any, **kwargs: object) -> None:
+        if args and isinstance(args[0], BaseException):  # the executor has failed, which sends no event
+            self._leader.report.ended(job_id, outcome_of(args[0]))
+        super()._on_finished(report, job_id, *args, **kwargs)
+
     def _dispatch_event(self, event: Any) -> None:
         report = self._leader.report
         if event.code == EVENT_JOB_SUBMITTED:
-            report.started(event.job_id, event.scheduled_run_times[-1].timestamp())
+            runs = sum(each._instances.get(event.job_id, 0) for each in self._executors.copy().values())
+            report.started(event.job_id, event.scheduled_run_times[-1].timestamp(), overlaps=runs > 1)
         elif event.code == EVENT_JOB_MAX_INSTANCES:
             report.held_up(event.job_id, event.scheduled_run_times[0].timestamp())
             for _ in event.scheduled_run_times:
-                report.count(event.job_id, RunOutcome.SKIPPED)
+                report.dispatched(event.job_id, RunOutcome.SKIPPED)
         elif event.code == EVENT_JOB_MISSED:
-            report.count(event.job_id, RunOutcome.SKIPPED)
+            report.ended(event.job_id, RunOutcome.SKIPPED)
         elif event.code in (EVENT_JOB_EXECUTED, EVENT_JOB_ERROR):
-            report.count(event.job_id, outcome_of(event.exception))
+            report.ended(event.job_id, outcome_of(event.exception))
         super()._dispatch_event(event)
 
     def _upcoming(self, recorded: dict[str, float]) -> dict[str, float]:

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 from incumbent.errors import LeadershipLost
 from incumbent.leadership.reports.scheduled import SCHEDULE_CELL, ScheduledJob, read_jobs
 from incumbent.leadership.reports.tracing import logged_failure
+from incumbent.system.fork import delaying_forks
 
 OTHER_JOBS: Final = "(other)"
 """Stands for one-off jobs, whose ids may never recur, and for jobs beyond the limit on labels."""
@@ -73,7 +74,8 @@ class JobsReport:
 
     def _each(self, call: Callable[[JobInstrument], None]) -> None:
         for instrument_of in JOB_INSTRUMENTS.copy():
-            with logged_failure(self._election):
+            # A child would inherit the lock that prometheus_client holds while it writes.
+            with logged_failure(self._election), delaying_forks():
                 call(instrument_of(self._election))
 
 
@@ -94,7 +96,7 @@ class ScheduleReport:
         self._report = JobsReport(election)
         self._ticks = ticks
         self._at_least_once = at_least_once
-        self._unfinished = math.inf  # the first tick after the record, until a run has finished here
+        self._unfinished = math.inf  # the first tick that has neither finished nor been skipped
 
     # Not `contextmanager`, which replaces an exception whose attributes are read-only with its own.
     def __enter__(self) -> None:
@@ -119,7 +121,9 @@ class ScheduleReport:
         self._expect_after(last)
 
     def waiting(self, until: float) -> None:
-        self._report.expect({ONLY_JOB: until} if until < math.inf else {})
+        """Nothing is due, so every earlier tick has run or was skipped."""
+        self._unfinished = until
+        self._expect(until)
 
     async def run(self, at: float, work: Awaitable[object]) -> None:
         """Await the work for the tick `at`."""
@@ -138,4 +142,7 @@ class ScheduleReport:
     def _expect_after(self, at: float) -> None:
         if self._report.is_wanted:
             with logged_failure(self._election):
-                self.waiting(self._ticks(at))
+                self._expect(self._ticks(at))
+
+    def _expect(self, at: float) -> None:
+        self._report.expect({ONLY_JOB: at} if at < math.inf else {})
