@@ -56,6 +56,7 @@ groups:
           sum by (election, instance) (increase(incumbent_terms_total{
             election!~"lock/.*|semaphore/.*|[(]other[)]"}[15m]))
           - sum by (election, instance) (increase(incumbent_terms_ended_total[15m])) >= 3
+        for: 30s # from a new target's first two scrapes, Prometheus can extrapolate one term to three
         labels:
           severity: warning
         annotations:

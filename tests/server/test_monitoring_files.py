@@ -206,6 +206,15 @@ def test_the_overdue_alert_allows_for_delays_and_removals_but_survives_failovers
     assert ("IncumbentJobOverdue" in fired_alerts(FILES / "alerts.yml", scrapes, 15, tmp_path)) == fires
 
 
+def test_one_term_between_a_targets_first_scrapes_is_no_restart_loop(tmp_path):
+    begun = 'incumbent_terms_total{election="e",instance="a"}'
+    ended = 'incumbent_terms_ended_total{election="e",instance="a"}'
+    scrapes = [{} for _ in range(120)]
+    for second in (0, 15, 32, 45, 60, 75, 90, 105):  # the third is late
+        scrapes[second] = {begun: 2 if second else 1, ended: 0}
+    assert fired_alerts(FILES / "alerts.yml", scrapes, 1, tmp_path) == set()
+
+
 async def test_every_query_of_the_dashboard_returns_data(tmp_path):
     panels = json.loads((FILES / "grafana.json").read_text())["panels"]
     queries = [
