@@ -1,5 +1,6 @@
 """A `Client` in simulated time. `HostLoops` makes the one event loop stand for the client's and the application's."""
 
+import asyncio
 import os
 from contextlib import contextmanager
 from functools import partial
@@ -52,6 +53,7 @@ def client_of(cluster, loops, host=None):
 def watching_hosts(loops):
     """Make clients watch the event loop of each block's host."""
     by_host = {}
+    asyncio.get_running_loop().set_task_factory(None)  # an eager task would start without a host
 
     def watch(name, block, _, body):
         host = loops.host_of(block.task)
