@@ -237,8 +237,10 @@ class _Shutdown:
                 _report(logging.WARNING, text, term.election, self._grace_s)
         _wait_for_runs(grace_end_s + CLEAN_UP_S)
         self._may_exit = True
-        _signal_main_thread()
-        native.sleep(max(0.0, grace_end_s + 2 * CLEAN_UP_S - native.time.monotonic()))
+        while native.time.monotonic() < grace_end_s + 2 * CLEAN_UP_S:
+            if self._may_exit:  # Python misses a signal that arrives just before a blocking call
+                _signal_main_thread()
+            native.sleep(POLL_S)
         try:
             _report(
                 logging.WARNING, "the program has not ended after SIGTERM, so it exits without its clean-up"
