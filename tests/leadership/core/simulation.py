@@ -2,7 +2,7 @@
 
 Hosts compete for one lock while operators use every command. A block has several workers, which start and stop
 late, and each host's event loop is sometimes busy, so that waiters are skipped. A host can have two callers, which share a
-place. In every third seed, promotions end the terms. In every fifth, the callers use clients, and their own event loops
+place. In every third seed, promotions end the terms. In every fifth from 14 on, the callers use clients, and their own event loops
 hang for up to three TTLs. The check records when the work runs, and ignores its term:
 
 - Two holders never work at once, unless the earlier one's session has expired or it was removed by force.
@@ -312,7 +312,8 @@ def run_seed(seed):
     """Even seeds keep unused sessions, whose end would also remove a member that was left behind."""
     kept = patch("incumbent.leadership.core.pool.UNUSED_S_MAX", 100 * FREE_WITHIN_S)
     with kept if HAS_ALL_FORMS and seed % 2 == 0 else nullcontext():
-        new_run = partial(Run, has_promotions=seed % 3 == 2, has_clients=HAS_CLIENTS and seed % 5 == 4)
+        has_clients = HAS_CLIENTS and seed > 10 and seed % 5 == 4
+        new_run = partial(Run, has_promotions=seed % 3 == 2, has_clients=has_clients)
         return simulate(lambda sim: new_run(sim).play(), seed=seed)
 
 

@@ -60,7 +60,17 @@ def test_holders_never_work_at_once_under_operators_threads_and_busy_loops(seeds
         run = simulation.run_seed(seed)
         assert run.violations == [], f"seed {seed}"
         seen += run.seen
-    assert {"term", "evicted", "drained", "skip", "void skip", "dismissed", "kept by its work"} <= set(seen)
+    assert {"term", "evicted", "drained", "skip", "void skip"} <= set(seen)
+
+
+def test_holders_never_work_at_once_while_the_callers_of_clients_hang():
+    """P39."""
+    seen = Counter()
+    for seed in (14, 34):
+        run = simulation.run_seed(seed)
+        assert run.violations == [], f"seed {seed}"
+        seen += run.seen
+    assert {"dismissed", "kept by its work"} <= set(seen)
 
 
 @pytest.mark.slow

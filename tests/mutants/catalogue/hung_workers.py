@@ -8,8 +8,7 @@ SCHEDULES = "tests/recipes/test_supervised_schedules.py"
 CLOSING = "tests/leadership/blocking/test_closing_from_work.py::"
 SHUTDOWN = "tests/leadership/campaign/test_shutdown.py::"
 SIMULATION = (
-    "tests/leadership/core/test_release.py::"
-    "test_holders_never_work_at_once_under_operators_threads_and_busy_loops[0-10]"
+    "tests/leadership/core/test_release.py::test_holders_never_work_at_once_while_the_callers_of_clients_hang"
 )
 
 
