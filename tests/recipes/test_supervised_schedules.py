@@ -29,6 +29,7 @@ def play(story):
     simulate(main)
 
 
+@pytest.mark.slow
 def test_waits_for_the_next_run_and_for_the_engine_count_as_progress():
     async def story(lab, engine, new_schedule):
         terms = []
@@ -134,6 +135,7 @@ def test_on_stuck_raise_interrupts_a_job_that_never_checks_its_term(form, tmp_pa
 LIFESPANS = [leader_lifespan, partial(schedule_lifespan, every=0.05)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("new_lifespan", LIFESPANS, ids=["leader", "schedule"])
 @pytest.mark.parametrize("has_client", [True, False])
 async def test_a_lifespan_cancels_work_without_progress(new_lifespan, has_client, tmp_path):
@@ -167,6 +169,7 @@ def test_a_bad_option_is_rejected_before_anything_starts(field, tmp_path):
             client.schedule("x", every=1, **{field: "never"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stop", ["handover", "lifespan"])
 def test_a_run_whose_write_is_delayed_into_a_stop_is_left_to_the_next_leader(stop):
     async def story(lab, engine, new_schedule):

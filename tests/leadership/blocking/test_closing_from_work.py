@@ -11,7 +11,7 @@ from incumbent.leadership import connect
 from incumbent.leadership.blocking.connection import open_connections
 from tests.guardian.harness import PATIENCE_S, wait_until
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(60)]
 
 
 @pytest.fixture

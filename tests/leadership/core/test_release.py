@@ -63,6 +63,7 @@ def test_holders_never_work_at_once_under_operators_threads_and_busy_loops(seeds
     assert {"term", "evicted", "drained", "skip", "void skip"} <= set(seen)
 
 
+@pytest.mark.slow
 def test_holders_never_work_at_once_while_the_callers_of_clients_hang():
     """P39."""
     seen = Counter()
