@@ -55,7 +55,8 @@ def with_job(program, options='missed="run_all"'):
     return replace(program, r'every="\w+"', f'every="1s", {options}')
 
 
-(WORKER,) = (program.text for program in programs(ROOT / "docs/guides/schedules.md"))
+(JOBS,) = programs(ROOT / "docs/guides/schedules.md")
+WORKER = "import os\n" + replace(JOBS.text, r'Path.home\(\) / "election"', 'os.environ["INCUMBENT_URL"]')
 SHOP = blocks(ROOT / "docs/frameworks/fastapi.md", "python")[0]
 COMMANDS = {"worker": ("main",), "fastapi": ("uvicorn", "--port=0", "main:app")}
 PROGRAMS = {"worker": WORKER, "fastapi": SHOP}
