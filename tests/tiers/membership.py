@@ -39,13 +39,22 @@ REPEATED = (
     "engines/postgres/test_conformance.py",
     "engines/redis/test_conformance.py",
     # It runs these with other parameters.
+    *(f"cli/test_cli.py::*_that_it_does_not_use[command{number}" for number in (2, 3)),
+    "contrib/test_lifespan_client.py::*[url",
     "engines/test_conformance_pauses.py::*-0.7]",
+    *(f"engines/test_one_program.py::*_on_every_engine[{engine}]" for engine in ("cluster", "etcd")),
     "interop/test_judge.py::test_who_never_leads_is_named[left_out1]",
     "leadership/campaign/test_campaign.py::*_is_made_good[far behind]",
     "leadership/core/test_absence.py::*_always_slow_gets_its_turn[semaphore]",
     "leadership/core/test_absence.py::*_within_the_stated_bound[*-7-",
     "leadership/core/test_healthy_holder.py::*_just_before_a_renewal[*-30]",
+    "leadership/core/test_healthy_holder.py::*_just_before_a_renewal[on_stuck-",
     "leadership/hosts/test_generators.py::*_is_not_kept_alive[async cluster-t",
+    *(
+        f"leadership/hosts/test_generators.py::*_is_not_kept_alive[*-{form}]"
+        for form in ("campaign", "semaphore")
+    ),
+    "leadership/hosts/test_generators.py::*_after_somebody_has_asked[semaphore-",
     *(f"leadership/hosts/test_sharing.py::*_however_they_are_shared[{seed}]" for seed in (1, 2)),
     "recipes/test_sequence.py::*_and_lost_responses[0-1]",
     *(f"sim/test_common_predicates.py::*_runs_with_faults[{protocol}]" for protocol in ("paxos", "zab")),
@@ -59,6 +68,7 @@ REPEATED = (
     "leadership/campaign/test_refusals.py::test_one_refusal_of_a_thousand_",
     "leadership/core/test_absence.py::*_past_30_frozen_waiters_",
     "leadership/core/test_losing.py::test_renewals_never_overlap_",
+    "leadership/core/test_release.py::*_threads_and_busy_loops[0-10]",
     "recipes/test_lock_bursts.py::*_do_not_block_other_names",
     "sim/test_fast.py::test_a_soak_resumes_",
 )
