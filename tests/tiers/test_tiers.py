@@ -33,7 +33,8 @@ def selections(tier):
     command = ["make", "--dry-run", *TARGETS[tier]]
     recipes = subprocess.check_output(command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True)
     commands = [shlex.split(line) for line in recipes.splitlines() if f"--tier={tier} " in line]
-    return sorted(words[words.index("-m") + 1] if "-m" in words else "" for words in commands)
+    runs = [words for words in commands if "--collect-only" not in words]  # that step only compiles the tests
+    return sorted(words[words.index("-m") + 1] if "-m" in words else "" for words in runs)
 
 
 @pytest.fixture(scope="module")
