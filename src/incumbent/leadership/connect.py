@@ -312,8 +312,8 @@ def context_of(cluster: object) -> ClientContext:
         raise InvalidInput(
             "cluster",
             f"has type {type(cluster).__module__}.{type(cluster).__name__}",
-            "pass the value of `async with incumbent.connect(url)`, which you can open beside a Client. A Client "
-            "itself only supports client.schedule(), and Membership, Ring, Sequence and LeaderValue from "
+            "pass the value of `async with incumbent.connect(url)`, which you can open beside a Client. To use "
+            "the Client instead, call client.schedule(), or import Membership, Ring, Sequence or LeaderValue from "
             "incumbent.recipes.blocking",
         )
     return cast(Cluster, cluster)._context  # noqa: SLF001  - one subject in two layers, and nothing for users
