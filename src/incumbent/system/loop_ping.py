@@ -9,7 +9,7 @@ from contextvars import Context
 
 
 class LoopPing:
-    """It doesn't keep the other loop alive."""
+    """A callback that is pending until another event loop has run it. It doesn't keep that loop alive."""
 
     def __init__(self) -> None:
         self.is_pending = False

@@ -43,6 +43,7 @@ STOP_GRACE_S: Final = 8.0
 CLEAN_UP_S: Final = 0.75
 """After the grace period, cancelled work gets this long to end, and then the program as long again to exit."""
 POLL_S: Final = 0.01
+"""How often a shutdown checks its runs, and repeats its signal."""
 
 _runs: Final = set["weakref.ref[StoppableRun]"]()
 """Another thread can change a `WeakSet` while it is being copied."""
@@ -175,7 +176,7 @@ class StoppableRun:
 
 
 class _Shutdown:
-    """The process's only one."""
+    """The signal handler and the thread of `stop_on_sigterm`."""
 
     def __init__(self) -> None:
         self.is_requested = False
