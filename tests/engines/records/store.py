@@ -44,12 +44,15 @@ class World:
         self.faults = 0.0  # the share of requests that meet one
         self.slow_s = 1.0  # the longest delay
 
+    def new_store(self):
+        return SimStore(self)
+
     def engine(self, ppm=0):
         clock, _ = self.sim.host(ppm=ppm, offset_ns=self.rng.randrange(10**12))
         host = RecordHost(
             clock, Random(self.rng.random()), lambda: self.sim.clock.now_ns() // 10**6 + self.wall_offset_ms
         )
-        return RecordEngine(SimStore(self), "sim://", POLL_S, host)
+        return RecordEngine(self.new_store(), "sim://", POLL_S, host)
 
     def server_ms(self):
         return self.sim.clock.now_ns() // 10**6 + 10**9 + self.server_offset_ms

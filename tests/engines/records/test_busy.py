@@ -3,12 +3,14 @@
 import asyncio
 from collections import Counter
 from contextlib import aclosing
+from statistics import mean
 
 import pytest
 
 from incumbent.engines.api import Waiting
 from incumbent.engines.wakeups import SECOND_S
 from incumbent.sim.loop import simulate
+from tests.engines.records.crowd import compete
 from tests.engines.records.store import World
 from tests.engines.records.test_engine import simulated
 
@@ -66,6 +68,23 @@ def test_a_turn_takes_one_claim_and_about_as_many_requests_with_32_clients_as_wi
 def test_distant_waiters_wake_in_time_for_their_turns(work_s):
     """With two clients, nobody is distant."""
     assert costs(32, work_s)["idle_s"] < 1.25 * costs(2, work_s)["idle_s"]
+
+
+@pytest.mark.slow
+def test_on_shared_cores_32_clients_have_equal_turns_and_only_poll_more_than_8():
+    few, many = (compete(clients, after_s=1, seconds=2) for clients in (8, 32))
+    assert min(few.fairness, many.fairness) > 0.98
+    assert max(few.commits, many.commits) < 3.05
+    assert max(few.conflicts, many.conflicts) < 1.4
+    assert many.polls < few.polls + 1.5
+    assert many.requests < few.requests + 1.5 < 16.5
+
+
+@pytest.mark.slow
+def test_32_clients_that_begin_together_on_shared_cores_have_few_conflicts_and_similar_turns():
+    rounds = [compete(32, after_s=0, seconds=1.5, seed=seed) for seed in range(4)]
+    assert mean(each.conflicts for each in rounds) < 3
+    assert mean(each.fairness for each in rounds) > 0.93
 
 
 async def queue_of_four(world):

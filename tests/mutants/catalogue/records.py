@@ -334,6 +334,13 @@ RECORDS = (
         (*RARE_ORDERS, *SIMULATION),
     ),
     Mutant(
+        "joins that conflict on a record don't spread out",
+        GROUPS,
+        "if len(after.places) > length:",
+        "if False:",
+        (suite("tests/engines/records/test_busy.py"),),
+    ),
+    Mutant(
         "a poll does not notice that a session has ended",
         POLLING,
         "each for each in cursor.members if each[1] in live or each[1] not in sessions)",

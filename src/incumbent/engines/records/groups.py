@@ -24,9 +24,9 @@ from incumbent.system.recent import Recent
 CACHED_MAX: Final = 1024
 CACHED_BYTES_MAX: Final = 16 * 1024
 """Larger records are not cached."""
-JOIN_PAUSE_S_MAX: Final = 0.25
-"""A join that conflicts while the queue grows quickly pauses for about as long as it has tried, so that a crowd spreads out.
-In a queue of steady length, that would let others overtake it."""
+JOIN_PAUSE_S_MAX: Final = 0.5
+ATTEMPTS_PER_ARRIVAL: Final = 3
+"""For each member by which the queue has grown, a join that conflicts leaves room for up to this many attempts of others."""
 GroupStep: TypeAlias = Callable[[GroupRecord], GroupRecord]
 
 
@@ -92,7 +92,8 @@ class RecordGroups:
     ) -> GroupVersion:
         """Adds to `sent` the writes that reported a conflict. Each may have been repeated, and succeeded the first time."""
         name, backoff = stored.group.name, self._store.backoff()
-        began_ns = (now_ns := self._store.host.clock.now_ns)()
+        now_ns = self._store.host.clock.now_ns
+        tried_ns = now_ns()
         changed: bool | None = False
         length = 0
         for attempt in range(ATTEMPTS_MAX):
@@ -110,12 +111,14 @@ class RecordGroups:
             if await self._write(written, stored, run):
                 return written
             sent.append(written)
-            earlier, length = length, len(before.places)
-            if attempt and earlier + 1 < length < len(after.places):
-                spread_s = min(2 * (now_ns() - began_ns) / 1e9, JOIN_PAUSE_S_MAX)
-                await asyncio.sleep(self._store.host.rng.uniform(0, spread_s))
-            elif attempt:
-                await backoff.pause()
+            arrivals = max(0, len(before.places) - length)
+            length = len(before.places)
+            if attempt:
+                pause_s = backoff.next_s()
+                if len(after.places) > length:
+                    pause_s += self._join_pause_s(arrivals, (now_ns() - tried_ns) / 1e9)
+                await asyncio.sleep(pause_s)
+            tried_ns = now_ns()
             expected, (stored, _) = stored.version, await self.read(name, to_write=True)
             is_same_place = stored.view.place == written.view.place
             own = next((each for each in sent if each.version and stored.includes(each.version)), None)
@@ -126,6 +129,15 @@ class RecordGroups:
                     raise OutcomeUnknown(f"{name!r} changed too much to tell whether the write succeeded")
                 changed = None
         raise contended()
+
+    def _join_pause_s(self, arrivals: int, attempt_s: float) -> float:
+        """Spreads out a crowd, of which only one can succeed at a time.
+
+        Slow attempts and a growing queue show that the crowd is still there. The time that a join has already spent is no
+        such sign, and pausing by it would let those in the queue overtake the join that has waited longest.
+        """
+        spread_s = attempt_s * (1 + ATTEMPTS_PER_ARRIVAL * arrivals)
+        return self._store.host.rng.uniform(0, min(spread_s, JOIN_PAUSE_S_MAX))
 
     async def _write(self, written: GroupVersion, before: GroupVersion, run: bytes | None) -> bool:
         name, content = written.group.name, msgpack.encode(written.group)
