@@ -1,9 +1,11 @@
-"""Measures locks on MySQL: a handover after a wait, a failover, and the statements of an idle process.
+"""Measures locks on MySQL: a handover after a wait, a failover, and the statements of idle and busy processes.
 
 *handover*: processes take turns on one lock. A sample lasts from right before a release until the next holder has the
 lock. The baseline is our PostgreSQL engine, which is notified. The two alternate, so that other load slows both alike.
 *killed*: from SIGKILL until a candidate leads that has waited long enough to poll at the idle rate, with `fenced=True`.
 *idle*: the mean time between the statements of one process that waits in 1 and in 100 elections, as the server counts them.
+*busy*: 8 and 32 processes begin together on one lock, as in `locks.py`. A sample is a wait for the lock. The first round, in
+which they all join, is shown apart from the later ones. Reads, commits and failed swaps are for each turn, and include renewals.
 """
 
 from __future__ import annotations
@@ -13,14 +15,20 @@ import random
 import secrets
 import sys
 import time
+from collections import Counter
+from collections.abc import Iterator
 from contextlib import ExitStack
+from itertools import chain, pairwise
 from pathlib import Path
 from typing import Any, Final
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.engines import GUARDED, RIVALS, TTL_S, WARM_TRIALS, killed_ms, two
+from bench.lock_client import Work, clients, new_name, preload
+from bench.locks import CONNECTIONS, START_S, WORK_S, Sizes, compete, summarize
 from bench.report import case, parser, show
+from bench.rivals.locks import OURS
 from tests.engines.leading import opened
 from tests.servers.mysql import Mysql, mysql
 from tests.servers.postgres import postgres
@@ -32,6 +40,7 @@ HOLDS_S: Final = (0.03, 0.1, 1.0)
 SETTLE_S: Final = 10.0
 """After this time, a waiting member polls at the idle rate."""
 LOCK: Final = "lock"
+PARTS: Final = ("handover", "killed", "idle", "busy")
 
 
 def kills(url: str, trials: int) -> list[dict[str, Any]]:
@@ -89,17 +98,70 @@ async def idle(server: Mysql, elections: int, seconds: float) -> dict[str, Any]:
     return case(f"mysql idle in {elections} elections", [1e3 / rate], statements_per_s=round(rate, 1))
 
 
+def counters_at(server: Mysql, times_s: list[float]) -> Iterator[Counter[str]]:
+    with server.connect() as connection, connection.cursor() as cursor:
+        for time_s in times_s:
+            time.sleep(max(0, time_s - time.monotonic()))
+            cursor.execute(
+                "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_select', 'Com_update', 'Handler_update')"
+            )
+            yield Counter({name: int(value) for name, value in cursor.fetchall()})
+
+
+def busy(server: Mysql, processes: int, seconds: float) -> Iterator[dict[str, Any]]:
+    round_s = Sizes().round_s
+    name = new_name()
+    with clients(OURS, server.url(), processes) as crowd:
+        compete(crowd, round_s / 5)  # to warm up
+        start_s = time.monotonic() + START_S
+        times_s = [start_s, start_s + round_s, start_s + round_s + seconds]
+        for client in crowd:
+            client.start(Work.compete, name, (start_s, times_s[-1]), WORK_S, (WORK_S, WORK_S), None)
+        counters = list(counters_at(server, times_s))
+        turns = [client.result() for client in crowd]
+    periods = zip(("first round", "later"), pairwise(times_s), pairwise(counters), strict=True)
+    for period, (began_s, ended_s), (before, after) in periods:
+        waits_ms = [
+            1e3 * (turn.entered_s - turn.called_s)
+            for turn in chain.from_iterable(turns)
+            if began_s <= turn.entered_s < ended_s
+        ]
+        if not waits_ms:
+            raise SystemExit(f"none of {processes} processes had a turn in {ended_s - began_s:g} s")
+        found = summarize(turns, began_s, ended_s - began_s)
+        used = after - before
+        yield case(
+            f"mysql busy with {processes} processes, {period}",
+            waits_ms,
+            turns_per_s=round(found.per_s, 1),
+            fairness=round(found.fairness, 2),
+            reads=round(used["Com_select"] / len(waits_ms), 1),
+            commits=round(used["Handler_update"] / len(waits_ms), 1),
+            failed_swaps=round((used["Com_update"] - used["Handler_update"]) / len(waits_ms), 1),
+        )
+
+
 def main() -> None:
     arguments = parser(__doc__)
     arguments.add_argument("--trials", type=int, default=30, help="handovers for each holding time (30)")
     arguments.add_argument("--kills", type=int, default=8, help="killed leaders (8)")
-    arguments.add_argument("--seconds", type=float, default=30, help="of each idle measurement (30)")
+    arguments.add_argument("--seconds", type=float, default=30, help="of each idle or busy measurement (30)")
+    arguments.add_argument("--part", action="append", choices=PARTS, help="repeatable; the default is all")
     options = arguments.parse_args()
-    with mysql() as server, postgres() as baseline:
-        urls = {"mysql": server.url(), "postgresql": baseline.url()}
-        rows = [row for hold_s in HOLDS_S for row in handovers(urls, hold_s, options.trials)]
-        rows += kills(server.url(), options.kills)
-        rows += [asyncio.run(idle(server, elections, options.seconds)) for elections in (1, 100)]
+    parts = options.part or PARTS
+    rows: list[dict[str, Any]] = []
+    with mysql(max_connections=CONNECTIONS) as server:
+        if "handover" in parts:
+            with postgres() as baseline:
+                urls = {"mysql": server.url(), "postgresql": baseline.url()}
+                rows += [row for hold_s in HOLDS_S for row in handovers(urls, hold_s, options.trials)]
+        if "killed" in parts:
+            rows += kills(server.url(), options.kills)
+        if "idle" in parts:
+            rows += [asyncio.run(idle(server, elections, options.seconds)) for elections in (1, 100)]
+        if "busy" in parts:
+            preload()
+            rows += [row for count in Sizes().crowds for row in busy(server, count, options.seconds)]
     show("mysql", rows, as_json=options.json)
 
 
