@@ -13,7 +13,7 @@ recognize a retry.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeAlias, runtime_checkable
 
@@ -314,7 +314,8 @@ class Engine(Protocol):
         With the cursor of a `Roster`, at least one wake-up follows any later change to the group's members or
         cells. With the cursor of a `Waiting`, at least one follows when the member in front, or the waiting
         member itself, is gone. One departure therefore doesn't have to wake the whole queue. For a distant
-        member, that wake-up may be some seconds late while two or more are still in front.
+        member, that wake-up may be some seconds late while two or more are still in front. So may one for a
+        change that the only member of a lock or a semaphore makes itself (see `engines.quiet`).
 
         Raises:
             WatchLost: The watch ended. Read the group again, and watch from there.
@@ -413,6 +414,21 @@ class IndependentlyRenewingEngine(Protocol):
 
 
 @runtime_checkable
+class LossCountingEngine(Protocol):
+    """Optional: let the holder of a lock notice a lost connection in its first second, in which it has no watch."""
+
+    def count_lost_connections(self) -> int:
+        """Return a number that changes when a connection is lost. It sends no request, and is called every 50 ms."""
+        ...
+
+
+def count_lost_connections(engine: object) -> int:
+    """The result of `LossCountingEngine`'s method, or 0 without it."""
+    count: Callable[[], int] | None = getattr(engine, "count_lost_connections", None)
+    return 0 if count is None else count()
+
+
+@runtime_checkable
 class ListingEngine(Protocol):
     """Optional: enumerate and remove groups. `incumbent list`, `incumbent prune` and the dashboard need this."""
 
@@ -440,7 +456,7 @@ class AnnouncingEngine(Protocol):
         """Yield the name of each group whose members or cells may have changed. Writes nothing.
 
         None means that any group may have changed, and is always the first item: nothing after it is missed. Only the expiry
-        of a session may go unreported. Raises WatchLost and EngineUnavailable.
+        of a session, and a lock that is free again within a second, may go unreported. Raises WatchLost and EngineUnavailable.
         """
         ...
 

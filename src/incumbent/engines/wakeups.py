@@ -1,8 +1,8 @@
 """Wakes the watches of a process when a group changes: by notifications from the server, or by looking at intervals.
 
-Every change is announced on one common channel, which is all that earlier releases know. In addition, a member that leaves
-rings the *bells* of those that it concerns, on their sessions' own channels. A waiter whose two predecessors do that needs only
-its bell. The process leaves the common channel while no watch needs it.
+Changes are announced on one common channel, which is all that earlier releases know. `quiet` has the exception. In addition, a
+member that leaves rings the *bells* of those that it concerns, on their sessions' own channels. A waiter whose two predecessors
+do that needs only its bell. The process leaves the common channel while no watch needs it.
 
 Only the first member can lead, so a late or lost wake-up costs time but not safety. Watches of a whole queue need the common
 channel, and so does a waiter behind a member of an earlier release. That one counts the notifications before it claims again.
@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 from weakref import WeakValueDictionary
 
+from incumbent.engines.quiet import may_be_quiet
 from incumbent.errors import IncumbentError, WatchLost
 from incumbent.system.recent import Recent
 from incumbent.system.tasks import start_task
@@ -164,6 +165,11 @@ class Wakeups:
         place, bell = message[:1], "\0" + message[2:]
         self._rings[bell] = self.sequence, place == "1"
         if (news := self._news.pop(bell, None)) is not None:
+            news.set()
+
+    def updated(self, group: str) -> None:
+        """This process has changed a member's value. If that was quiet, its watches would later take it for another's change."""
+        if may_be_quiet(group) and (news := self._news.pop(group, None)) is not None:
             news.set()
 
     # --- for watches ----------------------------------------------------------------------------------------------

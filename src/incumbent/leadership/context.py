@@ -20,6 +20,7 @@ from incumbent.leadership.state.election_state import ElectionState, read_electi
 from incumbent.leadership.support.environment import (
     after_known_wait,
 )
+from incumbent.leadership.support.free_locks import FreeLocks
 from incumbent.leadership.support.queue_lock import QueueLock
 from incumbent.leadership.support.turns import Lane, Turns
 from incumbent.system.recent import Recent
@@ -54,6 +55,7 @@ class ClientContext(CoreContext):
         )
         self.taken_s = Recent[str, float](TAKEN_MAX)  # when a member last gave up behind others, by election
         self._timers = dict[float, Timers]()
+        self.free_locks = FreeLocks(self.engine, self.engine_status)
 
     def timers(self, delay_s: float) -> Timers:
         """The shared timers for a delay, which must be a constant of this cluster object."""

@@ -10,11 +10,13 @@ import asyncio
 import os
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
 from incumbent.engines.inputs import check_name
+from incumbent.engines.quiet import may_be_quiet
 from incumbent.errors import IncumbentError, InvalidInput
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.eviction import remove_by_force, remove_waiters
@@ -47,6 +49,7 @@ from incumbent.leadership.state.history import Record, as_told
 from incumbent.leadership.state.names import host_of, is_called
 from incumbent.leadership.state.queue import QueueEntry, obstacle, possible_holder
 from incumbent.leadership.support.environment import log
+from incumbent.leadership.support.free_locks import WATCHED_AFTER_S
 from incumbent.leadership.watch import wait_until
 
 OBEY_S: Final = 10.0
@@ -220,7 +223,8 @@ class Operations:
         Args:
             candidate: The candidate's name.
             force: Remove a leader immediately. A successor can then start before the old leader notices, and
-                only fencing tokens keep their writes apart.
+                only fencing tokens keep their writes apart. For a lock that was just acquired, this first
+                waits for up to two seconds, until its holder would notice.
             reason: ``"evicted"``, ``"maintenance"`` or ``"faulty"``. The leader's process receives it, and
                 the history shows it.
 
@@ -241,6 +245,8 @@ class Operations:
             return Outcome(code=ResultCode.NO_CANDIDATE, candidate=candidate)
         done = Outcome(code=ResultCode.DONE, candidate=candidate)
         if force:
+            if found[0] is state.queue[0] and may_be_quiet(election):
+                await wait_until(context, election, partial(_would_notice, found[0]), WATCHED_AFTER_S)
             for one in reversed(found):  # so that no other candidate of that name follows the leader
                 if (
                     await remove_by_force(context, election, one)
@@ -339,6 +345,15 @@ class Operations:
 
 def _leader(state: ElectionState) -> QueueEntry | None:
     return find_leader(state.queue, state.roster.token, state.control, state.records)
+
+
+def _would_notice(first: QueueEntry, state: ElectionState) -> bool | None:
+    """Return True if this member of a lock watches its queue or has no work, and None if that isn't known yet: see `free_locks`."""
+    holder = possible_holder(state.queue)
+    if holder is None or holder.info is None or holder.ended or not _same(holder, first):
+        return True
+    is_recorded = any(record.token == state.roster.token for record in state.records)
+    return is_recorded or holder.info.since_ms is not None or None
 
 
 def _same(one: QueueEntry | None, other: QueueEntry) -> bool:

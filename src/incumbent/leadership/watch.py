@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import TypeVar
 
 from incumbent.engines.api import Engine
+from incumbent.engines.quiet import OBSERVE_EVERY_S, may_be_quiet
 from incumbent.errors import EngineError
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.state.election_state import ElectionState
@@ -91,7 +92,7 @@ async def wait_until(
                     watch = await renewed_watch(former, context, election, state.roster.cursor, backoff)
                     # A new watch: read again first, since the cells may have changed before it began.
                     if watch is former:
-                        await watch.wait(context.outage_s)
+                        await watch.wait(_poll_s(context, election))
     except TimeoutError:
         context.engine_status.gave_up(election)
         return None
@@ -156,7 +157,12 @@ async def follow_group(
                 continue
             watch = await renewed_watch(watch, context, group, cursor(found), backoff)
             # With a timeout, because engines differ in what they announce, and because silence does not prove contact.
-            await watch.wait(context.outage_s)
+            await watch.wait(_poll_s(context, group))
     finally:
         if watch is not None:
             watch.close()
+
+
+def _poll_s(context: ClientContext, group: str) -> float:
+    """How long a process that isn't a member of the group relies on its watch."""
+    return min(context.outage_s, OBSERVE_EVERY_S) if may_be_quiet(group) else context.outage_s

@@ -239,6 +239,9 @@ class HttpClient:
         finally:
             connection.close()
 
+    def count_lost_connections(self) -> int:
+        return self._pool.count_lost() + self._reserved.count_lost()
+
     def close_idle(self) -> None:
         """Make the next request use a new connection."""
         self._pool.clear()

@@ -44,6 +44,7 @@ class ConnectionPool(Generic[C]):
         self._now_ns: Callable[[], int] = BoottimeClock().now_ns
         self._idle: list[tuple[float, C]] = []  # with the time at which each expires, oldest first
         self._timer: asyncio.TimerHandle | None = None
+        self._lost = 0
 
     def __iter__(self) -> Iterator[C]:
         """The idle connections."""
@@ -61,8 +62,15 @@ class ConnectionPool(Generic[C]):
             _, connection = self._idle.pop()
             if self._is_usable(connection):
                 return connection
-            self._close(connection)
+            self._lose(connection)
         return None
+
+    def count_lost(self) -> int:
+        """Close the idle connections that are no longer usable, and return how many were lost or discarded so far."""
+        for idle in [each for each in self._idle if not self._is_usable(each[1])]:
+            self._idle.remove(idle)
+            self._lose(idle[1])
+        return self._lost
 
     def give_back(self, connection: C, *, keep: bool = True) -> None:
         if self.closed or not keep or len(self._idle) >= self._idle_max:
@@ -78,7 +86,7 @@ class ConnectionPool(Generic[C]):
 
         A balancer that forgot this connection may have forgotten those too, and each would cost another timeout.
         """
-        self._close(connection)
+        self._lose(connection)
         self.clear()
 
     def clear(self) -> None:
@@ -92,6 +100,10 @@ class ConnectionPool(Generic[C]):
         if self._timer is not None:
             self._timer.cancel()
         self.clear()
+
+    def _lose(self, connection: C) -> None:
+        self._lost += 1
+        self._close(connection)
 
     def _close_expired(self) -> None:
         now_s = self._now_ns() / 1e9

@@ -102,6 +102,7 @@ class ClusterEngine:
         voter: Voter | None = None,
         tls: TlsFiles | None = None,
         disconnect: Callable[[], None] = lambda: None,
+        count_lost_connections: Callable[[], int] = lambda: 0,
     ) -> None:
         self.voter = voter
         """The voter that this process runs; None if there is none."""
@@ -115,6 +116,7 @@ class ClusterEngine:
         self._owner = OwningProcess()
         self._closed = False
         self.idle = IdleTimer(disconnect)
+        self.count_lost_connections = count_lost_connections
         self._unanswered = UnansweredRequests()
         self._waiters = Waiters(DistantMembers(INCARNATION_KEY, self._read))
         self._resent_leaves = 0

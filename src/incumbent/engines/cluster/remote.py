@@ -90,6 +90,7 @@ def _engine(
         voters=lambda: client.addresses,
         tls=files,
         disconnect=lambda: client.disconnect(seeds),
+        count_lost_connections=client.count_lost_connections,
     )
 
 

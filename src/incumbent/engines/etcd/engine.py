@@ -458,6 +458,9 @@ class EtcdEngine:
                     if group is not None and group.startswith(prefix):
                         yield group
 
+    def count_lost_connections(self) -> int:
+        return self._gateway.count_lost_connections()
+
     async def close(self) -> None:
         if self._gateway.closed or not self._owner.is_current:
             return  # closed already, or in a forked child, where the connections belong to the parent

@@ -205,6 +205,9 @@ class Gateway:
         finally:
             connection.close()
 
+    def count_lost_connections(self) -> int:
+        return sum(client.count_lost_connections() for client in self._clients.values())
+
     def close_idle(self) -> None:
         for client in self._clients.values():
             client.close_idle()

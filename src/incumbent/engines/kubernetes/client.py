@@ -89,6 +89,9 @@ class ApiServer:
         """The Lease API for one call, until that time of the event loop."""
         return Leases(self, deadline_s)
 
+    def count_lost_connections(self) -> int:
+        return self._http.count_lost_connections()
+
     def close_idle(self) -> None:
         self._http.close_idle()
 

@@ -571,6 +571,9 @@ class KubernetesEngine(HasOverdueMarks[str]):
         except SessionGone:
             raise NotFirst("the member's session has ended") from None
 
+    def count_lost_connections(self) -> int:
+        return self._server.count_lost_connections()
+
     def _disconnect(self) -> None:
         self.overdue_marks.stop_looking()
         self._informer.pause()

@@ -22,10 +22,13 @@ from incumbent.engines.postgres.functions import (
     Function,
     select_with_header,
 )
+from incumbent.engines.quiet import LOCK_PREFIX, SEMAPHORE_PREFIX
 
 SAMPLED_PAGES: Final = 8
 """Pages of `team` in which a sweep also looks for rows that other processes left."""
 SESSIONS_PER_SWEEP_MAX: Final = 64
+HELD_LOCKS_MAX: Final = 4096
+"""Locks whose quiet changes `watch_groups` reports. A dashboard finds the others by listing."""
 TRIGGER: Final = "continue_counters"
 
 _HAS_TRIGGER: Final = f"""EXISTS (
@@ -154,3 +157,13 @@ FINGERPRINT: Final = select_with_header(
 )"""
 ).encode()
 """Differs after any change of a group with the prefix."""
+HELD_LOCKS: Final = select_with_header(
+    f"""(
+    SELECT json_object_agg(name, changes) FROM (
+        SELECT name, changes FROM team WHERE name IN (
+            SELECT team FROM member WHERE starts_with(team, %s)
+            AND (starts_with(team, '{LOCK_PREFIX}') OR starts_with(team, '{SEMAPHORE_PREFIX}'))
+        ) ORDER BY name LIMIT {HELD_LOCKS_MAX}
+    ) AS held
+)"""
+).encode()

@@ -261,6 +261,7 @@ class PostgresEngine(HasOverdueMarks[bytes]):
         if not queries.is_named(member):
             raise queries.member_gone(member)
         await self._call(queries.only_own(queries.update(member, value), self._own.get(member)))
+        self._wakeups.updated(member.group)
 
     async def leave(self, member: Member) -> bool:
         was_there = await self._remove(member, self._own.get(member))
@@ -338,8 +339,12 @@ class PostgresEngine(HasOverdueMarks[bytes]):
         return await self._call(queries.prune(group, cells))
 
     async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
-        query = queries.fingerprint(prefix)
-        names = self._announcer.watch(self._wakeups, prefix, lambda: self._ask(query, self._calls))
+        names = self._announcer.watch(
+            self._wakeups,
+            prefix,
+            partial(self._ask, queries.fingerprint(prefix), self._calls),
+            partial(self._ask, queries.held_locks(prefix), self._calls),
+        )
         with self._wakeups.watching():
             async with aclosing(names):
                 async for name in names:
@@ -382,6 +387,9 @@ class PostgresEngine(HasOverdueMarks[bytes]):
                     news = self._wakeups.news(group)  # before waking the caller, so that no change is missed
                     yield
                     await self._wakeups.wait(news, losses)
+
+    def count_lost_connections(self) -> int:
+        return self._calls.count_lost_connections() + self._renewals.count_lost_connections()
 
     def _stop_tasks(self) -> None:
         if self._expiry_task is not None:

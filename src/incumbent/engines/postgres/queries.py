@@ -376,6 +376,15 @@ def fingerprint(prefix: str) -> PostgresQuery[bytes | None]:
     )
 
 
+def held_locks(prefix: str) -> PostgresQuery[dict[str, int]]:
+    """The number of changes of each lock or slot with this prefix that has a member."""
+
+    def read(reply: PostgresReply) -> dict[str, int]:
+        return dict(json.loads(reply.found[0] or b"{}"))
+
+    return PostgresQuery("held_locks", (prefix,), read, writes=False, sql=cleanup_sql.HELD_LOCKS)
+
+
 def has_cleanup() -> PostgresQuery[bool]:
     return PostgresQuery(
         "has_cleanup", (), lambda reply: reply.found[0] == b"t", writes=False, sql=cleanup_sql.IS_INSTALLED

@@ -4,7 +4,7 @@ They share their main steps with those in `functions`, and are optional: a role 
 The shared steps return if they fail, so whatever follows them here only runs after a success.
 
 A commit that notifies holds a server-wide lock during its flush, and while it waits for a standby. So these functions only collect
-their notifications in a setting of the connection, which a rollback undoes. `AFTER_COMMIT` sends them, and needs no flush.
+their notifications in a setting of the connection, which a rollback undoes. `notifying` sends them, and needs no flush.
 If the backend dies in between, or a client that doesn't ring removes a member, waiters notice at their next routine check.
 
 A member that `stand` creates behind another gets a mark: a second `member` row, with its revision, the incarnation and the
@@ -78,7 +78,7 @@ def _bells_to_ring(removed: str) -> str:
 
 
 def _stand() -> Function:
-    shared = functions.stand(notify="NULL")  # a plain NOTIFY follows: see `AFTER_COMMIT`
+    shared = functions.stand(notify="NULL")  # see `notifying`
     mark_if_created = f"""
     -- Only the request that created the member has its number. A repeated one may arrive after a successful claim.
     IF r_ahead IS NOT NULL AND r_changes > r_before THEN
@@ -178,9 +178,13 @@ ANY: Final = f"notify_{_DIGEST}"
 CREATE: Final = f"CREATE FUNCTION {ANY}{_NOTIFY}" + "".join(
     function.create(NAMES[operation]) for operation, function in _FUNCTIONS.items()
 )
-AFTER_COMMIT: Final = f"SELECT %s.{ANY}()".encode()
-"""Takes the schema. A `stand` concerns only its own group and rarely fails, so a plain NOTIFY follows it instead, which is cheaper."""
-COLLECTING: Final = frozenset(["update", "write_cells", "remove", "end_sessions", "leave_others"])
+SEND: Final = f"%s.{ANY}()".encode()
+"""An SQL expression that sends the collected notifications. Takes the schema."""
+DISCARD: Final = b"set_config('incumbent.news', '', false)"
+HAS_GROUPS: Final = (
+    f"EXISTS (SELECT FROM unnest({_NEWS}) AS news WHERE strpos(news, ' ') < length(news))".encode()
+)
+"""False after the end of a session without members, which only changes the group without a name."""
 
 
 def are_usable(schema: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final
 
@@ -9,6 +10,7 @@ import psycopg
 
 from incumbent.engines.postgres.hosts import PostgresHosts
 from incumbent.engines.postgres.refusals import translated
+from incumbent.engines.quiet import OBSERVE_EVERY_S
 from incumbent.engines.wakeups import Ready, Wake, Wakeups
 from incumbent.errors import EngineUnavailable, WatchLost
 from incumbent.system.response_timeout import ResponseTimeout
@@ -36,14 +38,23 @@ class GroupAnnouncer:
                 names.add(group if len(names) < ANNOUNCED_MAX else None)
 
     async def watch(
-        self, source: Wakeups, prefix: str, fingerprint: Callable[[], Awaitable[object]]
+        self,
+        source: Wakeups,
+        prefix: str,
+        fingerprint: Callable[[], Awaitable[object]],
+        held_locks: Callable[[], Awaitable[dict[str, int]]],
     ) -> AsyncGenerator[str | None, None]:
-        """Without notifications this polls `fingerprint`, and cannot tell which group changed."""
-        losses, key, names = source.losses, object(), set[str | None]()
+        """Polls `held_locks` for quiet changes. Without notifications it polls `fingerprint`, and can't tell which group changed."""
+        losses = source.losses
+        key = object()
+        names = set[str | None]()
+        now_s = asyncio.get_running_loop().time
         await source.prepare()
         self._readers[key] = (prefix, names)
         try:
             seen = await fingerprint() if source.polls else None
+            held = {} if source.polls else await held_locks()
+            due_s = now_s() + OBSERVE_EVERY_S
             yield None
             while losses == source.losses:
                 if names:
@@ -51,11 +62,18 @@ class GroupAnnouncer:
                     names.clear()
                     for name in batch:
                         yield name
-                    continue
-                await source.wait(source.news(ANY_GROUP), losses)
-                if source.polls and (found := await fingerprint()) != seen:
-                    seen = found
-                    yield None
+                elif source.polls:
+                    await source.wait(source.news(ANY_GROUP), losses)
+                    if (found := await fingerprint()) != seen:
+                        seen = found
+                        yield None
+                elif now_s() < due_s:
+                    await source.wait(source.news(ANY_GROUP), losses, due_s - now_s())
+                else:
+                    before = held
+                    held = await held_locks()
+                    due_s = now_s() + OBSERVE_EVERY_S
+                    names.update(name for name, _ in before.items() ^ held.items())
             raise WatchLost("the connection for notifications was lost")
         finally:
             del self._readers[key]

@@ -26,6 +26,7 @@ from incumbent.engines.api import (
 from incumbent.engines.checked import checked
 from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.known_wait import known_wait
+from incumbent.engines.quiet import may_be_quiet, queue_of_slot
 from incumbent.engines.redis import scripts
 from incumbent.engines.redis.guarantees import guarantees
 from incumbent.engines.redis.outages import RedisOutages
@@ -35,7 +36,7 @@ from incumbent.engines.redis.replicas import ReplicaCount
 from incumbent.engines.redis.rights import IN_SCRIPTS, recommended
 from incumbent.engines.redis.scripts import Script
 from incumbent.engines.redis.settings import RedisSettings
-from incumbent.engines.redis.wakeups import next_change, subscribe, wakeups
+from incumbent.engines.redis.wakeups import next_change, subscribe_to_all, wakeups
 from incumbent.engines.redis.wire import Word
 from incumbent.engines.reference import Reference, check_url, session_id
 from incumbent.engines.renewal_lanes import RenewalLanes, uses_own_connection
@@ -214,7 +215,7 @@ class RedisEngine:
     ) -> tuple[Member, Claimed | Waiting]:
         own, since = self._session_id(session.ref), self._wakeups.sequence
         head, (revision, *answer) = await self._join(
-            scripts.STAND, own.hex(), group, value, *_cell_arguments(cell), to_lead=True
+            scripts.STAND, own.hex(), group, value, _quiet_flag(group), *_cell_arguments(cell), to_lead=True
         )
         member = _member(group, int(revision))
         return member, self._stands(member, head, answer, since)
@@ -238,18 +239,28 @@ class RedisEngine:
 
     async def update(self, member: Member, value: bytes) -> None:
         _check_id(member)
-        _, (said, *_) = await self._run(scripts.UPDATE, member.group, member.revision, value)
+        _, (said, *_) = await self._run(
+            scripts.UPDATE, member.group, member.revision, value, _quiet_flag(member.group)
+        )
         if said != b"ok":
             _refuse(said, member)
+        self._wakeups.updated(member.group)
 
     async def leave(self, member: Member) -> bool:
-        if not _is_named(member):
-            return False
-        _, (removed, *_) = await self._run(scripts.REMOVE, member.group, member.revision)
-        return bool(removed)
+        if not may_be_quiet(member.group):
+            return await self._remove(scripts.REMOVE, member)
+        if (queue := queue_of_slot(member.group)) is None:
+            return await self._remove(scripts.LEAVE, member)
+        return await self._remove(scripts.LEAVE, member, queue)
 
     async def remove(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
-        return await self.leave(Member(group, id, revision))
+        return await self._remove(scripts.REMOVE, Member(group, id, revision))
+
+    async def _remove(self, script: Script, member: Member, *arguments: str) -> bool:
+        if not _is_named(member):
+            return False
+        _, (removed, *_) = await self._run(script, member.group, member.revision, *arguments)
+        return bool(removed)
 
     async def skip(self, group: str, id: str, revision: int) -> bool:  # noqa: A002  - the member's id
         if not _is_named(Member(group, id, revision)):
@@ -337,7 +348,7 @@ class RedisEngine:
 
     async def watch_groups(self, prefix: str = "") -> AsyncGenerator[str | None, None]:
         """Has a connection of its own, so that a slow reader delays no election."""
-        link = await subscribe(self._calls, self._settings)
+        link = await subscribe_to_all(self._calls, self._settings)
         try:
             if self._calls.closed:
                 raise WatchLost("this engine is closed")
@@ -376,6 +387,9 @@ class RedisEngine:
             words += [name, version]
         _, (pruned, *_) = await self._run(scripts.PRUNE, group, *words)
         return bool(pruned)
+
+    def count_lost_connections(self) -> int:
+        return self._calls.count_lost_connections() + self._renewals.count_lost_connections()
 
     def _disconnect(self) -> None:
         self._wakeups.disconnect()
@@ -461,6 +475,10 @@ class RedisEngine:
 
 def _member(group: str, revision: int) -> Member:
     return Member(group, f"{revision:x}", revision)
+
+
+def _quiet_flag(group: str) -> str:
+    return "1" if may_be_quiet(group) else "0"
 
 
 def _cell_arguments(cell: str | None) -> tuple[str, ...]:

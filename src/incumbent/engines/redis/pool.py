@@ -132,6 +132,9 @@ class RedisPool:
     def open_link(self) -> RedisConnection | None:
         return next((each for each in (self._link, *self._idle) if each is not None and each.is_open), None)
 
+    def count_lost_connections(self) -> int:
+        return self._failures + self._idle.count_lost()
+
     def share_with(self, other: RedisPool) -> None:
         self.other, other.other, self.shortage = other, self, other.shortage
 

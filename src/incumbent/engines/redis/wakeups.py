@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from incumbent.engines.redis.connection import RedisConnection
 from incumbent.engines.redis.pool import RedisPool
-from incumbent.engines.redis.scripts import EVERY_GROUP
+from incumbent.engines.redis.scripts import EVERY_GROUP, QUIET_CHANNEL
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wire import ErrorReply
 from incumbent.engines.wakeups import COMMON, Ready, Wake, Wakeups
@@ -60,14 +60,23 @@ def _name(settings: RedisSettings, channel: str = COMMON) -> str:
     return "{" + settings.namespace + "}wake" + (channel and f":{channel}")
 
 
-async def subscribe(pool: RedisPool, settings: RedisSettings, channel: str = COMMON) -> RedisConnection:
-    """Open a connection that receives every later message. The caller closes it.
+async def subscribe_to_all(pool: RedisPool, settings: RedisSettings) -> RedisConnection:
+    """Like `subscribe`, for every change including the quiet ones."""
+    try:
+        return await subscribe(pool, settings, COMMON, QUIET_CHANNEL)
+    except Unsupported:
+        # The permissions of earlier releases only cover the common channel. Such a user's changes are never quiet.
+        return await subscribe(pool, settings, COMMON)
+
+
+async def subscribe(pool: RedisPool, settings: RedisSettings, *channels: str) -> RedisConnection:
+    """Open a connection that receives every later message on these channels. The caller closes it.
 
     Raises EngineUnavailable, NotAllowed, Unsupported.
     """
     link = await pool.connect()
     try:
-        if await link.ask_optional("SUBSCRIBE", _name(settings, channel)) is None:
+        if await link.ask_optional("SUBSCRIBE", *(_name(settings, each) for each in channels)) is None:
             raise Unsupported(
                 f"{settings.shown}: SUBSCRIBE is rejected, by a proxy or because the user lacks +subscribe"
             )

@@ -201,6 +201,9 @@ class ZooKeeperEngine:
         async with self.store.turn():
             return await listing.prune_group(self.store, group, cells)
 
+    def count_lost_connections(self) -> int:
+        return self.store.kazoo.losses
+
     async def close(self) -> None:
         if self.store.closed or not self.store.owner.is_current:
             return  # closed already, or in a forked child, where the connections belong to the parent

@@ -66,6 +66,7 @@ class KazooConnection:
         self._up = asyncio.Event()
         self._closed = False
         self._connection = 0  # number of the connection, raised by kazoo's thread
+        self.losses = 0  # of connections that this process didn't close
         self._in_flight = 0
         self._latest: Any = None  # kazoo's result for the latest request
         self._silent_since_s = 0.0  # also set by kazoo's thread, so a blocked event loop is no silence
@@ -277,6 +278,7 @@ class KazooConnection:
         if cause == KeeperState.AUTH_FAILED:
             self._fail(refusal(wire.AUTH_FAILED))
         if state != KazooState.CONNECTED:
+            self.losses += 1
             self._on_lost()
         elif not self._replacing:
             self._up.set()

@@ -49,6 +49,8 @@ class TermMonitor:
         body: Body,
         lane: Lane,
         policy: Callable[[], LeaderPolicy],
+        *,
+        is_free_lock: bool,
     ) -> None:
         self.cause = ""  # the engine's message, if it has ended the term
         self._context, self._claimed, self._term_state = context, claimed, term_state
@@ -61,7 +63,7 @@ class TermMonitor:
         self._body = body
         self._tasks: list[asyncio.Task[None]] = []
         # Many terms are over by then, and never need the task.
-        self._starts = context.timers(LOOK_AGAIN_S_MIN)
+        self._starts = context.free_locks if is_free_lock else context.timers(LOOK_AGAIN_S_MIN)
         self._starts.set(self._begin)
         if candidacy.probe is not None:
             name = f"incumbent-monitor-{self._election}-health"

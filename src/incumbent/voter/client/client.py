@@ -113,6 +113,7 @@ class ClusterClient:
         self._awaited_until_s: dict[str, float] = {}
         self._redial_s: dict[str, float] = {}  # by voter, when `_redial` may dial it again
         self._callers: dict[str, asyncio.Task[VoterConnection]] = {}
+        self._replaced = 0  # connections that were lost and dialled again
         self._retired: dict[str, VoterConnection] = {}  # by voter, the connection that was replaced last
         self._sent: dict[asyncio.Future[AnswerOutcome], str] = {}  # open requests, with their voters
         self._asked: dict[
@@ -219,6 +220,10 @@ class ClusterClient:
         caller = self._open_caller(name)
         if caller is not None and caller.hello is not None and id_of(caller.hello) != leader:
             self._retire_caller(name, caller)  # another node runs at the leader's former address
+
+    def count_lost_connections(self) -> int:
+        dialled = (task.result() for task in self._callers.values() if task.done() and _dialled(task))
+        return self._replaced + sum(not caller.is_open for caller in dialled)
 
     def disconnect(self, seeds: Sequence[Address]) -> None:
         """Close the connections until the next request. That also tries `seeds`, because the voters may have changed by then."""
@@ -518,6 +523,7 @@ class ClusterClient:
         """The open connection to `name`. Concurrent callers share one attempt to dial."""
         task = self._callers.get(name)
         if task is not None and task.done() and not (_dialled(task) and task.result().is_open):
+            self._replaced += _dialled(task)
             task = None
         if task is None:
             on_led = partial(self._on_led, name) if self._local is None else None

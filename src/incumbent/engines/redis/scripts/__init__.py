@@ -40,8 +40,25 @@ Who leads: the first entry of m:<group> whose session lives and has that revisio
 from __future__ import annotations
 
 from incumbent.engines.redis.scripts.cells import LIST, PRUNE, READ, WRITE
-from incumbent.engines.redis.scripts.members import CLAIM, JOIN, PEEK, PLACE, REMOVE, ROSTER, STAND, UPDATE
-from incumbent.engines.redis.scripts.prelude import FAILOVER_MARGIN_MS, FORMAT, MARKS_MAX, PRELUDE, Script
+from incumbent.engines.redis.scripts.members import (
+    CLAIM,
+    JOIN,
+    LEAVE,
+    PEEK,
+    PLACE,
+    REMOVE,
+    ROSTER,
+    STAND,
+    UPDATE,
+)
+from incumbent.engines.redis.scripts.prelude import (
+    FAILOVER_MARGIN_MS,
+    FORMAT,
+    MARKS_MAX,
+    PRELUDE,
+    QUIET_CHANNEL,
+    Script,
+)
 from incumbent.engines.redis.scripts.server import BUMP, HELLO, RESUME, SINCE_EVENT, TRIAL, TRIAL_OF_INFO
 from incumbent.engines.redis.scripts.sessions import DROPPED_MAX, END, EVERY_GROUP, LEAVE_OTHERS, OPEN, RENEW
 
@@ -55,6 +72,7 @@ __all__ = [
     "FORMAT",
     "HELLO",
     "JOIN",
+    "LEAVE",
     "LEAVE_OTHERS",
     "LIST",
     "MARKS_MAX",
@@ -63,6 +81,7 @@ __all__ = [
     "PLACE",
     "PRELUDE",
     "PRUNE",
+    "QUIET_CHANNEL",
     "READ",
     "REMOVE",
     "RENEW",

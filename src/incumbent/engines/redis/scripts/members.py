@@ -36,12 +36,12 @@ local function sweep(time)
         if front then call('ZADD', P .. 'due', time + left(front) + 1, due[1]) else forget(due[1]) end
     end
 end
-local function join(session, group, value)
+local function join(session, group, value, may_be_quiet)
     local row, revision = P .. 'g:' .. group, now()
     local time = math.floor(revision / 1000)
     sweep(time)
     local known = call('HMGET', row, 'last', 'changes')
-    wake(group)
+    wake(group, may_be_quiet)
     moved()
     -- As in counted(), but stored together with `last`
     local last, changes = known[1] or '0', known[2] and string.format('%.0f', known[2] + 1) or meta[4]
@@ -106,7 +106,7 @@ return answer(claim(ARGV[2], mine, ARGV[4]))
     "gmv",
 )
 
-# As JOIN, and the name of a cell or nothing
+# As JOIN, then '1' if the group may be quiet, and the name of a cell or nothing
 STAND: Final = with_prelude(
     _JOIN
     + _CLAIM
@@ -114,29 +114,40 @@ STAND: Final = with_prelude(
 local group = ARGV[3]
 local said, revision = found(ARGV[2], group, ARGV[5])
 if said ~= 'ok' then return answer(said) end
-if revision then return answer('ok', revision, claim(group, pad(revision) .. ':' .. ARGV[2], ARGV[6])) end
+if revision then return answer('ok', revision, claim(group, pad(revision) .. ':' .. ARGV[2], ARGV[7])) end
 if living(group, -1) then
     revision = join(ARGV[2], group, ARGV[4])
     if run then call('HSET', KEYS[2], 'w:' .. group, pad(revision) .. run, 'waited', 1) end
-    return answer('ok', revision, claim(group, pad(revision) .. ':' .. ARGV[2], ARGV[6]))
+    return answer('ok', revision, claim(group, pad(revision) .. ':' .. ARGV[2], ARGV[7]))
 end
 local wait = waits(ARGV[2])
 if wait then return answer('failover', wait) end
-local version, value = beside(group, ARGV[6])
-return answer('ok', join(ARGV[2], group, ARGV[4]), 'first', version, value)
+local version, value = beside(group, ARGV[7])
+return answer('ok', join(ARGV[2], group, ARGV[4], ARGV[6] == '1'), 'first', version, value)
 """,
     "sgmv",
     1,
 )
 
-# group, revision, value
+# group, revision, value, and '1' if the group may be quiet
 UPDATE: Final = with_prelude(
     """
 local mine = find(ARGV[2], ARGV[3])
 if not mine then return answer('member') end
-changed(ARGV[2])
+changed(ARGV[2], ARGV[5] == '1' and not call('ZRANGE', P .. 'm:' .. ARGV[2], 1, 1)[1])
 call('HSET', P .. 'v:' .. ARGV[2], string.sub(mine, 21), ARGV[4])
 return answer('ok')
+""",
+    "gmv",
+)
+
+# group, revision, and a semaphore's queue or nothing. For a member's own leave from a group that may be quiet
+LEAVE: Final = with_prelude(
+    """
+local mine = find(ARGV[2], ARGV[3])
+if not mine then return answer(0) end
+drop(ARGV[2], mine, true, not ARGV[4] or call('PTTL', P .. 'm:' .. ARGV[4]) == -2)
+return answer(1)
 """,
     "gmv",
 )

@@ -9,7 +9,7 @@ The prelude reads `meta`, and then defines its functions in this order:
     sessions to waits       restarts and failovers
     moved to mark           counting changes, deleting empty groups, and recording that a session has left a group
     lives                   whether an entry of a queue is still a member
-    publish_to to ring      waking one waiter
+    publish_to to ring      waking every listener, or one waiter
     is_skippable to left    finding and removing members
     beside                  reading a cell
 """
@@ -21,6 +21,8 @@ from dataclasses import dataclass, field
 from hashlib import sha1
 from typing import Final
 
+from incumbent.engines.quiet import WATCHED_CELLS
+
 FORMAT: Final = "1"
 MARKS_MAX: Final = 256
 """Marks that a session keeps. A join that more leaves overtake is refused, and the client sends it again."""
@@ -28,8 +30,11 @@ SWEPT_MAX: Final = 4
 """Groups that one join checks for expired sessions. More than one, so that they are deleted faster than they are created."""
 FAILOVER_MARGIN_MS: Final = 2000
 """Added to the wait after a failover, because a holder can renew on the old primary until it next hears from the Sentinels."""
+QUIET_CHANNEL: Final = "quiet"
+"""Carries the changes of `engines.quiet`, for `watch_groups`. It is named like a session's channel, and needs the same permission."""
 PRELUDE: Final = (
-    f"local MARKS_MAX, SWEPT_MAX, FAILOVER_MARGIN_MS = {MARKS_MAX}, {SWEPT_MAX}, {FAILOVER_MARGIN_MS}"
+    f"local MARKS_MAX, SWEPT_MAX, FAILOVER_MARGIN_MS = {MARKS_MAX}, {SWEPT_MAX}, {FAILOVER_MARGIN_MS}\n"
+    f"local QUIET_CHANNEL, WATCHED_CELLS = '{QUIET_CHANNEL}', {{'{WATCHED_CELLS[0]}', '{WATCHED_CELLS[1]}'}}"
     """
 local P = string.sub(KEYS[1], 1, -5)
 local call = redis.call
@@ -118,18 +123,12 @@ local function moved()
     fresh = false
     meta[4] = count(KEYS[1], 'revision')
 end
-local function wake(group) call('PUBLISH', P .. 'wake', group) end
 local function counted(group)  -- after moved()
     local changes = count(P .. 'g:' .. group, 'changes')
     if changes ~= '1' then return changes end
     -- The group may have existed before. The revision is above all of its earlier counts
     call('HSET', P .. 'g:' .. group, 'changes', meta[4])
     return meta[4]
-end
-local function changed(group)
-    wake(group)
-    moved()
-    return counted(group)
 end
 local function changes(group) return call('HGET', P .. 'g:' .. group, 'changes') or '-' .. forgotten end
 local function forget(group)
@@ -166,6 +165,18 @@ local function publish_to(session, message)  -- the permissions of earlier relea
     return type(redis.pcall('PUBLISH', channel, message)) == 'number'
 end
 local function has_bell(entry) return entry and call('HGET', P .. 's:' .. string.sub(entry, 21), 'bell') end
+local function wake(group, may_be_quiet)  -- only a group's only member passes true
+    if may_be_quiet then
+        local cells = call('HMGET', P .. 'n:' .. group, unpack(WATCHED_CELLS))
+        if not (cells[1] or cells[2]) and publish_to(QUIET_CHANNEL, group) then return end
+    end
+    call('PUBLISH', P .. 'wake', group)
+end
+local function changed(group, may_be_quiet)
+    wake(group, may_be_quiet)
+    moved()
+    return counted(group)
+end
 local function ring(group, entry, place)
     if not has_bell(entry) then return end
     local revision, session = string.match(entry, '^0*(%d+):(.*)')
@@ -176,11 +187,11 @@ local function is_skippable(group, entry)
     if mark then revive() end
     return mark and run and mark == string.sub(entry, 1, 19) .. run
 end
-local function drop(group, entry, living)
+local function drop(group, entry, living, may_be_quiet)
     local session = string.sub(entry, 21)
     local ended = not living and not call('HGET', P .. 's:' .. session, 'ttl')
     local front = call('ZRANGE', P .. 'm:' .. group, 0, 2)
-    wake(group)
+    wake(group, may_be_quiet and not front[2])
     if front[1] == entry then
         ring(group, front[2], 1)
         ring(group, front[3], 2)
