@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, ExitStack, aclosing
 from subprocess import PIPE
 
 import pytest
-from bench.relay import delayed
+from bench.relay import _relays, delayed
 
 import incumbent
 from incumbent.errors import IncarnationChanged
@@ -195,3 +195,46 @@ async def test_with_the_defaults_every_server_is_left_alone_after_a_minute(tmp_p
             for each in SERVERS
         ]
         await asyncio.gather(*map(scenario, urls))
+
+
+def count_calls(engine):
+    calls = []
+
+    def counting(name, method):
+        def call(*arguments, **named):
+            calls.append(name)
+            return method(*arguments, **named)
+
+        return call
+
+    for name in ("stand", "claim", "update", "leave", "roster", "read_cell", "watch"):
+        setattr(engine, name, counting(name, getattr(engine, name)))
+    return calls
+
+
+async def test_the_holder_of_a_free_lock_only_asks_the_engine_after_a_lost_connection(
+    server_url, monkeypatch
+):
+    monkeypatch.setattr("incumbent.leadership.support.free_locks.UNWATCHED_S", 600)
+    monkeypatch.setattr("incumbent.leadership.campaign.candidate.RESPONSE_S_MAX", 600)
+    async with (
+        delayed(server_url, 0.0, Counter()) as url,
+        incumbent.connect(url, ttl=3000, guardian=False) as cluster,
+    ):
+        calls = count_calls(cluster.engine)
+        async with Lock(cluster, "first"):
+            pass
+        calls.clear()
+        async with Lock(cluster, "empty"):
+            pass
+        empty = calls.copy()
+        calls.clear()
+        async with Lock(cluster, "with work"):
+            await asyncio.sleep(0.3)
+        assert calls == empty
+
+        async with Lock(cluster, "cut"):
+            calls.clear()
+            for connection in list(_relays):
+                connection.cancel()
+            await until(lambda: "claim" in calls)

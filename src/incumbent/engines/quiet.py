@@ -16,7 +16,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-WATCHED_CELLS: Final = ("history", "control")
+WATCHED_CELLS: Final = ("incumbent.history", "incumbent.control")
 """A lock only has these with ``history=True``, or after an operator's command."""
 OBSERVE_EVERY_S: Final = 0.5
 """How often observers look for quiet changes."""

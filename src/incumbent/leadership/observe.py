@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Final
 
+from incumbent.engines.quiet import may_be_quiet
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.core.lease import NS_PER_S
 from incumbent.leadership.reports.leader import (
@@ -19,6 +20,7 @@ from incumbent.leadership.reports.leader import (
 from incumbent.leadership.state.dead_members import before_first_live, read_without_dead
 from incumbent.leadership.state.election_state import ElectionState
 from incumbent.leadership.support.environment import log
+from incumbent.leadership.support.free_locks import UNWATCHED_S
 from incumbent.leadership.watch import follow_group, read_or_give_up
 from incumbent.system.backoff import Backoff
 
@@ -78,9 +80,10 @@ async def _read_state(context: ClientContext, election: str) -> ElectionState:
 
 async def read_settled(context: ClientContext, election: str) -> ElectionState:
     """Read the election with its history. While the first candidate has not written whether it leads, read again, for up to
-    SETTLE_S."""
+    SETTLE_S. The holder of a lock may need UNWATCHED_S more to notice the operator's command."""
     backoff = Backoff(context.environment.rng, min_s=SETTLE_PAUSE_S_MIN)
-    until_ns = context.environment.clock.now_ns() + round(SETTLE_S * NS_PER_S)
+    settle_s = SETTLE_S + (UNWATCHED_S if may_be_quiet(election) else 0)
+    until_ns = context.environment.clock.now_ns() + round(settle_s * NS_PER_S)
     while True:
         state = await context.read_election(election, history=True)
         unsettled = is_unsettled(state.roster, state.control, state.records)

@@ -30,6 +30,7 @@ from tests.mutants.catalogue.pickles import PICKLES
 from tests.mutants.catalogue.postgres import POSTGRES
 from tests.mutants.catalogue.programs import PROGRAMS
 from tests.mutants.catalogue.progress import PROGRESS
+from tests.mutants.catalogue.quiet_locks import QUIET_LOCKS
 from tests.mutants.catalogue.reads import READS
 from tests.mutants.catalogue.recipes import RECIPES
 from tests.mutants.catalogue.records import RECORDS
@@ -57,6 +58,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *DISKS,
     *SLOW_WRITES,
     *READS,
+    *QUIET_LOCKS,
     *MEMBERSHIPS,
     *REMOVALS,
     *SNAPSHOTS,

@@ -4,8 +4,6 @@ They check for other members after the commit, because a transaction doesn't see
 releases a slot. They are plain SQL, so a role that can't create functions uses them too.
 """
 
-
-
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
