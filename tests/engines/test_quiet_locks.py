@@ -151,9 +151,12 @@ async def test_a_client_with_its_own_locks_wakes_nobody_from_its_start_to_its_en
     async with incumbent.connect(url, guardian=False) as cluster, Semaphore(cluster, "s", 4):
         assert await heard() == [QUEUE]  # it has stored the number of slots
     for _ in range(2):  # after the first sweep, PostgreSQL also has a group without a name
-        async with incumbent.connect(url, guardian=False) as cluster:
-            async with Lock(cluster, "x"), Semaphore(cluster, "s", 4):
-                await (until(has_published) if is_long else asyncio.sleep(0.1))
+        async with (
+            incumbent.connect(url, guardian=False) as cluster,
+            Lock(cluster, "x"),
+            Semaphore(cluster, "s", 4),
+        ):
+            await (until(has_published) if is_long else asyncio.sleep(0.1))
     assert await heard() == []
 
 

@@ -174,12 +174,15 @@ def test_an_observer_sees_an_unannounced_lock_within_a_second():
         lab = Lab(sim)
         engine = lab.engine()
         engine.watch = silent_watch
-        async with lab.connect(engine) as observer, lab.connect() as cluster:
-            async with aclosing(observer.election(LOCK).observe()) as sightings:
+        async with (
+            lab.connect(engine) as observer,
+            lab.connect() as cluster,
+            aclosing(observer.election(LOCK).observe()) as sightings,
+        ):
+            assert await anext(sightings) is None
+            async with Lock(cluster, "x", holder="a"), asyncio.timeout(1):
+                assert (await anext(sightings)).candidate == "a"
+            async with asyncio.timeout(1):
                 assert await anext(sightings) is None
-                async with Lock(cluster, "x", holder="a"), asyncio.timeout(1):
-                    assert (await anext(sightings)).candidate == "a"
-                async with asyncio.timeout(1):
-                    assert await anext(sightings) is None
 
     simulate(story, seed=1)

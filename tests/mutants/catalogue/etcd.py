@@ -354,8 +354,8 @@ ETCD: Final[tuple[Mutant, ...]] = (
     Mutant(
         "the pool hands out one forgotten connection after another",
         "net/pool.py",
-        "        self._close(connection)\n        self.clear()\n",
-        "        self._close(connection)\n",
+        "        self._lose(connection)\n        self.clear()\n",
+        "        self._lose(connection)\n",
         (suite("tests/engines/test_http.py::test_a_timeout_on_a_reserved_connection_closes_all_idle_ones"),),
     ),
 )

@@ -115,8 +115,8 @@ REDIS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "who stands on a Redis that went back leads",
         "engines/redis/engine.py",
-        "            scripts.STAND, own.hex(), group, value, *_cell_arguments(cell), to_lead=True\n",
-        "            scripts.STAND, own.hex(), group, value, *_cell_arguments(cell)\n",
+        "            scripts.STAND, own.hex(), group, value, _quiet_flag(group), *_cell_arguments(cell), to_lead=True\n",
+        "            scripts.STAND, own.hex(), group, value, _quiet_flag(group), *_cell_arguments(cell)\n",
         (on_redis("failures.py::test_data_that_went_back_is_refused_until_the_incarnation_is_raised"),),
         promises=("P31",),
     ),

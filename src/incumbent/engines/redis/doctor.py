@@ -15,6 +15,7 @@ from incumbent.engines.redis.rights import IN_SCRIPTS, recommended
 from incumbent.engines.redis.scripts import LIST, TRIAL, TRIAL_OF_INFO, Script
 from incumbent.engines.redis.settings import RedisSettings
 from incumbent.engines.redis.wakeups import POLL_S, subscribe
+from incumbent.engines.wakeups import COMMON
 from incumbent.errors import EngineError, IncumbentError, NotAllowed, OutcomeUnknown, Unsupported
 
 VERSION_MIN: Final = (6, 0)
@@ -98,7 +99,7 @@ async def _blindness(pool: RedisPool, settings: RedisSettings) -> tuple[Finding,
 
 async def _polling(pool: RedisPool, settings: RedisSettings) -> tuple[Finding, ...]:
     try:
-        (await subscribe(pool, settings)).close()
+        (await subscribe(pool, settings, COMMON)).close()
     except Unsupported as error:
         words = (
             f"{error}, so waiting candidates poll every {POLL_S} s. A proxy's routing cannot be checked: if it "
