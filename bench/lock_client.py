@@ -10,14 +10,16 @@ import secrets
 import sys
 import time
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, Final, NamedTuple
+from unittest.mock import patch
 
 from bench.rivals.locks import LOCKS, OURS, TAKEN, TTL_S, Locks, OurLocks
+from tests.releases.trees import env_of
 
 import incumbent
 from incumbent.recipes import Lock, Semaphore
@@ -35,6 +37,14 @@ PRELOADED: Final = (
     ),
 )
 """Imported once, because hundreds of clients start during a run."""
+
+
+class ClientFailed(SystemExit):
+    """A client's process raised, died or hung. It ends the benchmark, unless a part reports it."""
+
+    def __init__(self, reason: str, trace: str = "") -> None:
+        super().__init__(f"{trace}a client failed: {reason}")
+        self.reason = reason
 
 
 class Turn(NamedTuple):
@@ -160,39 +170,50 @@ def new_name() -> str:
     return f"order-{secrets.token_hex(6)}"
 
 
-def serve(pipe: Connection, kind: str, url: str, threads: int) -> None:
+def serve(pipe: Connection, make_work: type, kind: str, url: str, threads: int) -> None:
     try:
-        work = Work(kind, url, threads)
+        work = make_work(kind, url, threads)
         pipe.send((None, None))
         with suppress(EOFError):
             while True:
                 method, arguments = pipe.recv()
                 pipe.send((method(work, *arguments), None))
         work.close()
-    except Exception:
+    except Exception as error:
         with suppress(OSError):
-            pipe.send((None, traceback.format_exc()))
+            pipe.send((None, (f"{type(error).__name__}: {error}", traceback.format_exc())))
+
+
+@contextmanager
+def importing(tree: Path) -> Iterator[None]:
+    """New interpreters that start during the block import the library from this source tree."""
+    with patch.dict(os.environ, env_of(tree)), patch.object(sys, "path", [str(tree / "src"), *sys.path]):
+        yield
 
 
 class Client:
-    """A process that runs methods of `Work`."""
+    """A process that runs methods of `work`. With a `tree`, it is a new interpreter with the library in that tree."""
 
-    def __init__(self, kind: str, url: str, threads: int) -> None:
-        context = multiprocessing.get_context("forkserver")
+    def __init__(self, kind: str, url: str, threads: int, work: type, tree: Path | None) -> None:
+        context = multiprocessing.get_context("spawn" if tree else "forkserver")
         self.pipe, theirs = context.Pipe()
-        self.process = context.Process(target=serve, args=(theirs, kind, url, threads))
-        with theirs:
+        self.process = context.Process(target=serve, args=(theirs, work, kind, url, threads))
+        with theirs, importing(tree) if tree else nullcontext():
             self.process.start()
 
     def start(self, method: Callable[..., object], *arguments: object) -> None:
-        self.pipe.send((method, arguments))
+        with suppress(ConnectionError):  # `result` reports it
+            self.pipe.send((method, arguments))
 
     def result(self) -> Any:
         if not self.pipe.poll(RESPONSE_S_MAX):
-            raise SystemExit(f"a client did not respond within {RESPONSE_S_MAX:g} s")
-        result, error = self.pipe.recv()
+            raise ClientFailed(f"it did not respond within {RESPONSE_S_MAX:g} s")
+        try:
+            result, error = self.pipe.recv()
+        except (EOFError, ConnectionError):
+            raise ClientFailed("its process died") from None
         if error:
-            raise SystemExit(f"a client failed:\n{error}")
+            raise ClientFailed(*error)
         return result
 
     def call(self, method: Callable[..., object], *arguments: object) -> Any:
@@ -209,11 +230,20 @@ def preload() -> None:
 
 
 @contextmanager
-def clients(kind: str, url: str, count: int, *, threads: int = 1) -> Iterator[list[Client]]:
-    """Connected clients, each of which has held a lock once."""
+def clients(
+    kind: str,
+    url: str,
+    count: int,
+    threads: int | Sequence[int] = 1,
+    *,
+    work: type = Work,
+    tree: Path | None = None,
+) -> Iterator[list[Client]]:
+    """Connected clients, each of which has held a lock once. `threads` may have a number for each."""
+    shares = [threads] * count if isinstance(threads, int) else threads
     started = list[Client]()
     try:
-        started.extend(Client(kind, url, threads) for _ in range(count))
+        started.extend(Client(kind, url, share, work, tree) for share in shares)
         for client in started:
             client.result()
         yield started

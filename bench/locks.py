@@ -3,18 +3,21 @@
 It prints the tables of docs/reference/performance.md and RESULTS.md, which explain them. Every client is a process of its own.
 Ours and the baseline alternate, so that other load slows both alike. A ratio is our figure divided by the baseline's,
 and the median of neighbouring rounds. The run fails if two clients hold a lock at the same time.
+
+Three parts only run if `--part` names them: `fleets` and `listeners`, which `lock_fleet.py` describes, and `busy`, which
+compares a contended lock with that of `--release`.
 """
 
 from __future__ import annotations
 
 import json
 import sys
-import tempfile
 import time
+from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from contextlib import ExitStack
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain, pairwise
 from pathlib import Path
@@ -23,16 +26,18 @@ from typing import Final, NamedTuple, TypeVar
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
+from bench import lock_fleet
 from bench.lock_client import Client, Turn, Work, clients, new_name, preload
+from bench.lock_fleet import FleetPlan
+from bench.lock_servers import default_server
+from bench.lock_workers import Load
 from bench.relay import delay_for, delayed_in_thread, round_trip_s
 from bench.report import machine, markdown, parser, percentile
-from bench.rivals.locks import OURS, TTL_S
+from bench.rivals.locks import BASELINES, OURS, TTL_S
+from tests.releases.trees import ROOT, released_tree, releases
 from tests.servers import family
-from tests.servers.every import EVERY
-from tests.servers.mysql import mysql
+from tests.servers.packages import FetchFailed, NotAvailable
 from tests.servers.postgres import postgres
-from tests.servers.redis import redis
-from tests.servers.zookeeper import zookeeper
 
 K = TypeVar("K")
 T = TypeVar("T")
@@ -49,14 +54,6 @@ ENGINES: Final = {
     "redis": "Redis",
     "kubernetes": "Kubernetes (a fake API server)",
 }
-BASELINES: Final = {
-    "local": "filelock",
-    "etcd": "etcd's recipe",
-    "zookeeper": "kazoo",
-    "postgresql": "An advisory lock",
-    "mysql": "`GET_LOCK`",
-    "redis": "redis-py",
-}
 TABLES: Final = {
     "cycles": ("Engine", "Same name", "New name", "Failed attempt", "Semaphore", "Async"),
     "cycle ratios": ("Engine", "Baseline", "Its cycle (ms)", "Same name", "New name", "Failed attempt"),
@@ -68,8 +65,9 @@ TABLES: Final = {
     "frozen": ("Engine", "Blocked (s)"),
     "bystanders": ("Engine", "The busy process", "An idle process", "A holder of another lock"),
 }
-CONNECTIONS: Final = 400
-"""The one setting that is raised: the baseline of `overload` needs a connection for each thread."""
+OPTIONAL_TABLES: Final = lock_fleet.TABLES | {
+    "busy": ("Engine", "Processes", "Cycles/s", "The release", "Ratio", "Fairness", "The release"),
+}
 WORK_S: Final = 0.001
 OVERLOAD_WORK_S: Final = 0.1
 OVERLOAD_PAUSE_S_MAX: Final = 0.2
@@ -92,32 +90,17 @@ class Sizes:
     overload_processes: int = 20
     overload_threads: int = 10
     overload_s: float = 6.0
+    fleet: FleetPlan = field(default_factory=FleetPlan)
+    release: str | None = None
 
 
-TINY: Final = Sizes(1, 0.3, 1, 0.02, (3,), 2, 2, 1.0)
+TINY: Final = Sizes(1, 0.3, 1, 0.02, (3,), 2, 2, 1.0, FleetPlan((3,), 2, seconds=0.5, listeners=3))
 
 
 class Contention(NamedTuple):
     per_s: float
     p99_wait_ms: float
     fairness: float
-
-
-@contextmanager
-def default_server(engine: str) -> Iterator[str]:
-    with ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="incumbent-bench-")))
-        match engine:
-            case "redis":
-                yield stack.enter_context(redis(directory, persistent=False)).url() + "?accept=advisory"
-            case "postgresql":
-                yield stack.enter_context(postgres(max_connections=str(CONNECTIONS))).url()
-            case "mysql":
-                yield stack.enter_context(mysql(max_connections=CONNECTIONS)).url()
-            case "zookeeper":  # the tests' shorter tick doesn't allow this TTL
-                yield f"zookeeper://{stack.enter_context(zookeeper(directory, 3, 'tickTime=2000')).hosts}"
-            case _:
-                yield stack.enter_context(EVERY[engine](directory))
 
 
 def alternate(trials: Mapping[K, Callable[[], T]], rounds: int) -> dict[K, list[T]]:
@@ -213,13 +196,20 @@ def distant(engine: str, url: str, sizes: Sizes) -> Iterator[Row]:
     yield "distant", [ENGINES[engine], *(f"{ms:.2f}" for ms in figures), ratio(ours, theirs)]
 
 
+def compete_in_turns(
+    ours: Sequence[Client], theirs: Sequence[Client], sizes: Sizes
+) -> list[list[Contention]]:
+    """The rounds of each crowd."""
+    for each in (ours, theirs):
+        compete(each, sizes.round_s / 5)  # to warm up
+    trials = {0: partial(compete, ours, sizes.round_s), 1: partial(compete, theirs, sizes.round_s)}
+    return list(alternate(trials, sizes.rounds).values())
+
+
 def contended(engine: str, url: str, sizes: Sizes) -> Iterator[Row]:
     for count in sizes.crowds:
         with clients(OURS, url, count) as crowd, clients(BASELINES[engine], url, count) as baseline:
-            for each in (crowd, baseline):
-                compete(each, sizes.round_s / 5)  # to warm up
-            trials = {0: partial(compete, crowd, sizes.round_s), 1: partial(compete, baseline, sizes.round_s)}
-            both = alternate(trials, sizes.rounds).values()
+            both = compete_in_turns(crowd, baseline, sizes)
         rates = [[one.per_s for one in rounds] for rounds in both]
         waits = [f"{median(one.p99_wait_ms for one in rounds):,.0f}" for rounds in both]
         fairness = [f"{median(one.fairness for one in rounds):.2f}" for rounds in both]
@@ -305,6 +295,32 @@ def bystanders(engine: str, url: str, sizes: Sizes) -> Iterator[Row]:
     yield "bystanders", [ENGINES[engine], *(f"{max(0, ms):.2f}" for ms in figures)]
 
 
+def busy(engine: str, sizes: Sizes) -> Iterator[Row]:
+    """Each version has its own server, because it may install functions or scripts there."""
+    tree = released_tree(sizes.release or releases()[-1])
+    with default_server(engine) as present, default_server(engine, tree=tree) as former:
+        for count in sizes.crowds:
+            with (
+                clients(OURS, present.url, count, tree=ROOT) as ours,
+                clients(OURS, former.url, count, tree=tree) as theirs,
+            ):
+                both = compete_in_turns(ours, theirs, sizes)
+            rates = [[one.per_s for one in rounds] for rounds in both]
+            medians = [f"{median(each):,.0f}" for each in rates]
+            fairness = [f"{median(one.fairness for one in rounds):.2f}" for rounds in both]
+            yield "busy", [ENGINES[engine], str(count), *medians, ratio(*rates), *fairness]
+
+
+def fleets(engine: str, sizes: Sizes) -> Iterator[Row]:
+    for cells in lock_fleet.fleets(engine, sizes.fleet, sizes.release):
+        yield "fleets", [ENGINES[engine], *cells]
+
+
+def listeners(engine: str, sizes: Sizes) -> Iterator[Row]:
+    for cells in lock_fleet.listeners(engine, sizes.fleet, sizes.release):
+        yield "listeners", [ENGINES[engine], *cells]
+
+
 PARTS: Final[Mapping[str, tuple[Callable[[str, str, Sizes], Iterator[Row]], Sequence[str]]]] = {
     "cycles": (cycles, list(ENGINES)),
     "distant": (distant, ["etcd", "postgresql", "mysql", "redis"]),
@@ -315,45 +331,100 @@ PARTS: Final[Mapping[str, tuple[Callable[[str, str, Sizes], Iterator[Row]], Sequ
     "bystanders": (bystanders, list(ENGINES)),
 }
 """Each with the engines that it runs on."""
+OPTIONAL_PARTS: Final[Mapping[str, tuple[Callable[[str, Sizes], Iterator[Row]], Sequence[str]]]] = {
+    "fleets": (fleets, list(ENGINES)),
+    "listeners": (listeners, ["postgresql", "redis"]),
+    "busy": (busy, list(ENGINES)),
+}
+"""These start their own servers."""
 
 
 def measure(plan: Mapping[str, Sequence[str]], sizes: Sizes) -> Iterator[Row]:
     """`plan` has the parts of each engine. Progress goes to stderr."""
     preload()
     for engine, parts in plan.items():
-        with default_server(engine) as url:
-            for part in parts:
-                began_s = time.monotonic()
-                yield from PARTS[part][0](engine, url, sizes)
-                print(f"{engine} {part}: {time.monotonic() - began_s:.0f} s", file=sys.stderr)
+        if sharing := [part for part in parts if part in PARTS]:
+            with default_server(engine) as server:
+                for part in sharing:
+                    yield from with_progress(f"{engine} {part}", PARTS[part][0](engine, server.url, sizes))
+        try:
+            for part in filter(OPTIONAL_PARTS.get, parts):
+                yield from with_progress(f"{engine} {part}", OPTIONAL_PARTS[part][0](engine, sizes))
+        except (NotAvailable, FetchFailed) as reason:
+            print(f"{engine} can't run here: {reason}", file=sys.stderr)
+
+
+def with_progress(label: str, rows: Iterator[Row]) -> Iterator[Row]:
+    began_s = time.monotonic()
+    yield from rows
+    print(f"{label}: {time.monotonic() - began_s:.0f} s", file=sys.stderr)
+
+
+def command_line() -> ArgumentParser:
+    arguments = parser(__doc__)
+    add = arguments.add_argument
+    add("--engine", action="append", choices=ENGINES, help="repeatable; the default is all")
+    add("--part", action="append", choices=[*PARTS, *OPTIONAL_PARTS], help="repeatable")
+    add("--tiny", action="store_true", help="only check that the benchmark works")
+    add("--release", choices=releases("0.6.0"), help="for fleets, listeners and busy: measure it too")
+    add("--crowds", nargs="+", type=positive, help="for contended and busy: processes (8 32)")
+    add = arguments.add_argument_group("fleets and listeners").add_argument
+    add("--workers", nargs="+", type=positive, help="the sizes of the fleets (10 60 100 300)")
+    add("--processes", type=positive, help="over which a fleet is spread (4)")
+    add("--hold", type=float, default=Load.hold_s, help="seconds under each lock (0.2)")
+    add("--pause", type=float, default=Load.pause_s, help="seconds between two locks (0.1)")
+    add("--slots", type=positive, default=0, help="share one semaphore with this many slots")
+    add("--seconds", type=positive, help="of each measurement, rounded up to whole cycles (3)")
+    add("--listeners", type=positive, help="idle connections (300)")
+    return arguments
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise ArgumentTypeError("pass 1 or more")
+    return int(text)
+
+
+def sizes_of(options: Namespace) -> Sizes:
+    sizes = TINY if options.tiny else Sizes()
+    fleet = FleetPlan(
+        sizes=tuple(options.workers or sizes.fleet.sizes),
+        processes=options.processes or sizes.fleet.processes,
+        load=Load(options.hold, options.pause, options.slots),
+        seconds=options.seconds or sizes.fleet.seconds,
+        listeners=options.listeners or sizes.fleet.listeners,
+    )
+    return replace(sizes, crowds=tuple(options.crowds or sizes.crowds), fleet=fleet, release=options.release)
 
 
 def main() -> None:
-    arguments = parser(__doc__)
-    arguments.add_argument(
-        "--engine", action="append", choices=ENGINES, help="repeatable; the default is all"
-    )
-    arguments.add_argument("--part", action="append", choices=PARTS, help="repeatable; the default is all")
-    arguments.add_argument("--tiny", action="store_true", help="only check that the benchmark works")
+    arguments = command_line()
     options = arguments.parse_args()
+    if min(options.hold, options.pause) < 0:
+        arguments.error("--hold and --pause: pass 0 or more")
+    chosen = options.part or list(PARTS)
+    if options.release and not OPTIONAL_PARTS.keys() & chosen:
+        arguments.error("--release: add --part fleets, listeners or busy")
+    every_part = {**PARTS, **OPTIONAL_PARTS}
     plan = {
         engine: parts
         for engine in options.engine or ENGINES
-        if (parts := [part for part in options.part or PARTS if engine in PARTS[part][1]])
+        if (parts := [part for part in chosen if engine in every_part[part][1]])
     }
     if not plan:
         arguments.error("these parts don't run on these engines")
     facts, rows = machine(), defaultdict[str, list[list[str]]](list)
     try:
-        for table, cells in measure(plan, TINY if options.tiny else Sizes()):
+        for table, cells in measure(plan, sizes_of(options)):
             rows[table].append(cells)
     finally:  # a failure doesn't discard the earlier results
         if options.json:
             print(json.dumps({"bench": "locks", "machine": facts, "tables": rows}))
         else:
             print(f"locks on {', '.join(f'{name} {value}' for name, value in facts.items())}")
-            for table in filter(rows.get, TABLES):
-                print(f"\n{table}\n\n{markdown(TABLES[table], rows[table])}")
+            for table, columns in (TABLES | OPTIONAL_TABLES).items():
+                if table in rows:
+                    print(f"\n{table}\n\n{markdown(columns, rows[table])}")
 
 
 if __name__ == "__main__":

@@ -178,3 +178,12 @@ LOCKS: Final[Mapping[str, Callable[[str], Locks]]] = {
     "redis-py": RedisLocks,
 }
 """By their names in the tables."""
+BASELINES: Final = {
+    "local": "filelock",
+    "etcd": "etcd's recipe",
+    "zookeeper": "kazoo",
+    "postgresql": "An advisory lock",
+    "mysql": "`GET_LOCK`",
+    "redis": "redis-py",
+}
+"""The usual lock of each engine that has one."""
