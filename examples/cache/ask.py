@@ -13,7 +13,7 @@ async def main():
 
         async def request(address, epoch):
             host, port = address.split(":")
-            async with asyncio.timeout(1):  # a node may be there and not answer
+            async with asyncio.timeout(1):
                 reader, writer = await asyncio.open_connection(host, int(port))
                 writer.write(f"{epoch} {key}\n".encode())
                 answer = (await reader.read()).decode()

@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 from random import Random
 from types import SimpleNamespace
 
 import pytest
 
+import incumbent
 from incumbent.check.models import UNKNOWN, Operation
 from incumbent.demo.cache.__main__ import NODES, SPARE, CacheRun, one_round
 from incumbent.demo.cache.judge import ABSENT_VALUE, STORED, AskedOfCache, judge_cache
-from incumbent.demo.cache.messages import CacheRequest, ServedRequest
+from incumbent.demo.cache.messages import CacheAnswer, CacheRequest, ServedRequest
 from incumbent.demo.cache.node import CacheNode
 from incumbent.demo.cache.store import SlowStore
 from incumbent.demo.processes import ExampleProcesses
+from incumbent.recipes import CacheRing
 
 
 @pytest.mark.slow
@@ -57,7 +59,8 @@ class HeldStore:
         return value
 
     async def write(self, key, value, epoch):
-        self.value = value
+        if value is not None:
+            self.value = value
 
 
 @pytest.fixture
@@ -91,6 +94,56 @@ async def test_a_slow_read_from_before_the_slot_was_lost_and_regained_is_not_kep
     node._store.go_on.set()
     await reading
     assert (await node.answer(CacheRequest("key", 3))).value == "new"
+
+
+class StoreWithLateWrite(SlowStore):
+    """A write of "late" is on its way until the test lets it arrive."""
+
+    def __init__(self, path):
+        super().__init__(path)
+        self.writing = asyncio.Event()
+        self.arrives = asyncio.Event()
+
+    async def write(self, key, value, epoch):
+        if value == "late":
+            self.writing.set()
+            await self.arrives.wait()
+        await super().write(key, value, epoch)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("earlier", ["earlier", None])
+async def test_a_former_owners_late_write_does_not_replace_a_value_that_the_new_owner_has_read(
+    tmp_path, earlier
+):
+    """P67."""
+    store = StoreWithLateWrite(tmp_path / "store")
+
+    async def start_new_owner(name):
+        cluster = await stack.enter_async_context(incumbent.connect(f"local://{tmp_path}/e", ttl=30))
+        ring = CacheRing(cluster, "cache", node=name)
+        node = CacheNode(ring, store, name, tmp_path / name)
+        stack.callback(node._history.close)
+        await stack.enter_async_context(ring.join())
+        while (owner := ring.view.owner(b"ada")) is None or owner.name != name:
+            await asyncio.sleep(0.01)
+        return node, ring.view.at(b"ada").epoch
+
+    async with AsyncExitStack() as stack:
+        stack.callback(store.close)
+        former, epoch = await start_new_owner("a")
+        if earlier:
+            await former.answer(CacheRequest("ada", epoch, earlier))
+        writing = asyncio.create_task(former.answer(CacheRequest("ada", epoch, "late")))
+        await store.writing.wait()
+        owner, epoch = await start_new_owner("b")
+        assert await owner.answer(CacheRequest("ada", epoch)) == CacheAnswer(earlier)
+        store.arrives.set()
+        rejection = await writing
+        assert await owner.answer(CacheRequest("ada", epoch)) == CacheAnswer(earlier, hit=True)
+        assert await store.read("ada") == earlier
+        assert rejection.view
+        assert not rejection.stored
 
 
 @pytest.mark.parametrize(

@@ -70,6 +70,8 @@ class CacheNode:
         if not answer.hit:
             async with own.turn:
                 if key not in own.values:  # another request may have read it meanwhile
+                    # Otherwise a former owner's write could still replace the value that is read next.
+                    await self._write_row(slot, key, None)
                     own.keep(key, await self._store.read(key))
         answer.value = own.values[key]
 
@@ -77,12 +79,15 @@ class CacheNode:
         own = self._own(slot)
         async with own.turn:
             own.values.pop(key, None)  # until the store has answered, neither value is sure
-            try:
-                await self._store.write(key, new, slot.epoch)
-            except LateWrite:
-                slot.check()  # raises: another node has the slot, and this one can know it
-                raise
+            await self._write_row(slot, key, new)
             own.keep(key, new)
+
+    async def _write_row(self, slot: ServedSlot, key: str, new: str | None) -> None:
+        try:
+            await self._store.write(key, new, slot.epoch)
+        except LateWrite:
+            slot.check()  # raises: another node has the slot, and this one can know it
+            raise
 
     def _own(self, slot: ServedSlot) -> SlotValues:
         """Empty when the slot has come back: another node may have changed its values."""

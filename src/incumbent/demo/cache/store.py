@@ -16,7 +16,9 @@ SCHEMA: Final = (
 READ: Final = "select value from entries where key = ?"
 WRITE: Final = """
 insert into entries values (:key, :value, :epoch)
-on conflict (key) do update set value = :value, epoch = :epoch where epoch <= :epoch
+on conflict (key) do update
+set value = coalesce(:value, entries.value), epoch = :epoch
+where entries.epoch <= :epoch
 """
 
 
@@ -38,17 +40,20 @@ class SlowStore:
         row = await asyncio.wrap_future(
             self._thread.submit(lambda: self._database.execute(READ, (key,)).fetchone())
         )
-        return row and str(row[0])
+        return None if row is None or row[0] is None else str(row[0])
 
-    async def write(self, key: str, value: str, epoch: int) -> None:
-        """Raises LateWrite if a later owner of the key has written: this node slept on the way here."""
+    async def write(self, key: str, value: str | None, epoch: int) -> None:
+        """Store the value and the epoch. With None, the row keeps its value.
+
+        Raises LateWrite if a later owner has loaded or written the key: this node slept on the way here.
+        """
         await asyncio.sleep(DELAY_S)
         row = {"key": key, "value": value, "epoch": epoch}
         done = await asyncio.wrap_future(
             self._thread.submit(lambda: self._database.execute(WRITE, row).rowcount)
         )
         if not done:
-            raise LateWrite(f"{key} has a value of a later epoch than {epoch}")
+            raise LateWrite(f"{key} has a later epoch than {epoch}")
 
     def close(self) -> None:
         self._thread.shutdown()
