@@ -13,6 +13,7 @@ import sys
 import tempfile
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -22,6 +23,7 @@ from incumbent.demo.cache.judge import judge_cache, read_history
 from incumbent.demo.cache.store import SlowStore
 from incumbent.demo.cache.traffic import CacheTraffic
 from incumbent.demo.processes import POLL_S, ExampleProcesses
+from incumbent.demo.time_limit import exit_code_of, waiting_for
 from incumbent.recipes.cache_ring import CacheRing
 from incumbent.recipes.cache_ring.slots import SLOTS, SlotView
 from incumbent.system.interrupt import run_interruptibly
@@ -55,7 +57,7 @@ class CacheRun:
         try:
             for name in NODES:
                 await self.start(name)
-            await self.settled(NODES)
+            await self.settled(NODES, SETTLED_TIMEOUT_S)
             for number in range(CLIENTS):
                 playing = self.traffic.play(f"client-{number}", Random(rng.random()))
                 self._tasks.append(asyncio.create_task(playing))
@@ -72,7 +74,7 @@ class CacheRun:
         before = self._view
         self.traffic.begin_count()
         await act()
-        await self.settled(owners)
+        await self.settled(owners, SETTLED_TIMEOUT_S)
         moved = sum(map(str.__ne__, _names(before), _names(self._view))) / SLOTS
         await asyncio.sleep(QUIET_S)
         seen = self.traffic
@@ -89,8 +91,8 @@ class CacheRun:
             async for self._view in views:
                 pass
 
-    async def settled(self, names: str, timeout_s: float = SETTLED_TIMEOUT_S) -> None:
-        async with asyncio.timeout(timeout_s):
+    async def settled(self, names: str, timeout_s: float) -> None:
+        async with waiting_for(f"the nodes {', '.join(names)} to share the keys", timeout_s):
             while set(_names(self._view)) != set(names) or any(one.next for one in self._view.owners):
                 await asyncio.sleep(POLL_S)
                 for task in self._tasks:
@@ -147,7 +149,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--seed", type=int, default=0, help="the seed that selects the affected nodes (default: 0)"
     )
-    options = parser.parse_args(arguments)
+    return exit_code_of(partial(_run_and_check, parser.parse_args(arguments)))
+
+
+def _run_and_check(options: argparse.Namespace) -> int:
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
         url = options.url or f"local://{directory}/engine"
         run = run_interruptibly(demonstrate(url, Path(directory), options.rounds, options.seed))

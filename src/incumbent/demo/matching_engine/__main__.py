@@ -13,11 +13,13 @@ import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 from random import Random
 
 from incumbent.demo.matching_engine.judge import Market, judge
 from incumbent.demo.processes import POLL_S, ExampleProcesses
+from incumbent.demo.time_limit import exit_code_of, waiting_for
 from incumbent.recipes.standby import ShardedClient
 from incumbent.system.interrupt import run_interruptibly
 
@@ -26,6 +28,7 @@ TRADERS = "stuv"
 BAR_MS = 50
 PAUSE_S = 2.5
 """Longer than the nodes' TTL."""
+STEP_S_MAX = 60.0
 
 
 def any_order(name: str, number: int, rng: Random) -> str:
@@ -54,7 +57,8 @@ class Exchange:
 
     async def start(self, name: str) -> None:
         await self.nodes.start(name, self._url, name, self.nodes.addresses[name], self._directory / name)
-        await self.nodes.until_up(name)
+        async with waiting_for(f"node {name} to start", STEP_S_MAX):
+            await self.nodes.until_up(name)
 
     async def send(self, symbol: str, order: bytes) -> None:
         self.markets[symbol].answered(order, await self.client.send(symbol, order))
@@ -74,7 +78,8 @@ class Exchange:
     async def report(self, event: str) -> None:
         """Print how long it takes until every shard responds."""
         began = time.monotonic()
-        await asyncio.gather(*(self.send(symbol, b"cancel nothing") for symbol in self._probes.values()))
+        async with waiting_for(f"every shard to respond after {event}", STEP_S_MAX):
+            await asyncio.gather(*(self.send(symbol, b"cancel nothing") for symbol in self._probes.values()))
         pause_ms = (time.monotonic() - began) * 1000
         orders = sum(len(market.answers) for market in self.markets.values())
         print(f"{event}{pause_ms:>12,.0f} ms{orders:>12,}  {'█' * round(pause_ms / BAR_MS)}")
@@ -100,14 +105,18 @@ class Exchange:
                     await reporting
                 await asyncio.sleep(calm_s)
                 self._is_closing = True
-                await asyncio.gather(*traders)
-                for market in self.markets.values():
-                    while len(market.feed) < sum(len(outputs) for _, outputs in market.answers):
-                        await asyncio.sleep(POLL_S)
+                async with waiting_for("the last orders and their market data", STEP_S_MAX):
+                    await asyncio.gather(*traders)
+                    await self._until_feeds_are_complete()
                 for feed in feeds:
                     feed.cancel()
         finally:
             await self.nodes.end()
+
+    async def _until_feeds_are_complete(self) -> None:
+        for market in self.markets.values():
+            while len(market.feed) < sum(len(outputs) for _, outputs in market.answers):
+                await asyncio.sleep(POLL_S)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -122,6 +131,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     if options.symbols < 1:
         parser.error("--symbols: use 1 or more")
+    return exit_code_of(partial(_run_and_check, options))
+
+
+def _run_and_check(options: argparse.Namespace) -> int:
     print(f"{'':<11}{'no answer for':>15}{'orders':>12}")
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
         url = options.url or f"local://{directory}/engine"

@@ -12,17 +12,19 @@ import asyncio
 import sys
 import tempfile
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from random import Random
 from time import monotonic
 from typing import Final
 
 from incumbent.demo.message_log.judge import MessageLogVerdict, judge
-from incumbent.demo.message_log.load import Load
+from incumbent.demo.message_log.load import LAST_READ_S_MAX, Load
 from incumbent.demo.message_log.picture import LeaderPicture
 from incumbent.demo.message_log.relays import Relays
 from incumbent.demo.message_log.requests import TOPICS
 from incumbent.demo.processes import ExampleProcesses
+from incumbent.demo.time_limit import OutOfTime, exit_code_of, waiting_for
 from incumbent.recipes.partition_logs import PartitionClient
 from incumbent.system.interrupt import run_interruptibly
 
@@ -89,7 +91,7 @@ async def until_calm(client: PartitionClient, brokers: str = BROKERS) -> None:
             len(state.in_sync) == REPLICAS for state in states
         )
 
-    async with asyncio.timeout(RECOVERY_S_MAX):
+    async with waiting_for("all brokers to be in sync", RECOVERY_S_MAX):
         while not is_calm():
             await asyncio.sleep(0.01)
 
@@ -101,7 +103,7 @@ async def let_fail(brokers: Brokers, client: PartitionClient, load: Load, fault:
     }
     await brokers.strike(fault, name)
     began = monotonic()
-    async with asyncio.timeout(RECOVERY_S_MAX):
+    async with waiting_for(f"new leaders after {name} was {fault}", RECOVERY_S_MAX):
         while any(load.accepted.get(number, (0, 0))[0] <= epoch for number, epoch in epochs.items()):
             await asyncio.sleep(0.001)
     pause_ms = 1000 * (monotonic() - began)
@@ -136,10 +138,12 @@ async def run(url: str, directory: Path, rounds: int, seed: int) -> MessageLogVe
                 await asyncio.sleep(CALM_S)
             finally:
                 watching.cancel()
-                await load.end()
+                is_all_read = await load.end(LAST_READ_S_MAX)
     finally:
         await brokers.end()
         brokers.relays.end()
+    if not is_all_read:  # the check still runs, because a lost message looks the same
+        OutOfTime("the last messages to be written and read", LAST_READ_S_MAX).report()
     print("\n".join(["", *picture.lines()]))
     return judge(line for path in sorted(histories.iterdir()) for line in path.read_text().splitlines())
 
@@ -153,7 +157,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--seed", type=int, default=0, help="the seed that selects the order of the faults (default: 0)"
     )
-    options = parser.parse_args(arguments)
+    return exit_code_of(partial(_run_and_check, parser.parse_args(arguments)))
+
+
+def _run_and_check(options: argparse.Namespace) -> int:
     with tempfile.TemporaryDirectory() as directory:
         url = options.url or f"local://{directory}/engine"
         verdict = run_interruptibly(run(url, Path(directory), options.rounds, options.seed))

@@ -104,15 +104,17 @@ class Load:
             async for partition, offset, value in messages:
                 history.write("read", partition, value.decode(), offset)
 
-    async def end(self, within_s: float = LAST_READ_S_MAX) -> None:
-        """Then one more consumer for each topic reads everything."""
+    async def end(self, within_s: float = LAST_READ_S_MAX) -> bool:
+        """Then one more consumer for each topic reads everything. Returns whether it finished in time."""
         self._ending = True
         try:
             async with asyncio.timeout(within_s):
                 await asyncio.gather(*self._producing)
                 await asyncio.gather(*map(self._read_all, TOPICS))
         except TimeoutError:
-            pass  # the judge says what is missing
+            return False  # the judge says what is missing
+        else:
+            return True
         finally:
             await _end([*self._producing, *self._consuming])
             for history in self._histories:
