@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from incumbent.demo.message_log.requests import Fetch, Fetched, encode, partitions_of
+from incumbent.errors import IncumbentError
 from incumbent.recipes.partition_logs import PartitionClient
 
 READ_AHEAD_MAX: Final = 1000
@@ -29,12 +30,17 @@ class Consumer:
         self.offsets = dict.fromkeys(partitions_of(topic), 0) | dict(offsets or {})
 
     async def messages(self) -> AsyncGenerator[TopicMessage, None]:
-        """Without end. An offset counts as read when the next message is taken."""
-        read = asyncio.Queue[TopicMessage](READ_AHEAD_MAX)
+        """Without end. An offset counts as read when the next message is taken.
+
+        Raises InvalidInput if an offset is beyond the end of its partition, as it can be after a restore.
+        """
+        read = asyncio.Queue[TopicMessage | IncumbentError](READ_AHEAD_MAX)
         tasks = [asyncio.create_task(self._fetch(*one, read)) for one in self.offsets.items()]
         try:
             while True:
                 message = await read.get()
+                if isinstance(message, IncumbentError):
+                    raise message
                 yield message
                 self.offsets[message.partition] = message.offset + 1
         finally:
@@ -42,9 +48,15 @@ class Consumer:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _fetch(self, partition: int, offset: int, read: asyncio.Queue[TopicMessage]) -> None:
+    async def _fetch(
+        self, partition: int, offset: int, read: asyncio.Queue[TopicMessage | IncumbentError]
+    ) -> None:
         while True:
-            answer = await self._client.ask(partition, encode(Fetch(offset)))
+            try:
+                answer = await self._client.ask(partition, encode(Fetch(offset)))
+            except IncumbentError as error:
+                await read.put(error)
+                return
             fetched = msgspec.msgpack.decode(answer, type=Fetched)
             for at, value in fetched.messages:
                 await read.put(TopicMessage(partition, at, value))
