@@ -12,7 +12,7 @@ import pytest
 
 import incumbent
 from incumbent.errors import Unsupported
-from incumbent.recipes import CacheRing, check_state_machine
+from incumbent.recipes import CacheRing, Ring, check_state_machine
 from tests.examples import ROOT, blocks, run, sections
 from tests.net.ports import free_port
 from tests.recipes.standby.replicas import running
@@ -38,6 +38,46 @@ async def test_only_node_of_the_ring_example_owns_the_key(tmp_path):
         with pytest.raises(ExceptionGroup) as ended:
             await run(block, cluster=cluster, asyncio=asyncio, serve=serve)
     assert [type(error) for error in ended.value.exceptions] == [Reached]
+
+
+@pytest.mark.parametrize(("compares_epochs", "expected"), [(True, "new"), (False, "old")])
+async def test_ring_node_that_regains_a_key_serves_the_new_value_only_if_it_compares_epochs(
+    tmp_path, compares_epochs, expected
+):
+    database = {}
+    cached = {}  # of node a: the epoch and the value of each key
+
+    def read_on_a(key, view):
+        assert view.owner(key) == "a"
+        if key not in cached or (compares_epochs and cached[key][0] != view.epoch):
+            cached[key] = (view.epoch, database[key])
+        return cached[key][1]
+
+    async def view_with(*nodes):
+        async for view in views:
+            if view.nodes == nodes:
+                return view
+
+    url = f"local://{tmp_path}/e"
+    async with (
+        incumbent.connect(url, ttl=30) as cluster,
+        incumbent.connect(url, ttl=30) as other,
+        asyncio.TaskGroup() as tasks,
+    ):
+        ring = Ring(cluster, "cache", node="a")
+        a = tasks.create_task(ring.serve())
+        async with aclosing(ring.views()) as views:
+            alone = await view_with("a")
+            b = tasks.create_task(Ring(other, "cache", node="b").serve())
+            shared = await view_with("a", "b")
+            keys = (b"%d" % number for number in range(100))
+            key = next(key for key in keys if shared.owner(key) == "b")
+            database[key] = "old"
+            assert read_on_a(key, alone) == "old"
+            database[key] = "new"  # while b owns the key
+            b.cancel()
+            assert read_on_a(key, await view_with("a")) == expected
+        a.cancel()
 
 
 async def test_only_node_of_a_cache_serves_a_key_without_an_epoch(tmp_path):
@@ -69,7 +109,11 @@ async def test_three_nodes_of_the_partitions_example_lead_every_partition(tmp_pa
                 for name in "abc":
                     cluster = await stack.enter_async_context(incumbent.connect(f"local://{tmp_path}/e"))
                     example = run(
-                        block, ('node="a"', f'node="{name}"'), cluster=cluster, start_serving=start_serving
+                        block,
+                        ('node="a"', f'node="{name}"'),
+                        cluster=cluster,
+                        disk_id=f"disk of {name}",
+                        start_serving=start_serving,
                     )
                     nodes.create_task(example)
         assert ended.group_contains(Reached)
