@@ -16,7 +16,7 @@ import pytest
 from incumbent.cli import main
 from incumbent.errors import StateDiverged
 from incumbent.recipes.log.journal import Journal
-from incumbent.recipes.standby import active, rejections, skipped, standby
+from incumbent.recipes.standby import active, divergence, rejections, skipped
 from incumbent.recipes.standby.cell import StandbyCell
 from incumbent.recipes.standby.digests import CHECKSUM
 from incumbent.recipes.standby.frames import Subscribes
@@ -58,7 +58,7 @@ class RandomWithPartialLoad(Random):
 @pytest.fixture(autouse=True)
 def short_waits(monkeypatch):
     monkeypatch.setattr(rejections, "CONFIRM_S", 0.05)
-    monkeypatch.setattr(standby, "COMPARE_S", 0.5)
+    monkeypatch.setattr(divergence, "COMPARE_S", 0.5)
 
 
 async def confirmed(replicas):
@@ -156,12 +156,12 @@ async def test_leader_whose_change_only_affects_new_commands_stops_no_follower(t
         await replicas.start_in_order("bc")
         assert await replicas.send(b"100") == 99
         await replicas.until(lambda: differs(replicas, "b") and differs(replicas, "c"))
-        await asyncio.sleep(3 * standby.COMPARE_S)
+        await asyncio.sleep(3 * divergence.COMPARE_S)
         for total in range(100, 110):
             assert await replicas.send(b"1") == total
         assert not any(task.done() for task in replicas.tasks.values())
         await replicas.stop("a")
-        await asyncio.sleep(2 * standby.COMPARE_S)
+        await asyncio.sleep(2 * divergence.COMPARE_S)
         assert replicas.active is None  # their total is not the acknowledged one
         replicas.start("a", accept_changed_outputs=True)  # the former code
         assert await replicas.send(b"0") == 110  # replayed without the fee
@@ -310,7 +310,7 @@ async def test_node_with_changed_code_stays_while_only_it_can_lead_a_shard(tmp_p
         keys = {client.shard_of(f"S{number}"): f"S{number}" for number in range(30)}
         await asyncio.gather(*(client.send(key, b"100") for key in keys.values()))
         await nodes.until(lambda: all(differs(nodes, name) for name in "abc"))
-        await asyncio.sleep(3 * standby.COMPARE_S)
+        await asyncio.sleep(3 * divergence.COMPARE_S)
         assert not any(task.done() for task in nodes.tasks.values())
         assert [await client.send(keys[shard], b"0") for shard in range(3)] == [
             (b"99",),

@@ -1,7 +1,6 @@
 """Compares a replica's checksums with the leader's, whichever arrives first. PURE.
 
-The leader logs a checksum of its outputs each second, and whenever a snapshot is due. A replica that differs stops, unless
-commits need it or fewer than two of three agree. It then keeps storing records, and a command that raises blocks writes.
+The leader logs a checksum of its outputs each second, and whenever a snapshot is due. `divergence` handles a difference.
 A dump that differs only stops a follower if `minimum` replicas agree with the leader, so an irreproducible dump causes no outage.
 """
 
@@ -9,14 +8,29 @@ from __future__ import annotations
 
 import struct
 from array import array
+from collections.abc import Iterable
 from heapq import heappop, heappush
 from typing import Final, TypeVar
+
+import msgspec
 
 DIGESTS_KEPT_MAX: Final = 64
 CHECKSUM: Final = struct.Struct("<QII")
 """The data of an APPLIED record: a snapshot position, the CRC-32 of the outputs since then, and `code_checksum`."""
 
+_MACHINE_FIELD: Final = 3
+_SEQUENCER_FIELDS: Final = 6
+"""The layout of `Sequencer.snapshot`. Every release ignores further fields."""
+
 V = TypeVar("V")
+
+
+class OutputProgress(msgspec.Struct, frozen=True, array_like=True):
+    """What a snapshot between two positions needs, so that the comparison continues without a gap."""
+
+    start: int  # the last position
+    crcs: list[int]  # as in OutputComparison
+    record_bytes: int  # since that position
 
 
 class OutputComparison:
@@ -29,9 +43,9 @@ class OutputComparison:
         self.is_enabled = True
         self.restart(start)
 
-    def restart(self, start: int) -> None:
+    def restart(self, start: int, crcs: Iterable[int] = (0,)) -> None:
         self.start = start  # the last snapshot position that was passed
-        self.crcs = array("I", [0])  # of the outputs since then, after each record
+        self.crcs = array("I", crcs)  # of the outputs since then, after each record
 
     def expect(self, start: int, end: int, crc: int, code: int) -> None:
         if self.is_enabled and not self.differs:
@@ -56,6 +70,24 @@ class DigestComparison:
         same, other = (self.ours, self.leaders) if is_ours else (self.leaders, self.ours)
         keep_recent(same, key, crc)
         return other.get(key, crc) != crc
+
+
+def with_progress(snapshot: bytes, progress: OutputProgress) -> bytes:
+    return msgspec.msgpack.encode([*_fields_of(snapshot), progress])
+
+
+def progress_in(snapshot: bytes, end: int) -> OutputProgress:
+    """That of a snapshot of the records below `end`, which is a position unless the snapshot has its own."""
+    added = _fields_of(snapshot)[_SEQUENCER_FIELDS:]
+    return msgspec.msgpack.decode(added[0], type=OutputProgress) if added else OutputProgress(end, [0], 0)
+
+
+def machine_dump_in(snapshot: bytes) -> msgspec.Raw:
+    return _fields_of(snapshot)[_MACHINE_FIELD]
+
+
+def _fields_of(snapshot: bytes) -> list[msgspec.Raw]:
+    return msgspec.msgpack.decode(snapshot, type=list[msgspec.Raw])
 
 
 def is_pickle(dump: bytes) -> bool:

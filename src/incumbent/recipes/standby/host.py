@@ -36,6 +36,8 @@ class ReplicaListener(Protocol):
 class StandbyHost:
     """The disk and network that a replica or client uses. Only simulations need to replace it."""
 
+    _uses_files = False  # stays so if a subclass replaces `open_journal`
+
     def __init__(
         self, tls: TlsFiles | None = None, node_names: Iterable[str] = (), *, is_node: bool = False
     ) -> None:
@@ -43,11 +45,16 @@ class StandbyHost:
 
     async def open_journal(self, directory: Path, name: str, node: str) -> Journal:
         """Open or create the journal of the standby `name` on this `node`."""
+        self._uses_files = True
         return await Journal.open(directory, name, node)
 
     async def put_aside(self, directory: Path) -> None:
         """Move a replica's files out of the way without deleting them, so that it can start empty."""
         await in_thread(put_aside, directory)
+
+    def stop_snapshot_path(self, directory: Path) -> Path | None:
+        """Return where a cancelled replica saves its state, or None if its journal is not in real files."""
+        return directory / "stop.snapshot" if self._uses_files else None
 
     def listen(self, address: Address, make: Callable[[], FrameStream]) -> ReplicaListener:
         """Accept connections on `address`, and call `make` for the stream of each one. Raises OSError."""

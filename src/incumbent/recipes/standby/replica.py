@@ -9,13 +9,20 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
 from typing import Any, Final, NamedTuple
 from zlib import crc32
 
 from incumbent.errors import InvariantViolated, StateDiverged
 from incumbent.recipes.log.journal import Journal, to_its_end
-from incumbent.recipes.standby.digests import CHECKSUM, DigestComparison, OutputComparison
+from incumbent.recipes.standby.digests import (
+    CHECKSUM,
+    DigestComparison,
+    OutputComparison,
+    OutputProgress,
+    progress_in,
+)
 from incumbent.recipes.standby.frames import NO_DUMP, OutputsDigest, SnapshotReport, SnapshotTurn
 from incumbent.recipes.standby.sequencer import (
     OrderAnswer,
@@ -36,8 +43,6 @@ SLICE_RECORDS: Final = 32
 """Records read from the log at one time."""
 SNAPSHOT_BYTES: Final = 256 << 20
 """The size of the records after which there is an extra snapshot position, because memory holds them all."""
-REPLAYS_APART_S: Final = 1.0
-"""Long enough to change a timestamp in whole seconds."""
 _DECISIONS: Final = frozenset(
     map(int, (RecordKind.ORDER_REJECTED, RecordKind.APPLIED, RecordKind.LEADER_BEGAN))
 )
@@ -94,6 +99,7 @@ class ReplicaState:
         self._must_dump = False
         self._interval = 0, 0, 0  # the records that the dump is for, as in `skipped`
         self._uses_thread = True
+        self._was_interrupted = False  # by a signal handler, maybe in the middle of an order
         self._machine_due, self._snapshot_due = asyncio.Event(), asyncio.Event()
         # Acquired in this order.
         self._machine_lock, self._snapshot_lock, self._log_lock = (asyncio.Lock() for _ in range(3))
@@ -112,7 +118,7 @@ class ReplicaState:
     async def _start(self) -> None:
         saved = await self.journal.saved_snapshot()
         if saved is None:
-            self._initial = await self._call_machine(self.sequencer.dump)
+            self._initial = await self.call_machine(self.sequencer.dump)
         else:
             began_s = asyncio.get_running_loop().time()
             await self._load(saved[0], saved[2])
@@ -120,14 +126,19 @@ class ReplicaState:
                 asyncio.get_running_loop().time() - began_s
             )  # the best estimate until the first dump
 
-    def replay(self) -> None:
+    def replay(self, stopped: OutputsDigest | None = None) -> None:
         """Begin to apply what a leader has confirmed in this journal, which shows whether the code has changed.
 
-        A confirmation holds even if its own record was never committed.
+        A confirmation holds even if its own record was never committed. `stopped` is what this replica had applied at its
+        last stop, which includes the commands of the last second.
         """
+        if stopped is not None:
+            self.committed = stopped.end
+            self._read_decisions(stopped.end)  # only a later record may cancel its checksum
+            self.outputs.expect(stopped.start, stopped.end, stopped.crc, stopped.code)
         self._read_decisions(self.log.end)
-        self._rejections = {at: why for at, why in self._rejections.items() if at < self._confirmed}
         self.recalled = self._scanned = max(self.committed, self._confirmed)
+        self._rejections = {at: why for at, why in self._rejections.items() if at < self.recalled}
         self._turn = SnapshotTurn(self.recalled + 1, 0)
         self.commit(self.recalled)
 
@@ -180,7 +191,7 @@ class ReplicaState:
                     await to_its_end(self._dump())
             self.commit(self.committed, is_latest=False)
 
-    async def _call_machine(self, call: Callable[..., Any], *arguments: bytes) -> Any:
+    async def call_machine(self, call: Callable[..., Any], *arguments: bytes) -> Any:
         """In a thread, unless the machine fails there, as one with an SQLite connection does."""
         if not self._uses_thread:
             return call(*arguments)
@@ -221,6 +232,13 @@ class ReplicaState:
         return False if self.applied > offset else None
 
     def _apply(self) -> None:
+        try:
+            self._apply_slice()
+        except BaseException:
+            self._was_interrupted = True
+            raise
+
+    def _apply_slice(self) -> None:
         self._pending = False
         if self.is_loading or self._failure is not None:
             return
@@ -261,7 +279,7 @@ class ReplicaState:
         if self._can_apply():
             self._pending = True
             loop.call_soon(self._apply)
-        elif self.raised is not None and self.raised.offset < self._confirmed:
+        elif self.raised is not None and self.raised.offset < max(self._confirmed, self.recalled):
             self.fail(self.raised.error)  # a leader has applied it, so the fault is in this replica
         self.on_applied(told if self.is_verified else [])  # a client that still waits sends its orders again
 
@@ -270,10 +288,13 @@ class ReplicaState:
         """Whether the outputs have matched every checksum that is known."""
         return not (self.is_loading or self.outputs.pending or self.outputs.differs)
 
+    @property
+    def _is_sound(self) -> bool:
+        return self._failure is None and self.raised is None and self._undo is None
+
     def _can_apply(self) -> bool:
-        is_sound = self._failure is None and self.raised is None and self._undo is None
         is_held = self.is_waiting or self._must_dump or self.outputs.differs
-        return is_sound and not is_held and self.applied < self._applicable
+        return self._is_sound and not is_held and self.applied < self._applicable
 
     def _on_raised(self, record: bytes, error: Exception) -> None:
         if record[0] != RecordKind.ORDER or isinstance(error, InvariantViolated):
@@ -317,43 +338,54 @@ class ReplicaState:
             self._answered = self.applied
             await self._load(end, state)
 
-    async def accept_if_not_deterministic(self) -> bool:
-        """Stop comparing outputs if the code that acknowledged them is this code, and two replays of it differ.
+    @property
+    def snapshot_end(self) -> int:
+        """The end of the newest snapshot, even if it is not stored yet."""
+        return self._newest_end
 
-        Neither is enough alone: `code_checksum` misses some changes, and a change may add a timestamp.
-        """
-        outputs, end = self.outputs, self.outputs.differs
-        if not outputs.code or outputs.code != outputs.leaders_code:
-            return False
+    @asynccontextmanager
+    async def trying_replays(self) -> AsyncIterator[None]:
+        """Lend the state machine for `rewind` and `try_record`. It returns to the stored snapshot afterwards."""
         async with self._machine_lock:
-            first = await self._replay_again(end)
-            await asyncio.sleep(REPLAYS_APART_S)
-            second = await self._replay_again(end)
+            yield
             await to_its_end(self._roll_back())
-        if is_accepted := first[0] == second[0] and first[1] != second[1]:  # unless `load` leaves old state
-            outputs.is_enabled, outputs.differs = False, 0
-            self.on_compared()
         self.commit(self.committed, is_latest=False)
-        return is_accepted
 
-    async def _replay_again(self, end: int) -> tuple[int, int]:
-        """The CRCs of the loaded snapshot and of the outputs up to `end`. The caller must roll back afterwards."""
+    async def rewind(self) -> None:
         await to_its_end(self._roll_back())
-        self.is_loading, crc = True, 0
-        loaded = crc32(await self._call_machine(self.sequencer.dump))
-        for at in range(self.applied, end):
-            if answer := self.sequencer.apply(self.log.read(at, 1).payloads[0], self._rejections.get(at)):
-                crc = crc32(b"".join(answer[1].outputs), crc)
-            await asyncio.sleep(0)
-        return loaded, crc
+        self.is_loading = True
+
+    def try_record(self, offset: int) -> Sequence[bytes]:
+        """Apply a record without counting it, and return its outputs."""
+        answer = self.sequencer.apply(self.log.read(offset, 1).payloads[0], self._rejections.get(offset))
+        return answer[1].outputs if answer else ()
+
+    def stop_comparing(self) -> None:
+        self.outputs.is_enabled = False
+        self.outputs.differs = 0
+        self.on_compared()
+        self.commit(self.committed, is_latest=False)
+
+    def freeze(self) -> OutputProgress | None:
+        """Stop applying records. None if there is nothing to save, or the state may not be the acknowledged one."""
+        outputs = self.outputs
+        is_whole = self._is_sound and not self.is_loading and not self._was_interrupted
+        is_compared = outputs.is_enabled and not outputs.differs and self.applied >= self.recalled
+        self.is_loading = True
+        if not is_whole or not is_compared or self.applied == self._former_end:
+            return None
+        if self.is_waiting:
+            return OutputProgress(self.applied, [0], 0)
+        return OutputProgress(outputs.start, outputs.crcs.tolist(), self._fresh_bytes)
 
     async def _load(self, end: int, state: bytes) -> None:
         self.is_loading = True
-        await self._call_machine(self.sequencer.load, state)
+        await self.call_machine(self.sequencer.load, state)
         self.applied = self._former_end = self._newest_end = self._loaded_end = end
         self._snapshot = self.raised = self._undo = None
-        self._fresh_bytes = 0
-        self.outputs.restart(end)
+        progress = progress_in(state, end)
+        self._fresh_bytes = progress.record_bytes
+        self.outputs.restart(progress.start, progress.crcs)
         self.skipped = SkippedSnapshots()
         self.is_loading = self.is_waiting = self._must_dump = False
 
@@ -405,7 +437,7 @@ class ReplicaState:
         loop, end = asyncio.get_running_loop(), self.applied
         self.dumping_since_s = began_s = loop.time()
         try:
-            state, crc = await self._call_machine(self.sequencer.snapshot)
+            state, crc = await self.call_machine(self.sequencer.snapshot)
         except Exception:
             if self.skipped.is_full:
                 raise

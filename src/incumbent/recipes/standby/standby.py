@@ -43,11 +43,13 @@ from incumbent.net.security import TlsMismatch
 from incumbent.net.tls import TlsFiles
 from incumbent.recipes.engine_needs import check_guarantees
 from incumbent.recipes.log.insync import REPLICAS_MAX, encode_set
+from incumbent.recipes.log.journal import to_its_end
 from incumbent.recipes.log.lineage import TERMS_MAX
 from incumbent.recipes.standby.active import ActiveReplica
 from incumbent.recipes.standby.backlog import BacklogWatch
 from incumbent.recipes.standby.cell import CELL, StandbyCell, decode_cell, problem_for, report_on
 from incumbent.recipes.standby.digests import is_pickle
+from incumbent.recipes.standby.divergence import OUTPUTS_DIFFER, DivergenceHandler, ReplayUnusable
 from incumbent.recipes.standby.host import StandbyHost, code_checksum
 from incumbent.recipes.standby.known_replicas import read_replicas, remember_replicas
 from incumbent.recipes.standby.lag import publish_lag
@@ -57,6 +59,7 @@ from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.sequencer import StateMachine, use_rules
 from incumbent.recipes.standby.server import ReplicaServer
 from incumbent.recipes.standby.status import RULES_TAG, ReplicaStatus
+from incumbent.recipes.standby.stop_snapshot import StopSnapshot
 from incumbent.recipes.tasks import first_end
 from incumbent.system import callbacks
 from incumbent.system.tasks import start_task
@@ -74,17 +77,6 @@ SNAPSHOT_EVERY: Final = 100_000
 BACKLOG_CHECK_S: Final = 0.1
 ENGINE_READS_MAX: Final = 1.5
 """The cell is read every `outage_s`. A follower without a successful read in this many intervals cannot take over."""
-COMPARE_S: Final = 2.0
-"""How long a replica whose outputs differ gives the others to compare theirs."""
-OUTPUTS_DIFFER: Final = (
-    "this replica's outputs differ from those that were acknowledged. Its journal is kept: return to the former "
-    "code, and change apply() only with a new rules_version. If apply() is not deterministic, or the new results "
-    "are wanted, restart all replicas with accept_changed_outputs=True"
-)
-NOT_DETERMINISTIC: Final = (
-    "the state machine is not deterministic: two replays gave different outputs. This replica no longer compares "
-    "them, so its results may differ from the acknowledged ones. Find the cause with check_state_machine"
-)
 
 
 class Standby:
@@ -182,6 +174,10 @@ class Standby:
         )
         self._monitor = CommitMonitor(self._election, self._context.lease_ttl)
         self._server = ReplicaServer(name, self._host, lambda: self._known, lambda: self._elected)
+        self._stop_snapshot = StopSnapshot()
+        self._divergence = DivergenceHandler(
+            name, self._context, self._election, lambda: self._known, self._until_changed
+        )
         self._state: ReplicaState
         self._now_s: Callable[[], float]
 
@@ -236,13 +232,15 @@ class Standby:
     async def serve(self) -> None:
         """Run the replica until cancelled.
 
-        An exception that the state machine raises on this replica only also ends the call.
+        It then saves its state, so that it can start again after an update of a dependency. That waits up to five
+        seconds for `dump`. An exception that the state machine raises on this replica only also ends the call.
 
         Raises:
             StorageFailed: A write to the disk failed.
             StateDiverged: This replica's outputs or state differ from those of the others.
         """
         self._now_s = asyncio.get_running_loop().time
+        await self._stop_snapshot.until_idle()
         while True:
             use_rules(self._machine, 1)
             if self._empty is None:
@@ -260,57 +258,45 @@ class Standby:
                         "standby %s: dump() uses pickle, whose bytes can differ for equal states, so replicas "
                         "compare only their outputs; use a reproducible format, such as JSON", self.name,
                     )  # fmt: skip
-                stack.push_async_callback(self._server.listen(self.address).close)
-                self._is_open = True
-                self._state.outputs.is_enabled, self._state.on_compared = self._compares_outputs, self._tell
                 try:
-                    if journal.head.history:
-                        self._state.replay()
-                    await first_end(
-                        self._state.run(), self._watch_set(), self._reconcile(), self._follow(), self._lead(),
-                        self._stop_if_outputs_differ(),
-                    )  # fmt: skip
+                    await self._serve_journal()
+                except asyncio.CancelledError:
+                    await self._stop_snapshot.take(self._state)
+                    raise
                 except StateDiverged:
                     if not self._state.outputs.differs:
                         await journal.begin_history(0)  # it copies the leader's state at its next start
                     raise
+                except ReplayUnusable as replay:
+                    self._state.freeze()
+                    if replay.snapshot.end > self._state.snapshot_end:  # else the leader has just sent one
+                        await to_its_end(journal.keep_snapshot(*replay.snapshot))
+                    continue
                 except _UnusableJournal as reason:
                     logger.warning(
                         "standby %s: %s has %d records %s; moving them to %s and copying from the leader",
                         self.name, self.node, journal.log.end, reason, self._directory / "aside-N",
                     )  # fmt: skip
-                finally:
-                    self._is_open = False
             await self._host.put_aside(self._directory)
 
-    # --- when the outputs differ
-
-    async def _stop_if_outputs_differ(self) -> None:
-        """The leader's code may be the wrong one. So this replica keeps storing records while others need it."""
+    async def _serve_journal(self) -> None:
         state = self._state
-        while True:
-            while not state.outputs.differs:
-                await self._changed.wait()
-            if await state.accept_if_not_deterministic():
-                logger.warning("standby %s: %s", self.name, NOT_DETERMINISTIC)
-                continue
-            message = f"standby {self.name}: after {state.outputs.differs} records, {OUTPUTS_DIFFER}"
-            logger.error("%s", message)
-            while state.outputs.differs:
-                await asyncio.sleep(COMPARE_S)
-                can_stop = all([one._is_open and await one._is_dispensable() for one in self._siblings])  # noqa: SLF001
-                if state.outputs.differs and (can_stop or state.skipped.is_full):
-                    raise StateDiverged(message)
-
-    async def _is_dispensable(self) -> bool:
-        """Whether enough others agree with the acknowledged outputs, or nobody serves this replica's journal."""
-        known, state = self._known, self._state
-        others = {one.candidate for one in await self._context.ask(self._election.candidates)} - {self.node}
-        if not others:
-            return state.committed == state.recalled
-        # Until it is in sync, a record that accepts the change may still arrive.
-        is_complete = self.is_in_sync or not state.outputs.differs
-        return is_complete and len(others) >= max(known.minimum, min(2, len(known.in_sync) - 1))
+        state.outputs.is_enabled = self._compares_outputs
+        state.on_compared = self._tell
+        stopped = await self._stop_snapshot.open(self._host.stop_snapshot_path(self._directory), state)
+        siblings = [one._divergence for one in self._siblings]  # noqa: SLF001
+        listener = self._server.listen(self.address)
+        self._is_open = True
+        try:
+            if state.journal.head.history:
+                state.replay(stopped.outputs if stopped else None)
+            await first_end(
+                state.run(), self._watch_set(), self._reconcile(), self._follow(), self._lead(),
+                self._divergence.run(state, stopped, siblings),
+            )  # fmt: skip
+        finally:
+            self._is_open = False
+            await listener.close()
 
     @property
     def _has_replayed(self) -> bool:
@@ -382,6 +368,9 @@ class Standby:
     def _tell(self) -> None:
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
+
+    async def _until_changed(self) -> None:
+        await self._changed.wait()
 
     async def _write(self, term: Term, wanted: StandbyCell) -> StandbyCell:
         """Write the cell, until it is known what it holds. The same write is repeated when no answer came: whichever lands first, the other
