@@ -21,7 +21,7 @@ from incumbent.recipes.standby.sequencer import RecordKind, Sequencer, encode_re
 from incumbent.recipes.standby.stop_snapshot import StopSnapshot
 from tests.examples import ROOT
 from tests.recipes.standby.replicas import Total, steady
-from tests.recipes.standby.test_changed_code import WithFee, confirmed, stops
+from tests.recipes.standby.test_changed_code import WithFee, confirmed, differs, stops
 from tests.recipes.standby.test_sharded import Nodes
 from tests.recipes.standby.test_upgrade import kill
 from tests.releases.trees import released_env
@@ -225,13 +225,15 @@ async def test_follower_whose_new_outputs_depend_on_load_stops_alone(tmp_path):
     """P69. No snapshot helps, because the leader's next output differs too."""
     async with steady(tmp_path, "", minimum=2, snapshot_every=10) as replicas:
         await replicas.start_in_order("abc", Pickling)
-        await request(replicas, *[b"1"] * 10)
-        await replicas.until(lambda: replicas.standbys["c"]._state._former_end)
+        async with asyncio.timeout(60):
+            while not replicas.standbys["c"]._state._former_end:  # another follower may have the first turn
+                await request(replicas, b"0")
         await replicas.stop("c")
         replicas.start("c", Pickling())
+        await replicas.until(lambda: not replicas.standbys["c"].status().problem or differs(replicas, "c"))
         await request(replicas, b"1")
         await stops(replicas, "c")
-        assert pickle.loads((await request(replicas, b"1"))[0])[0] == 12
+        assert pickle.loads((await request(replicas, b"1"))[0])[0] == 2
 
 
 @pytest.mark.slow
