@@ -37,6 +37,8 @@ async def lead_from_a_copy(replicas):
     await replicas.send(b"1000")
     await confirmed(replicas)
     await replicas.stop_all()
+    for name in "bc":  # as after a crash, so that only their journals show what was committed
+        (path / name / "stop.snapshot").unlink(missing_ok=True)
     shutil.rmtree(path / "a")
     shutil.move(path / "copy", path / "a")
     replicas.start("a", patience=0.2)
