@@ -44,6 +44,7 @@ from tests.mutants.catalogue.restores import RESTORES
 from tests.mutants.catalogue.resumes import RESUMES
 from tests.mutants.catalogue.slow_disks import SLOW_WRITES
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
+from tests.mutants.catalogue.stop_snapshots import STOP_SNAPSHOTS
 from tests.mutants.catalogue.transfers import TRANSFERS
 from tests.mutants.catalogue.verbs import VERBS
 from tests.mutants.catalogue.waiters import WAITERS
@@ -98,5 +99,6 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *ZAB,
     *FENCES,
     *REPLICATION,
+    *STOP_SNAPSHOTS,
     *PAXOS,
 )

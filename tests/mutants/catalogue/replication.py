@@ -86,7 +86,7 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
     Mutant(
         "acknowledged: a replica campaigns before it has replayed its journal",
         "recipes/standby/standby.py",
-        "if journal.head.history:\n",
+        "if state.journal.head.history:\n",
         "if False:\n",
         (suite(OF_CHANGED + "test_changed_code_that_starts_first_does_not_displace_the_others"),),
         promises=("P69",),
@@ -115,7 +115,7 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "acknowledged: a leader with changed code stops its followers",
-        "recipes/standby/standby.py",
+        "recipes/standby/divergence.py",
         "(can_stop or state.skipped.is_full)",
         "True",
         (suite(OF_CHANGED + "test_leader_whose_change_only_affects_new_commands_stops_no_follower"),),
@@ -167,7 +167,7 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "acknowledged: changed code is accepted if it is not deterministic",
-        "recipes/standby/replica.py",
+        "recipes/standby/divergence.py",
         " or outputs.code != outputs.leaders_code",
         "",
         (suite(OF_CHANGED + "test_other_differences_are_not_taken_for_code_that_was_never_deterministic"),),
@@ -175,16 +175,16 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "acknowledged: an unchanged file is accepted although its replays agree",
-        "recipes/standby/replica.py",
-        " and first[1] != second[1]",
+        "recipes/standby/divergence.py",
+        " and first.outputs != second.outputs",
         "",
         (suite(OF_CHANGED + "test_other_differences_are_not_taken_for_code_that_was_never_deterministic"),),
         promises=("P69",),
     ),
     Mutant(
         "acknowledged: replays are accepted on top of old state",
-        "recipes/standby/replica.py",
-        "first[0] == second[0] and ",
+        "recipes/standby/divergence.py",
+        "first.loaded == second.loaded and ",
         "",
         (suite(OF_CHANGED + "test_other_differences_are_not_taken_for_code_that_was_never_deterministic"),),
         promises=("P69",),
