@@ -7,6 +7,7 @@ leaves.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from typing import Final
 
 from incumbent.engines.api import Member
@@ -63,6 +64,8 @@ class LastingMember:
     @property
     def id(self) -> str:
         """Names this membership to others, as they read it from the group; "" while there is none, or its lease is over."""
+        if self._is_over():
+            return ""  # the others may learn of the departure before the engine's response arrives here
         member, keepalive = self._member, self._keepalive
         if member is None or keepalive is None or keepalive.over is not None:
             return ""
@@ -89,6 +92,15 @@ class LastingMember:
         self._wake.set()
         if self._task is not None:
             await asyncio.wait({self._task}, timeout=self._context.outage_s / LEAVE_WAIT_PARTS)
+
+    async def end_after(self, tasks: Sequence[asyncio.Task[None]]) -> None:
+        """Cancel the tasks that work for this member, then leave, even if the caller is cancelled meanwhile."""
+        for task in tasks:
+            task.cancel()
+        try:
+            await asyncio.gather(*tasks, return_exceptions=True)
+        finally:
+            await self.end()
 
     async def _until_told(self) -> None:
         assert self._task is not None

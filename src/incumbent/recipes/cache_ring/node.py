@@ -125,10 +125,11 @@ class CacheRing:
     @asynccontextmanager
     async def join(self) -> AsyncGenerator[None, None]:
         """Take part as a node during the ``async with`` block, and act as the coordinator when elected."""
-        self._member = LastingMember(self._context, self._group, self._value(), ttl=self._context.lease_ttl)
+        member = LastingMember(self._context, self._group, self._value(), ttl=self._context.lease_ttl)
+        self._member = member
         tasks = []
         try:
-            await self._member.begin()
+            await member.begin()
             tasks = [
                 start_task(self._follow()),
                 start_task(self._election.run(self._coordinate)),
@@ -137,11 +138,8 @@ class CacheRing:
                 task.add_done_callback(self._report)
             yield
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-            await self._member.end()
-            self._member = None
+            self._member = None  # stop serving before anybody can learn of the departure
+            await member.end_after(tasks)
 
     def serve(self, key: bytes) -> ServedSlot:
         """Return the slot of `key` if this node currently serves it.

@@ -151,10 +151,11 @@ class Partitions:
         self._drained_by.clear()
         await self._read_drained()
         self._unsaid.clear()
-        self._member = LastingMember(self._context, self._group, self._value(), ttl=self._context.lease_ttl)
+        member = LastingMember(self._context, self._group, self._value(), ttl=self._context.lease_ttl)
+        self._member = member
         tasks = []
         try:
-            await self._member.begin()
+            await member.begin()
             tasks = [
                 start_task(self._follow()),
                 start_task(self._keep_saying()),
@@ -168,12 +169,9 @@ class Partitions:
                 task.add_done_callback(self._log_failure)
             yield
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-            member, self._member = self._member, None
+            self._member = None  # stop serving before anybody can learn of the departure
             self._wake()
-            await member.end()
+            await member.end_after(tasks)
 
     async def until_named(self) -> None:
         """Wait until the table lists this process for this node, rather than an earlier one."""
