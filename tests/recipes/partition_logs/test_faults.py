@@ -17,6 +17,7 @@ from incumbent.errors import EngineUnavailable
 from incumbent.recipes.partition_logs import PartitionClient, PartitionLogs
 from incumbent.recipes.partition_logs.frames import AskAgain, ClientAsks, PartitionAnswer, PartitionRequest
 from incumbent.recipes.partition_logs.leading import NodeStream
+from incumbent.recipes.partition_logs.led import READ_WAIT_S
 from tests.recipes.partition_logs.nodes import TTL_S, Lines, append, fill, read, running, set_aside
 
 
@@ -152,9 +153,13 @@ async def test_a_leader_that_is_cut_off_from_the_engine_stops_answering(tmp_path
 
         monkeypatch.setattr(nodes.logs["a"]._cluster.engine, "_start", unreachable)
         await asyncio.sleep(nodes.ttl)
-        assert isinstance(await ask(2), AskAgain)
+        before = asyncio.create_task(ask(2))
         await append(client, number, "second")
-        assert isinstance(await ask(3), AskAgain)
+        after = asyncio.create_task(ask(3))
+        answered, _ = await asyncio.wait((before, after), timeout=2 * READ_WAIT_S)
+        before.cancel()
+        after.cancel()
+        assert not answered
         assert client.table.at(number).leader in "bc"
         stream.close()
 

@@ -1,13 +1,18 @@
-"""A node's clients: it sends them the table, and passes their requests to the partitions that it leads."""
+"""A node's clients: it sends them the table, and passes their requests to the partitions that it leads.
+
+A request waits while this node lacks its lease, or has not begun the request's epoch. If it were rejected instead,
+the client's next request could overtake the repetition.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
-from incumbent.errors import Compacted, DiskFull, InvalidInput, NotOwner, OutcomeUnknown
+from incumbent.errors import Compacted, DiskFull, InvalidInput, MemberGone, NotOwner, OutcomeUnknown
+from incumbent.recipes.partition_logs.comparing import CheckedPartitions
 from incumbent.recipes.partition_logs.frames import (
     BODY_BYTES_MAX,
     AnswerFailed,
@@ -21,7 +26,6 @@ from incumbent.recipes.partition_logs.frames import (
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import LedPartitions, NodeStream
 from incumbent.recipes.partition_logs.led import LedPartition, PartitionService
-from incumbent.recipes.partitions.node import Partitions
 from incumbent.recipes.partitions.table import encode_partitions
 from incumbent.system import callbacks
 from incumbent.system.tasks import start_task
@@ -30,10 +34,9 @@ from incumbent.text import get_logger
 logger = get_logger("incumbent.partitions")
 
 REQUESTS_MAX: Final = 1024
-"""Requests of one client in progress, above which it is not read."""
-EARLY_S: Final = 1.0
-"""How long a request waits for an epoch that the client has heard of first; at most twice as long."""
-EARLY_MAX: Final = 10_000
+"""Requests of one client that are waiting or in progress, above which it is not read."""
+REVIEW_S: Final = 0.25
+"""How often waiting requests are reviewed. A lease can return, and an epoch can pass, without a new role."""
 
 
 class PartitionRequests:
@@ -42,7 +45,7 @@ class PartitionRequests:
     def __init__(
         self,
         node: str,
-        partitions: Partitions,
+        partitions: CheckedPartitions,
         led: LedPartitions,
         journal: SharedJournal,
         begin: Callable[[LedPartition], PartitionService],
@@ -53,23 +56,24 @@ class PartitionRequests:
         self._journal = journal
         self._begin = begin
         self.clients = set[NodeStream]()
-        # by partition, each with the time of its arrival
-        self._early = defaultdict[int, list[tuple[NodeStream, PartitionRequest, float]]](list)
-        self._early_count = 0
-        self._early_timer: asyncio.TimerHandle | None = None  # one for all: a new leader has hundreds of them
+        self._waiting = dict[int, dict[NodeStream, list[PartitionRequest]]]()  # by partition, oldest first
+        self._review_timer: asyncio.TimerHandle | None = (
+            None  # one for all: a new leader has hundreds of them
+        )
         self._told = 0  # the version of the table that clients have
         self._answering = set[asyncio.Task[None]]()
 
     def cancel(self) -> None:
         for task in self._answering:
             task.cancel()
+        self._waiting.clear()
 
     def role_taken(self, number: int) -> None:
-        """Handle the requests that arrived before this node knew of their epoch."""
-        early = self._early.pop(number, ())
-        self._early_count -= len(early)
-        for stream, request, _ in early:
-            self.request(stream, request)
+        """Handle the partition's waiting requests, in their order."""
+        for stream, requests in self._waiting.pop(number, {}).items():
+            if not stream.closed.is_set():
+                for request in requests:
+                    self._dispatch(stream, request)
 
     def tell_clients(self) -> None:
         """At once, so that their requests are here when this node has taken its new roles."""
@@ -88,46 +92,50 @@ class PartitionRequests:
             stream.send(TableNews(encode_partitions(table)))
 
     def request(self, stream: NodeStream, request: PartitionRequest) -> None:
+        stream.requests += 1
+        if stream.requests == REQUESTS_MAX:
+            stream.pause(reading=False)
+        self._dispatch(stream, request)
+
+    def _dispatch(self, stream: NodeStream, request: PartitionRequest) -> None:
         led = self._led.led.get(request.partition)
         if led is not None and led.epoch == request.epoch:
-            stream.requests += 1
-            if stream.requests == REQUESTS_MAX:
-                stream.pause(reading=False)
+            if stream in self._waiting.get(request.partition, ()) or not self._partitions.is_named:
+                self._hold(stream, request)
+                return
             task = start_task(self._answer(stream, led, request))
             self._answering.add(task)
             task.add_done_callback(self._answering.discard)
             return
         count = self._partitions.table.rules.partitions
-        if not 0 <= request.partition < count:
-            stream.send(
-                BodyRefused(request.id, "partition", "does not exist", f"pass a number from 0 to {count - 1}")
-            )
-            return
         state = self._partitions.table.at(request.partition)
-        is_early = request.epoch > state.epoch or (request.epoch, self._node) == (state.epoch, state.leader)
-        if is_early and self._early_count < EARLY_MAX:
-            loop = asyncio.get_running_loop()
-            self._early[request.partition].append((stream, request, loop.time()))
-            self._early_count += 1
-            if self._early_timer is None:
-                self._early_timer = loop.call_later(EARLY_S, self._give_up_early)
-            return
-        self.tell(stream)
-        stream.send(AskAgain(request.id))
+        if not 0 <= request.partition < count:
+            fix = f"pass a number from 0 to {count - 1}"
+            _finish(stream, BodyRefused(request.id, "partition", "does not exist", fix))
+        elif request.epoch > state.epoch or (request.epoch, self._node) == (state.epoch, state.leader):
+            self._hold(stream, request)
+        else:
+            _finish(stream, self._redirect(stream, request))
 
-    def _give_up_early(self) -> None:
-        """Have clients ask again whose requests have waited long enough."""
-        loop, self._early_timer = asyncio.get_running_loop(), None
-        for waiting in self._early.values():
-            while waiting and loop.time() >= waiting[0][2] + EARLY_S:  # the oldest stands first
-                stream, request, _ = waiting.pop(0)
-                self._early_count -= 1
-                stream.send(AskAgain(request.id))
-        if self._early_count:
-            self._early_timer = loop.call_later(EARLY_S, self._give_up_early)
+    def _hold(self, stream: NodeStream, request: PartitionRequest) -> None:
+        self._waiting.setdefault(request.partition, {}).setdefault(stream, []).append(request)
+        if self._review_timer is None:
+            self._review_timer = asyncio.get_running_loop().call_later(REVIEW_S, self._review)
+
+    def _review(self) -> None:
+        self._review_timer = None
+        for number in tuple(self._waiting):
+            self.role_taken(number)
+
+    def _redirect(self, stream: NodeStream, request: PartitionRequest) -> AskAgain | None:
+        """A client repeats its requests when it learns of a new epoch. AskAgain would make it do so twice."""
+        self.tell(stream)
+        if self._partitions.table.at(request.partition).epoch > request.epoch:
+            return None
+        return AskAgain(request.id)
 
     async def _answer(self, stream: NodeStream, led: LedPartition, request: PartitionRequest) -> None:
-        answer: PartitionFrame
+        answer: PartitionFrame | None
         if (current := self._led.led.get(led.number, led)).epoch == led.epoch:
             led = current
         try:
@@ -135,10 +143,15 @@ class PartitionRequests:
                 led.service = callbacks.call("begin", self._begin, led)
             # The InvalidInput of `call_async` would report to the client that nothing was done.
             body = await callbacks.awaited(await led.service.answer(request.body))
-            self._partitions.check(led.number, led.epoch)  # the lease may have ended meanwhile
+            try:
+                self._partitions.check(led.number, led.epoch)  # the lease may have ended meanwhile
+            except NotOwner:
+                with suppress(MemberGone):
+                    await self._partitions.until_named()  # if the lease returns, nothing needs to be repeated
+                self._partitions.check(led.number, led.epoch)
             answer = PartitionAnswer(request.id, _checked(body))
         except (NotOwner, OutcomeUnknown):
-            answer = AskAgain(request.id)
+            answer = self._redirect(stream, request)
         except Compacted as error:
             answer = BodyRefused(request.id, "offset", str(error), "read from a later offset", compacted=True)
         except DiskFull as error:
@@ -151,11 +164,16 @@ class PartitionRequests:
             logger.exception("partition %d: the service failed to handle a request", led.number)
             answer = AnswerFailed(request.id, repr(error)[:200])
             if self._journal.read_error is not None:  # this node stops, and the next leader can respond
-                answer = AskAgain(request.id)
+                answer = self._redirect(stream, request)
+        _finish(stream, answer)
+
+
+def _finish(stream: NodeStream, answer: PartitionFrame | None) -> None:
+    if answer is not None:
         stream.send(answer)
-        stream.requests -= 1
-        if stream.requests == REQUESTS_MAX // 2:
-            stream.pause(reading=True)
+    stream.requests -= 1
+    if stream.requests == REQUESTS_MAX // 2:
+        stream.pause(reading=True)
 
 
 def _checked(body: bytes) -> bytes:

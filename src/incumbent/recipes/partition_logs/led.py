@@ -14,6 +14,9 @@ from incumbent.recipes.log.insync import InSyncSet
 from incumbent.recipes.log.leader import LogLeader
 from incumbent.recipes.log.messages import first_that_fit
 from incumbent.recipes.partition_logs.local import LocalLog
+from incumbent.text import get_logger
+
+logger = get_logger("incumbent.partitions")
 
 OPENING: Final = b""
 """The first record of each epoch. It is the library's own, so a program's records are not empty."""
@@ -54,6 +57,7 @@ class LedPartition:
         self._appended, self._admit = appended, admit
         self._opening = local.log.end - 1  # the offset of this epoch's first record
         self._over = False
+        self._was_read_beyond_end = False
         self._truncated = 0  # the highest offset passed to `truncate`
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []  # a heap: until that end is committed
         self._order = count()
@@ -134,9 +138,18 @@ class LedPartition:
     async def read(self, offset: int, *, wait: float = READ_WAIT_S) -> CommittedRecords:
         """Return committed records from `offset` on. If there are none, wait up to `wait` seconds for one.
 
+        An `offset` beyond `end` returns no records, and logs a warning once in each epoch.
+
         Raises:
             Compacted: `offset` is below `start`.
         """
+        if offset > self.end and not self._was_read_beyond_end:
+            self._was_read_beyond_end = True
+            logger.warning(
+                "partition %d: a reader requested offset %d, but the log ends at %d, so it will miss the records "
+                "in between; if the log was restored, reset the consumers' offsets",
+                self.number, offset, self.end,
+            )  # fmt: skip
         if offset >= self.committed and wait:
             if self._moved is None:
                 self._moved = asyncio.get_running_loop().create_future()

@@ -1,0 +1,96 @@
+"""A log executes a request once in each epoch, and in the client's order, whatever the engine does."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from incumbent.recipes.partition_logs import PartitionClient
+from incumbent.recipes.partition_logs.frames import AskAgain
+from tests.recipes.clients.installations import WAIT_S, EngineService, Log, Topic, running, until
+
+pytestmark = pytest.mark.slow
+
+
+async def numbers_in(client, partition=0):
+    return [number for _, number, _ in json.loads(await client.ask(partition, b"read"))]
+
+
+class GatedTopic(Topic):
+    """Responds when the test lets it."""
+
+    gate: asyncio.Event
+
+    async def answer(self, request):
+        response = await super().answer(request)
+        await self.gate.wait()
+        return response
+
+
+@pytest.fixture
+def gate(monkeypatch):
+    monkeypatch.setattr("tests.recipes.clients.installations.Topic", GatedTopic)
+    monkeypatch.setattr(GatedTopic, "gate", asyncio.Event(), raising=False)
+    return GatedTopic.gate
+
+
+async def test_requests_before_and_during_an_outage_are_executed_once_and_in_order(tmp_path, gate):
+    async with (
+        asyncio.timeout(WAIT_S),
+        running(Log(tmp_path, EngineService(), ttl=3, minimum=1), "a") as log,
+        PartitionClient("orders", [log.addresses["a"]]) as client,
+    ):
+        node = log.nodes["a"]
+        asking = [asyncio.create_task(client.ask(0, b"0"))]
+        await until(lambda: node._journal[0].committed > 1)
+        log.engine.stop()
+        await until(lambda: node.status().problem)
+        gate.set()
+        for number in range(1, 5):
+            asking.append(asyncio.create_task(client.ask(0, b"%d" % number)))
+            await asyncio.sleep(0.1)
+        assert node._journal[0].log.end == 2  # the epoch's first record, and the request from before
+        assert not any(task.done() for task in asking)
+        log.engine.start()
+        await asyncio.gather(*asking)
+        stored = json.loads(await client.ask(0, b"read"))
+        last_epoch = [number for _, number, epoch in stored if epoch == stored[-1][2]]
+        assert last_epoch == [0, 1, 2, 3, 4]
+
+
+async def test_a_node_that_leads_again_does_not_ask_for_a_second_repetition(tmp_path, gate, monkeypatch):
+    frames = []
+    take = PartitionClient._take
+
+    def record(client, address, stream, frame):
+        frames.append(frame)
+        take(client, address, stream, frame)
+
+    monkeypatch.setattr(PartitionClient, "_take", record)
+    async with (
+        asyncio.timeout(WAIT_S),
+        running(Log(tmp_path, EngineService(), minimum=1), "a") as log,
+        PartitionClient("orders", [log.addresses["a"]]) as client,
+    ):
+        node = log.nodes["a"]
+        asking = asyncio.create_task(client.ask(0, b"0"))
+        await until(lambda: node._journal[0].committed > 1)
+        node._partitions.dispute(client.table.at(0).epoch)  # begins a new epoch
+        await until(lambda: node._journal[0].committed > 3)
+        gate.set()
+        await asking
+        assert await numbers_in(client) == [0, 0]
+        assert not any(isinstance(frame, AskAgain) for frame in frames)
+
+
+async def test_reading_beyond_the_end_returns_nothing_and_warns_once(tmp_path, caplog):
+    async with running(Log(tmp_path, EngineService(), minimum=1), "a") as log:
+        await until(lambda: 0 in log.nodes["a"]._led.led)
+        led = log.nodes["a"]._led.led[0]
+        await led.read(led.end, wait=0)
+        assert "reset the consumers' offsets" not in caplog.text
+        for offset in (led.end + 1, led.end + 50):
+            assert await led.read(offset, wait=0) == ([], offset)
+        assert caplog.text.count("reset the consumers' offsets") == 1
