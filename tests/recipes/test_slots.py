@@ -201,3 +201,24 @@ def test_chance_finds_no_slot_with_two_owners_and_no_old_value():
     """P67."""
     for seed in range(300):
         World(seed).run()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["stopped", "killed"])
+def test_restarting_one_of_three_nodes_changes_only_its_own_slots(how):
+    """A killed process stays a member until its session expires, so it is listed beside its successor."""
+    nodes = {f"1{name}": SlotNode(f"1{name}", name, f"{name}:1") for name in "abc"}
+    view = settled(SlotView(), nodes)
+    for name in "bca":
+        before = view
+        successor = {f"2{name}": SlotNode(f"2{name}", name, f"{name}:1")}
+        if how == "killed":
+            view = settled(view, nodes | successor)
+        del nodes[f"1{name}"]
+        if how == "stopped":
+            view = settled(view, nodes)
+        nodes |= successor
+        view = settled(view, nodes)
+        changed = Counter(was.node for was, now in zip(before.owners, view.owners, strict=True) if was != now)
+        assert changed == {f"1{name}": owners(before)[f"1{name}"]}
+        assert owners(view)[f"2{name}"] == changed[f"1{name}"]

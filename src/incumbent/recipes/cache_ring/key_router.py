@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 
 from incumbent.errors import InvalidInput, NotOwner
 from incumbent.recipes.cache_ring.slots import SlotView, decode_slots
+from incumbent.recipes.node_addresses import STRANGER_IGNORED, NodeAddresses, NodeTrust
 from incumbent.system import callbacks
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
@@ -37,11 +38,12 @@ class KeyRouter:
     """
 
     def __init__(self, addresses: Iterable[str]) -> None:
-        self._first = tuple(addresses)
-        if not self._first or not all(self._first):
+        self._addresses = NodeAddresses(addresses)
+        if not self._addresses.initial or not all(self._addresses.initial):
             raise InvalidInput("addresses", "are missing or empty", "pass the address of at least one node")
         self.view = SlotView()
         self._turn = 0
+        self._strangers = set[str]()  # the addresses in use that have been logged as such
 
     async def ask(self, key: bytes, request: Callable[[str, int], Awaitable[T]]) -> T:
         """Call ``request(address, epoch)`` for the owner of `key`, and return its result.
@@ -60,6 +62,7 @@ class KeyRouter:
         clock = asyncio.get_running_loop().time
         backoff, forgotten = Backoff(min_s=PAUSE_S, max_s=PAUSE_S_MAX), clock() + FORGOTTEN_S
         ask_owner = True
+        trust: NodeTrust[str] | None = None  # only needed once a stranger has responded
         while True:
             node = self.view.asked(key)
             owner = "" if node is None else node.address
@@ -67,17 +70,28 @@ class KeyRouter:
             try:
                 return await callbacks.call_async("request", request, address, self.view.at(key).epoch)
             except NotOwner as refused:
-                if self.learn(refused.view):
+                view = _decoded(refused.view)
+                if self._is_own(view):
+                    trust = None
+                    is_followed = True
+                else:
+                    trust = trust or self._suspect(address)
+                    is_newer = view.version > self.view.version
+                    is_followed = trust.follows(address, is_newer=is_newer, now_s=clock())
+                if is_followed and self._adopt(view):
                     ask_owner = True
                     continue
             except OSError as error:
+                if trust is not None:
+                    trust.lose(address)
                 logger.debug("%s did not respond: %r", address, error)
             # The owner may be dead, and the others know already who follows. If they do not, look again a little later.
             ask_owner = not ask_owner
             if ask_owner:
                 await backoff.pause()
             if clock() > forgotten:
-                self.view, forgotten = SlotView(), clock() + FORGOTTEN_S
+                self.view = SlotView(origin=self.view.origin)
+                forgotten = clock() + FORGOTTEN_S
 
     def learn(self, view: bytes) -> bool:
         """Adopt an encoded view from a node if it is newer than the current one, and return whether it was.
@@ -85,19 +99,44 @@ class KeyRouter:
         Raises:
             InvalidInput: `view` is not an encoded view.
         """
-        if not view:
-            raise InvalidInput(
-                "view", "is missing", "pass on the `view` of the NotOwner error that the node raised"
-            )
-        found = decode_slots(view)
-        if found.version <= self.view.version:
+        return self._adopt(_decoded(view))
+
+    def _is_own(self, view: SlotView) -> bool:
+        return not view.origin or self.view.origin in ("", view.origin)
+
+    def _suspect(self, stranger: str) -> NodeTrust[str]:
+        """There are no connections that show which nodes respond, so each counts until a request to it fails."""
+        if stranger not in self._strangers:
+            self._strangers.add(stranger)
+            logger.warning(STRANGER_IGNORED, "cache", stranger)
+        trust = NodeTrust[str]()
+        for address in self._addresses.in_use():
+            trust.confirm(address)
+        return trust
+
+    def _adopt(self, view: SlotView) -> bool:
+        if view.version <= self.view.version:
             return False
-        self.view = found
+        listed = [node.address for node in view.nodes.values() if node.address]
+        if self.view.version:
+            self._addresses.replace(listed)
+        else:  # it may be older than a view that was forgotten
+            self._addresses.add(listed)
+        self.view = view
+        self._strangers.intersection_update(self._addresses.in_use())
         return True
 
     def _another(self, owner: str) -> str:
         """Each node in turn, but for the owner if there are others."""
-        known = {*self._first, *(node.address for node in self.view.nodes.values() if node.address)}
+        known = set(self._addresses.in_use())
         others = sorted(known - {owner} or known)
         self._turn += 1
         return others[self._turn % len(others)]
+
+
+def _decoded(view: bytes) -> SlotView:
+    if not view:
+        raise InvalidInput(
+            "view", "is missing", "pass on the `view` of the NotOwner error that the node raised"
+        )
+    return decode_slots(view)

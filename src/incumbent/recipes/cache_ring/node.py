@@ -238,7 +238,11 @@ class CacheRing:
 
         def planned(before: SlotView | None, roster: Roster) -> bytes | None:
             wanted = plan(before or SlotView(), *_nodes(roster), term.token)
-            return None if wanted is None else encode_slots(wanted)
+            if wanted is None:
+                return None
+            # This node's view has the origin if the engine has lost it.
+            origin = wanted.origin or self.view.origin or self._context.environment.rng.randbytes(8).hex()
+            return encode_slots(msgspec.structs.replace(wanted, origin=origin))
 
         await self._cell.keep(term, planned)
 

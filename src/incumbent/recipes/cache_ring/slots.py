@@ -67,6 +67,8 @@ class SlotView(msgspec.Struct, frozen=True, kw_only=True):
     version: int = 0
     nodes: dict[str, SlotNode] = {}
     owners: tuple[SlotOwner, ...] = (SlotOwner("", 0),) * SLOTS
+    origin: str = ""
+    """A random ID that distinguishes this cache from others with the same name, or an empty string if unknown."""
 
     def at(self, key: bytes) -> SlotOwner:
         """Return the owner of the key's slot. Send its `epoch` with every request."""
@@ -139,7 +141,8 @@ def plan(
             owners[slot] = SlotOwner(one.next, version)
         elif one.next:
             moving += 1
-    for slot, one in enumerate(owners):
+    # The newest slots have the fewest cached values. After a restart they are those that the node had before.
+    for slot, one in sorted(enumerate(owners), key=_epoch_of, reverse=True):
         if (
             moving < MOVES_MAX
             and one.node
@@ -153,16 +156,27 @@ def plan(
             moving += 1
     if tuple(owners) == view.owners and dict(nodes) == view.nodes:
         return None
-    return SlotView(version=version, nodes=dict(nodes), owners=tuple(owners))
+    return SlotView(version=version, nodes=dict(nodes), owners=tuple(owners), origin=view.origin)
+
+
+def _epoch_of(numbered: tuple[int, SlotOwner]) -> int:
+    return numbered[1].epoch
 
 
 def _shares(nodes: Mapping[str, SlotNode], slots: int) -> dict[str, int]:
     """How many of the slots each node should own. They add up to all."""
-    total, given, shares, before = sum(node.weight for node in nodes.values()), 0, {}, 0
-    for name in sorted(nodes):
-        before += nodes[name].weight
-        shares[name] = slots * before // total - given
-        given += shares[name]
+    sharing = dict[tuple[str, str], str]()
+    for id_, node in nodes.items():
+        # A process that replaces a killed one waits for that one's slots, instead of taking those of the others.
+        sharing.setdefault((node.name, node.address or id_), id_)
+    total = sum(nodes[id_].weight for id_ in sharing.values())
+    shares = dict.fromkeys(nodes, 0)
+    given = 0
+    before = 0
+    for _, id_ in sorted(sharing.items()):  # by name, so that the rounding is the same after a restart
+        before += nodes[id_].weight
+        shares[id_] = slots * before // total - given
+        given += shares[id_]
     return shares
 
 
@@ -177,6 +191,7 @@ class _SlotCell(msgspec.Struct, array_like=True):
     version: int
     nodes: dict[str, SlotNode]
     runs: list[tuple[int, SlotOwner]]
+    origin: str = ""  # releases up to 0.6.0 ignore it, and drop it when they write or pass on a view
 
 
 def encode_slots(view: SlotView) -> bytes:
@@ -191,7 +206,8 @@ def encode_slots(view: SlotView) -> bytes:
             runs[-1] = (runs[-1][0] + 1, one)
         else:
             runs.append((1, one))
-    return zlib.compress(msgspec.msgpack.encode(_SlotCell(_FORMAT, view.version, view.nodes, runs)), 1)
+    cell = _SlotCell(_FORMAT, view.version, view.nodes, runs, view.origin)
+    return zlib.compress(msgspec.msgpack.encode(cell), 1)
 
 
 def decode_slots(value: bytes) -> SlotView:
@@ -208,7 +224,7 @@ def decode_slots(value: bytes) -> SlotView:
             f"the data stored under this name is not a cache's slot table ({error})",
             "use another name for the cache",
         ) from error
-    return SlotView(version=found.version, nodes=found.nodes, owners=owners)
+    return SlotView(version=found.version, nodes=found.nodes, owners=owners, origin=found.origin)
 
 
 def cache_bytes(node: int) -> int:

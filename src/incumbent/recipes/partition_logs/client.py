@@ -6,7 +6,7 @@ It keeps a connection to every node. So it hears of a new leader from that leade
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Coroutine, Iterable
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
@@ -14,10 +14,11 @@ from types import TracebackType
 from typing import Final, Self
 
 from incumbent.errors import Compacted, DiskFull, InvalidInput, OutcomeUnknown, ProtocolViolation
-from incumbent.net.address import Address, address_of
+from incumbent.net.address import address_of
 from incumbent.net.failures import NO_LEADER_S, ConnectFailures
 from incumbent.net.security import ConnectionSecurity, TlsMismatch
 from incumbent.net.tls import TlsFiles
+from incumbent.recipes.node_addresses import STRANGER_IGNORED, NodeAddresses, NodeTrust
 from incumbent.recipes.partition_logs.following import REFUSED_S
 from incumbent.recipes.partition_logs.frames import (
     BODY_BYTES_MAX,
@@ -33,7 +34,7 @@ from incumbent.recipes.partition_logs.frames import (
     Unwelcome,
 )
 from incumbent.recipes.partition_logs.leading import NodeStream
-from incumbent.recipes.partitions.table import PARTITIONS_MAX, PartitionTable, decode_partitions
+from incumbent.recipes.partitions.table import PARTITIONS_MAX, PartitionTable, are_related, decode_partitions
 from incumbent.system.tasks import start_task
 from incumbent.text import get_logger
 
@@ -84,28 +85,31 @@ class PartitionClient:
         self.table = PartitionTable()
         """The newest partition table that this client has seen."""
         self._name = name
-        self._first = tuple(addresses)
-        self._failures = ConnectFailures(address_of("addresses", address) for address in self._first)
+        self._addresses = NodeAddresses(addresses)
+        self._failures = ConnectFailures(address_of("addresses", one) for one in self._addresses.initial)
+        self._trust = NodeTrust(untried=self._addresses.initial)
+        self._strangers = set[str]()  # the addresses at which one responded last
         self._security = ConnectionSecurity(tls, node_names)
         self._connecting = dict[str, asyncio.Task[None]]()
-        self._streams = dict[str, NodeStream]()
+        self._tasks = set[asyncio.Task[None]]()  # also those of retired addresses, until they have ended
+        self._streams = dict[str, NodeStream]()  # only to this client's own nodes
         self._asked = dict[int, AskedRequest]()  # in the order in which they were made
         self._numbers = count()
         self._is_rejected = False
         self._news = asyncio.Event()  # set and replaced with each table
 
     async def __aenter__(self) -> Self:
-        for address in self._first:
-            self._connect(address)
-        self._connecting[""] = start_task(self._warn_without_leader())
+        self._connect()
+        self._start(self._warn_without_leader())
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        for task in self._connecting.values():
-            task.cancel()
-        await asyncio.gather(*self._connecting.values(), return_exceptions=True)
+        while self._tasks:  # a table that arrives meanwhile can start more
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.wait(self._tasks)
         self._connecting.clear()
         for asked in self._asked.values():
             if not asked.answer.done():
@@ -130,9 +134,9 @@ class PartitionClient:
     async def ask(self, partition: int, request: bytes) -> bytes:
         """Send a request to the partition's leader and return its response.
 
-        The request is retried until there is a response, so set a timeout. More than one leader may execute
-        it, so include an ID that lets the service detect duplicates. One client's requests reach a leader in
-        the order in which they were made.
+        This waits until there is a response, so set a timeout. The request is repeated after a change of leader
+        or a lost connection, so include an ID that lets the service detect duplicates. One client's requests
+        reach a leader in the order in which they were made.
 
         Raises:
             InvalidInput: The request is invalid or too large, or the nodes reject this client's name or TLS
@@ -192,39 +196,49 @@ class PartitionClient:
 
     # --- connections
 
-    def _connect(self, address: str) -> None:
-        if address and address not in self._connecting:
-            self._connecting[address] = start_task(self._stay_connected(address))
+    def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        task = start_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _connect(self) -> None:
+        """To the addresses in use, and to no others."""
+        in_use = self._addresses.in_use()
+        for address in self._connecting.keys() - in_use:
+            self._connecting.pop(address).cancel()
+        for address in in_use:
+            if address not in self._connecting:
+                self._connecting[address] = self._start(self._stay_connected(address))
 
     async def _stay_connected(self, address: str) -> None:
         target = address_of("addresses", address)
         while True:
-            stream = NodeStream(partial(self._take, target))
+            stream = NodeStream(partial(self._take, address))
             try:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
                     await self._security.dial(stream, target)
-                await self._use(address, stream)
+                stream.send(ClientAsks(VERSION, self._name))
+                await stream.closed.wait()
                 await self._security.check_closed(stream, target)
             except TlsMismatch as error:
                 self._failures.rejected(target, "tls", str(error))
             except OSError:
                 self._failures.unreachable(target)
+            finally:
+                stream.close()
+                if self._streams.get(address) is stream:
+                    del self._streams[address]
+                if not stream.refusal:
+                    self._trust.lose(address)
+                    self._strangers.discard(address)
             self._fail_if_rejected()
-            await asyncio.sleep(REFUSED_S if self._failures.is_rejected(target) else CONNECT_RETRY_S)
-
-    async def _use(self, address: str, stream: NodeStream) -> None:
-        stream.send(ClientAsks(VERSION, self._name))
-        self._streams[address] = stream
-        try:
-            self._send_all()
-            await stream.closed.wait()
-        finally:
-            del self._streams[address]
-            stream.close()
+            is_unwanted = stream.refusal or self._failures.is_rejected(target)
+            await asyncio.sleep(REFUSED_S if is_unwanted else CONNECT_RETRY_S)
 
     def _permanent_error(self) -> InvalidInput | None:
         """None while any node accepts this client, which may be one that it has learned of."""
-        return None if any(stream.told >= 0 for stream in self._streams.values()) else self._failures.error()
+        return None if self._streams else self._failures.error()
 
     def _fail_if_rejected(self) -> None:
         error = self._permanent_error()
@@ -235,7 +249,7 @@ class PartitionClient:
                     asked.answer.set_exception(OutcomeUnknown(str(error)) if asked.attempts else error)
             self._wake()
 
-    def _take(self, target: Address, stream: NodeStream, frame: PartitionFrame) -> None:
+    def _take(self, address: str, stream: NodeStream, frame: PartitionFrame) -> None:
         match frame:
             case PartitionAnswer(number, body):
                 if (answer := self._answer_to(number)) is not None:
@@ -245,10 +259,8 @@ class PartitionClient:
                 if asked is not None and asked.sent is not None and asked.sent[0] is stream:
                     asyncio.get_running_loop().call_later(ASK_AGAIN_S, self._ask_again, number, asked.sent)
             case TableNews(encoded):
-                table = decode_partitions(encoded)
-                stream.told = table.version
-                self._failures.accepted(target)
-                self._hear(table)
+                self._failures.accepted(address_of("addresses", address))
+                self._take_table(address, stream, decode_partitions(encoded))
             case BodyRefused(number, _, problem, disk_full=True):
                 if (answer := self._answer_to(number)) is not None:
                     unknown = OutcomeUnknown(f"an earlier attempt may have been applied, but now {problem}")
@@ -262,7 +274,7 @@ class PartitionClient:
                 if (answer := self._answer_to(number)) is not None:
                     answer.set_exception(OutcomeUnknown(f"the service on the leader failed: {problem}"))
             case Unwelcome(problem, field):
-                self._failures.rejected(target, field, problem)
+                self._failures.rejected(address_of("addresses", address), field, problem)
             case _:
                 raise ProtocolViolation(f"a client received an unexpected {type(frame).__name__} message")
 
@@ -270,13 +282,34 @@ class PartitionClient:
         asked = self._asked.get(number)
         return None if asked is None or asked.answer.done() else asked.answer
 
-    def _hear(self, table: PartitionTable) -> None:
-        if table.version <= self.table.version:
+    def _take_table(self, address: str, stream: NodeStream, table: PartitionTable) -> None:
+        if not table.version:
+            return  # the node is starting, and could belong to any installation
+        is_newer = table.version > self.table.version
+        # A node stays this client's own for as long as it is connected, even if its engine is restored.
+        if self._trust.is_own(address) or are_related(table, self.table):
+            self._trust.confirm(address)
+        elif not self._trust.follows(address, is_newer=is_newer, now_s=asyncio.get_running_loop().time()):
+            self._ignore(address, stream)
             return
+        self._strangers.discard(address)
+        if is_newer or self._streams.get(address) is not stream:
+            self._streams[address] = stream
+            if is_newer:
+                self._adopt(table)
+            self._send_all()
+
+    def _ignore(self, address: str, stream: NodeStream) -> None:
+        if address not in self._strangers:
+            self._strangers.add(address)
+            logger.warning(STRANGER_IGNORED, self._name, address)
+        stream.refusal = "it is a stranger"
+        stream.close()
+
+    def _adopt(self, table: PartitionTable) -> None:
         self.table = table
-        for node in table.nodes.values():
-            self._connect(node.address)
-        self._send_all()
+        self._addresses.replace(node.address for node in table.nodes.values() if node.address)
+        self._connect()
         self._wake()
 
     def _wake(self) -> None:

@@ -191,6 +191,16 @@ class PartitionTable(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
+def are_related(one: PartitionTable, other: PartitionTable) -> bool:
+    """Whether either table continues the other. A copy of the disks under another engine begins by voiding."""
+    if not one.lineage or not other.lineage:
+        return True  # it is empty, or release 0.2.0 wrote it
+    writers = {span.writer for span in one.lineage}
+    if one.voided != other.voided or writers.isdisjoint(span.writer for span in other.lineage):
+        return False
+    return one.descends_from(other.stamp) or other.descends_from(one.stamp)
+
+
 def is_void(state: InSyncSet) -> bool:
     """Whether the set was voided, and has not reached its minimum since."""
     return UNKNOWN_DISK in state.eligible.values()

@@ -67,6 +67,7 @@ class ActiveReplica:
         batch_records: int = 1,
     ) -> None:
         self.epoch = known.epoch
+        self.on_set_changed: Callable[[], None] = lambda: None
         self._state = state
         self._node = node
         self._known = known
@@ -127,6 +128,7 @@ class ActiveReplica:
                 self._appended()
             self._leader.knows(self._known)
             self._commit()
+            self.on_set_changed()
 
     @property
     def known(self) -> StandbyCell:

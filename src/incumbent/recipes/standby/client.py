@@ -16,10 +16,10 @@ from typing import Final, NamedTuple, Self
 from incumbent.errors import Compacted, EngineUnavailable, IncarnationChanged, InvalidInput, OutcomeUnknown
 from incumbent.net.address import Address, address_of, show_address
 from incumbent.net.failures import NO_LEADER_S, ConnectFailures
-from incumbent.net.listener import WILDCARDS
 from incumbent.net.security import TlsMismatch
 from incumbent.net.tls import TlsFiles
 from incumbent.recipes.log.messages import first_that_fit
+from incumbent.recipes.node_addresses import STRANGER_IGNORED, NodeTrust
 from incumbent.recipes.standby.frames import (
     ORDER_BYTES_MAX,
     VERSION,
@@ -35,6 +35,7 @@ from incumbent.recipes.standby.frames import (
     Subscribes,
 )
 from incumbent.recipes.standby.host import StandbyHost
+from incumbent.recipes.standby.known_group import KnownGroup, term_of
 from incumbent.recipes.standby.sequencer import (
     ANSWERS_KEPT_MAX,
     SESSION_BYTES,
@@ -53,7 +54,6 @@ RETRY_S: Final = 0.02
 RETRY_S_MAX: Final = 1.0
 SEARCH_S: Final = 0.25
 """How long a client waits for a leader at its own addresses, which may be aliases, before it tries others."""
-LEARNED_MAX: Final = 32
 ORDERS_SENT_MAX: Final = 256
 """Orders in one frame."""
 OUTPUT_FRAMES_MAX: Final = 64
@@ -71,13 +71,12 @@ class StandbyResponse(NamedTuple):
 
 class ActiveFinder:
     """Connections to all replicas. `on_active` is called with the connection of each new active replica,
-    and `on_error` repeatedly while the replicas rejected this client. It adds to `learned`, the newest last."""
+    and `on_error` repeatedly while the replicas rejected this client. It keeps `group` up to date."""
 
     def __init__(
         self,
         name: str,
-        addresses: tuple[Address, ...],
-        learned: dict[Address, None],
+        group: KnownGroup,
         host: StandbyHost,
         on_active: Callable[[FrameStream, ReplicaLeads], None],
         on_frame: Callable[[StandbyFrame], None],
@@ -86,7 +85,12 @@ class ActiveFinder:
     ) -> None:
         self.stream: FrameStream | None = None  # to the active replica
         self.address: Address | None = None  # of it
-        self._name, self._host, self._addresses, self._learned = name, host, addresses, learned
+        self._name = name
+        self._host = host
+        self._group = group
+        addresses = group.addresses.initial
+        self._trust = NodeTrust(untried=addresses if group.newest is None else ())
+        self._strangers = dict[Address, FrameStream]()  # the connection on which each last responded
         self._on_active, self._on_frame, self._on_drained = on_active, on_frame, on_drained
         self._on_error = on_error
         self._failures = ConnectFailures(addresses)
@@ -101,17 +105,16 @@ class ActiveFinder:
         await asyncio.wait(tasks)
 
     async def _search(self) -> None:
-        """Connect to the learned addresses while the active replica is missing."""
+        """Connect to the learned addresses while the active replica is missing, and give up retired ones."""
         misses = 0
         while True:
             await asyncio.sleep(SEARCH_S)
             misses = misses + 1 if self.stream is None or self._reported > self._newest else 0
+            in_use = self._group.addresses.in_use()
+            for address in self._tasks.keys() - in_use:
+                self._tasks.pop(address).cancel()
             if misses > 1:
-                for address in self._tasks.keys() - self._learned.keys() - set(self._addresses):
-                    self._tasks.pop(address).cancel()
-                self._tasks |= {
-                    one: start_task(self._keep(one)) for one in self._learned if one not in self._tasks
-                }
+                self._tasks |= {one: start_task(self._keep(one)) for one in in_use if one not in self._tasks}
             if misses == NO_LEADER_S // SEARCH_S:
                 tried = ", ".join(map(show_address, self._tasks))
                 logger.warning("standby %s: no active replica found at %s; still trying", self._name, tried)
@@ -126,7 +129,11 @@ class ActiveFinder:
                 stream.send(ClientJoins(VERSION, self._name))
                 await stream.closed.wait()
                 await self._host.check_closed(stream, address)
-                if stream.has_received and not self._failures.is_rejected(address):
+                if (
+                    stream.has_received
+                    and not self._failures.is_rejected(address)
+                    and address not in self._strangers
+                ):
                     backoff.reset()
             except TlsMismatch as error:
                 self._failures.rejected(address, "tls", str(error))
@@ -135,6 +142,9 @@ class ActiveFinder:
                 logger.debug("no replica responded at %s:%d: %s", *address, error)
             finally:
                 stream.close()
+                if self._strangers.get(address) is not stream:
+                    self._strangers.pop(address, None)
+                    self._trust.lose(address)
                 if self.stream is stream:
                     self._change(None)
             if self.stream is None and (permanent := self._failures.error()) is not None:
@@ -155,28 +165,41 @@ class ActiveFinder:
     def _take(self, address: Address, stream: FrameStream, frame: StandbyFrame) -> None:
         if isinstance(frame, ReplicaLeads):
             self._failures.accepted(address)
-            self._heard(address, stream, frame)
+            if self._believes(address, stream, frame):
+                self._heard(address, stream, frame)
         elif isinstance(frame, JoinRefused) and not frame.retry:
             self._failures.rejected(address, frame.field, frame.problem)
         elif stream is self.stream:
             self._on_frame(frame)
 
+    def _believes(self, address: Address, stream: FrameStream, leads: ReplicaLeads) -> bool:
+        """Closes the connection to a stranger, so that it is judged again at the next attempt."""
+        if not leads.epoch and not self._trust.is_own(address):
+            return False  # the replica is starting, and could belong to any group
+        is_newer = term_of(leads) > self._reported
+        # A replica stays this client's own for as long as it is connected, even if another one is forced.
+        if self._trust.is_own(address) or self._group.has_sent(leads):
+            self._trust.confirm(address)
+        elif self._trust.follows(address, is_newer=is_newer, now_s=asyncio.get_running_loop().time()):
+            self._group.newest = None
+        else:
+            if address not in self._strangers:
+                logger.warning(STRANGER_IGNORED, f"standby {self._name}", show_address(address))
+            self._strangers[address] = stream
+            stream.close()
+            return False
+        self._strangers.pop(address, None)
+        return True
+
     def _heard(self, address: Address, stream: FrameStream, leads: ReplicaLeads) -> None:
-        self._reported = max(self._reported, (leads.history, leads.epoch))
-        for text in leads.addresses:
-            with suppress(InvalidInput):
-                if (other := address_of("address", text))[0] not in WILDCARDS:
-                    self._learned[other] = self._learned.pop(other, None)
-            if len(self._learned) > LEARNED_MAX:
-                del self._learned[next(iter(self._learned))]
+        self._reported = max(self._reported, term_of(leads))
+        self._group.learn(leads)
         if not leads.leads:
             if self.stream is stream:
                 self._change(None)
             return
         # A former active replica may not know yet that it is over, and the current one repeats its report.
-        if (term := (leads.history, leads.epoch)) > self._newest or (
-            term == self._newest and self.stream is not stream
-        ):
+        if (term := term_of(leads)) > self._newest or (term == self._newest and self.stream is not stream):
             self._newest = term
             self._change(stream)
             self.address = address
@@ -212,13 +235,13 @@ class StandbyClient:
         node_names: Iterable[str] = (),
     ) -> None:
         self._name = name
-        self._addresses = tuple(address_of("addresses", address) for address in addresses)
-        if not self._addresses:
+        self._group = KnownGroup(address_of("addresses", address) for address in addresses)
+        if not self._group.addresses.initial:
             raise InvalidInput("addresses", "are missing", "pass the address of each replica")
         self._host = host or StandbyHost(tls, node_names)
         self._room = asyncio.Semaphore(ANSWERS_KEPT_MAX)  # for orders without an answer, cancelled ones too
         self._finder: ActiveFinder | None = None  # None outside of the block
-        self._history, self._learned = 0, dict[Address, None]()
+        self._history = 0
         self._begin_session()
 
     def _begin_session(self) -> None:
@@ -233,8 +256,7 @@ class StandbyClient:
     async def __aenter__(self) -> Self:
         self._finder = ActiveFinder(
             self._name,
-            self._addresses,
-            self._learned,
+            self._group,
             self._host,
             self._on_active,
             self._on_frame,
@@ -325,9 +347,7 @@ class StandbyClient:
             if inbox.empty():  # it is repeated, and nobody may be reading
                 inbox.put_nowait(error)
 
-        finder = ActiveFinder(
-            self._name, self._addresses, self._learned, self._host, on_active, on_frame, on_error
-        )
+        finder = ActiveFinder(self._name, self._group, self._host, on_active, on_frame, on_error)
         history = 0
         try:
             while True:

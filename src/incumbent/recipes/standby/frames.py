@@ -44,7 +44,12 @@ class ReplicaLeads(msgspec.Struct, frozen=True, array_like=True, tag="leads"):
     leads: bool
     epoch: int
     history: int
-    addresses: tuple[str, ...] = ()  # of the other replicas that it knows
+    addresses: tuple[str, ...] = ()  # of the replicas that it knows
+    # Releases up to 0.6.0 neither send nor read the following fields.
+    lists_all: bool = False  # `addresses` has every replica that can take over
+    leaders: tuple[str, ...] | None = (
+        None  # the random process IDs of the latest ones, which identify the group
+    )
 
 
 class DialReport(msgspec.Struct, frozen=True, array_like=True, tag="dialed"):

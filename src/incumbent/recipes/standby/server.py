@@ -12,7 +12,7 @@ from incumbent.errors import InvalidInput, ProtocolViolation
 from incumbent.net.address import Address, address_of
 from incumbent.recipes.log.messages import LogAcknowledged, LogPosition
 from incumbent.recipes.standby.active import ActiveReplica
-from incumbent.recipes.standby.cell import StandbyCell
+from incumbent.recipes.standby.cell import STARTS_MAX, StandbyCell
 from incumbent.recipes.standby.frames import (
     VERSION,
     ApplyReport,
@@ -60,6 +60,7 @@ class ReplicaServer:
 
     def begin_term(self, active: ActiveReplica) -> None:
         self.active = active
+        active.on_set_changed = self.tell_clients
         self.tell_clients()
         early, self._early = self._early, {}
         for stream, frames in early.items():
@@ -181,12 +182,17 @@ class ReplicaServer:
 
     def _leads(self) -> ReplicaLeads:
         cell = self.active.known if self.active else self._cell()  # a former leader keeps its own epoch
-        others = [address for address, _ in self._dialed.values()] if self.active else [cell.address]
-        return ReplicaLeads(self.active is not None, cell.epoch, cell.history, tuple(others))
+        leaders = _latest_leaders(cell)
+        if self.active is None:
+            return ReplicaLeads(False, cell.epoch, cell.history, (cell.address,), leaders=leaders)
+        addresses = (*(address for address, _ in self._dialed.values()), cell.address)
+        lists_all = cell.members.keys() <= {cell.leader, *(stream.follower for stream in self._dialed)}
+        return ReplicaLeads(True, cell.epoch, cell.history, addresses, lists_all, leaders)
 
     def tell_clients(self) -> None:
+        leads = self._leads()
         for stream in self._clients:
-            stream.send(self._leads())
+            stream.send(leads)
 
     def _closed(self, stream: FrameStream) -> None:
         self._listener.ended(stream)
@@ -202,3 +208,12 @@ class ReplicaServer:
     def _drained(self, stream: FrameStream) -> None:
         if self.active is not None:
             self.active.drained(stream)
+
+
+def _latest_leaders(cell: StandbyCell) -> tuple[str, ...]:
+    """Only since the cell was last forced or rebuilt, because a copy of the directories has the earlier ones too."""
+    if not cell.starts:
+        return ()
+    first_epoch = cell.starts[0][0]
+    terms = cell.lineage.terms[-STARTS_MAX:]
+    return tuple(term.process for term in terms if term.epoch >= first_epoch and term.process)
