@@ -102,6 +102,35 @@ def test_node_serves_nothing_once_the_engine_knows_that_it_leaves(kind, how):
     simulate(scenario, seed=1)
 
 
+def test_cache_node_stops_serving_when_its_cluster_object_begins_to_close():
+    """Other work that is slow to stop keeps the session alive, but the node leaves meanwhile."""
+
+    async def linger(cluster, elected):
+        async with cluster.election("other").campaign():
+            elected.set()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                await asyncio.sleep(SLOW_S)
+
+    async def scenario(sim):
+        elected = asyncio.Event()
+        async with AsyncExitStack() as stack:
+            cluster = await stack.enter_async_context(Lab(sim).connect())
+            node = CacheNode(cluster, "a")
+            tasks = [asyncio.create_task(node.run()), asyncio.create_task(linger(cluster, elected))]
+            await until(lambda: node.serves() and elected.is_set())
+            closing = asyncio.create_task(stack.aclose())
+            await asyncio.sleep(SLOW_S / 2)
+            is_serving = node.serves()
+            await closing
+            tasks[0].cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+        assert not is_serving
+
+    simulate(scenario, seed=1)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("kind", "gauge"), [(Log, "led"), (Shards, "active_shards")])
 async def test_replica_leads_nothing_when_the_others_have_taken_over(tmp_path, kind, gauge):
