@@ -171,7 +171,10 @@ def test_one_who_was_first_of_the_queue_and_does_not_know_it_blocks_nobody() -> 
                     await stuck.wait()
 
             engine.on_reply = hold_back
+            await two.election(QUEUE).operations.pause()  # so that it joins the queue
             works = [asyncio.create_task(floor.work(first, "a", 1))]
+            await until(lambda: lab.members(QUEUE) == ["a"])
+            await two.election(QUEUE).operations.resume()
             await until(lambda: lab.members("semaphore/s/0") == ["a"])
             works.append(asyncio.create_task(floor.work(second, "b", 1)))
             (member,) = (await two.engine.roster(QUEUE)).members[:1]

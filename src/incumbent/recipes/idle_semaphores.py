@@ -1,4 +1,4 @@
-"""Removes the stored number of slots of the semaphores that a cluster object used longest ago.
+"""Remembers the semaphores that a cluster object has used, and removes the stored number of slots of the oldest.
 
 A semaphore's record outlives its holders, so that a process with a different number of slots is rejected. Generated
 names would therefore fill the engine. A program with few names never reaches the limit.
@@ -7,12 +7,14 @@ names would therefore fill the engine. A program with few names never reaches th
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter, OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from itertools import islice
-from typing import Final
-from weakref import WeakKeyDictionary
+from typing import Final, NamedTuple
+from weakref import WeakKeyDictionary, proxy
 
 from incumbent.engines.api import StoredGroup
 from incumbent.errors import IncumbentError
@@ -37,17 +39,40 @@ ATTEMPTS_MAX: Final = 2
 _OPTIONS: Final = PruneOptions(older_than_s=0, include_data=True)
 
 
+class AgreedSize(NamedTuple):
+    slots: int
+    until_ns: int
+
+
+@dataclass(slots=True)
+class KnownSemaphore:
+    """What the objects for one name share, because most programs create one for each use."""
+
+    agreed: AgreedSize | None = None
+    refused_s: float = -math.inf
+    """When it was last reported as full."""
+    familiar: set[int] = field(default_factory=set)
+    """The slots that were taken without waiting, and were not found taken since."""
+    arrivals: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Keeps the callers in order until each has a slot or goes to the queue."""
+
+
 class IdleSemaphores:
     """Identifies each semaphore by the group of its queue."""
 
     def __init__(self, context: ClientContext) -> None:
-        self._context = context
-        self.refused_s = Recent[str, float](KEPT_MAX)  # when each was last reported as full
+        self._context: ClientContext = proxy(context)  # its tasks can refer to the key in `_of_clusters`
+        self._known = Recent[str, KnownSemaphore](KEPT_MAX)
         self._users = Counter[str]()
         self._idle = OrderedDict[str, None]()  # least recently used first
         self._removing: asyncio.Task[None] | None = None
         self._has_warned = False
         self._owner = OwningProcess()
+
+    def known(self, queue: str) -> KnownSemaphore:
+        known = self._known.get(queue) or KnownSemaphore()
+        self._known[queue] = known  # the most recent again
+        return known
 
     def has_kept(self, queue: str) -> bool:
         """Whether the semaphore was used before, and this object has not removed its record since."""

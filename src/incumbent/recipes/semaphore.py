@@ -2,9 +2,9 @@
 
 Each slot is an election, so it never has two holders and its tokens rise. That alone makes the semaphore safe.
 
-A queue in front of the slots decides who gets the next one. Only its first member looks for a free slot, takes it, and then lets
-the next member look. So slots are given in the order in which they were asked for, a waiting process is in one queue only, and
-one process wakes when a slot becomes free.
+A queue in front of the slots decides who gets the next one. While it is empty, a caller takes a free slot without joining it.
+Otherwise only its first member looks for a free slot (`slot_search`), takes it, and then lets the next member look. So nobody
+overtakes a waiter, a waiting process is in one queue only, and one process wakes when a slot becomes free.
 
 If that first member is dead or frozen, the second one removes it although it has a term. That is a release, so it is in the
 core (`leadership.core.absence`), which recognises such a member by the value GUARDS_NOTHING.
@@ -13,7 +13,7 @@ core (`leadership.core.absence`), which recognises such a member by the value GU
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -22,48 +22,43 @@ from contextlib import (
     suppress,
 )
 from dataclasses import dataclass
-from functools import partial
-from typing import Final, TypeVar
+from functools import cached_property, partial
+from typing import Final
 
 from msgspec.structs import replace
 
 from incumbent.durations import Duration
-from incumbent.engines.api import Cell, CellWrite, Roster
+from incumbent.engines.api import Cell, CellWrite
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, LeadershipLost, VersionConflict
 from incumbent.leadership.blocking.blocking import Cluster as BlockingCluster
 from incumbent.leadership.campaign.campaign import CampaignRun
-from incumbent.leadership.campaign.contest import no_answer
-from incumbent.leadership.campaign.giving_up import is_taken
 from incumbent.leadership.campaign.queue_wait import CLAIM_AGAIN_S
 from incumbent.leadership.campaign.rules import lock_rules
-from incumbent.leadership.campaign.timed_wait import TimedWait, enter_timed, try_enter
-from incumbent.leadership.campaign.wait_limit import TimeIsUp, extend_waits, within
+from incumbent.leadership.campaign.timed_wait import TimedWait, enter_timed
 from incumbent.leadership.connect import Cluster, context_of
 from incumbent.leadership.core.absence import GUARDS_NOTHING
 from incumbent.leadership.core.lease import NS_PER_S
-from incumbent.leadership.election import Contender, contest_of, new_run
+from incumbent.leadership.election import Contender, new_run
 from incumbent.leadership.hosts.hold import HoldRequest
 from incumbent.leadership.reports.leader import UNKNOWN, Sighting
-from incumbent.leadership.state.dead_members import all_expire_in, poll_interval
+from incumbent.leadership.state.control import is_drained
+from incumbent.leadership.state.election_state import read_election
 from incumbent.leadership.term import Term, body_of
-from incumbent.leadership.watch import GroupWatch
-from incumbent.recipes.idle_semaphores import idle_semaphores
+from incumbent.recipes.idle_semaphores import AgreedSize, KnownSemaphore, idle_semaphores
 from incumbent.recipes.lockable import AssignableProperty, Lockable
+from incumbent.recipes.slot_search import SlotSearch, TakenSlot
 from incumbent.system.backoff import Backoff
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
-T = TypeVar("T")
 
 SLOTS_MAX: Final = 128
 """The first member of the queue watches one group for each slot."""
-BATCH_GROWTH: Final = 8
-"""A search for a free slot reads one, then up to this many times as many as it has read."""
 CELL: Final = "slots"
 REFUSAL_S: Final = 2.0
 """A cluster object reports at most this often that it found a semaphore full."""
 AGREED_S: Final = 10.0
-"""How long an object relies on the stored number of slots. The record can be removed and written again."""
+"""How long a cluster object relies on the stored number of slots. The record can be removed and written again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +70,7 @@ class Slot:
     """
 
     number: int
-    """The slot's number, from 0."""
+    """The slot's number, from 0. It need not be the lowest free one."""
     term: Term
     """The holder's term."""
     fence: str
@@ -175,12 +170,24 @@ class SlotElections:
         self._rules = lock_rules(history=history)
         # A caller that takes a slot has already waited, so it goes before the new callers of a burst.
         slot_rules = replace(self._rules, continues_request=True)
-        self._slots = tuple(
-            Contender(election(f"{self.name}/{number}"), slot_rules) for number in range(slots)
-        )
-        self.groups = (self.queue, *(slot.name for slot in self._slots))
+
+        def contender(number: int) -> Contender:
+            return Contender(election(f"semaphore/{name}/{number}"), slot_rules)
+
+        self._size = slots
+        self._search = SlotSearch(self.context, self.name, slots, contender)
         self._idle = idle_semaphores(cluster)
-        self._agreed_until_ns: int | None = None
+
+    @cached_property
+    def groups(self) -> tuple[str, ...]:
+        return (self.queue, *(slot.name for slot in self._all_slots()))
+
+    def _all_slots(self) -> list[Contender]:
+        return [self._search.contender(number) for number in self._search.numbers]
+
+    @property
+    def _known(self) -> KnownSemaphore:
+        return self._idle.known(self.queue)
 
     @asynccontextmanager
     async def hold(self) -> AsyncGenerator[Slot, None]:
@@ -188,71 +195,45 @@ class SlotElections:
         async with AsyncExitStack() as held:
             held.enter_context(self._using())
             with self.context.engine_status.waiting(self.queue):
-                await self._agree()
-                slot = await self._enter(held)
-            yield slot
+                async with self._known.arrivals:
+                    await self._agree()
+                    taken = await self._take_unless_queued(held)
+                taken = taken or await self._take_in_turn(held)
+            yield self._slot(taken)
 
     def try_hold(self, wait: TimedWait) -> AbstractAsyncContextManager[Slot | None]:
         return enter_timed(self, wait)
 
     async def holders(self) -> tuple[Sighting, ...]:
-        return tuple(await asyncio.gather(*(slot.leader() for slot in self._slots)))
+        return tuple(await asyncio.gather(*(slot.leader() for slot in self._all_slots())))
 
     async def try_once(self, held: AsyncExitStack) -> Slot | None:
         """Take a slot that no waiting process needs. This bypasses the queue, where others may only be passing through."""
         async with AsyncExitStack() as trial:
             trial.enter_context(self._using())
-            for wanted in (1, len(self._slots)):
-                numbers, is_complete = await self._spare_slots_in_time(wanted)
-                for number in numbers:
-                    term = await contest_of(self._slots[number]).try_once(trial)
-                    if term is not None:
-                        held.push_async_exit(trial.pop_all())
-                        return self._slot(number, term)
-                if is_complete:
-                    break
+            waiting = await self._search.in_time(self._count_waiters())
+            taken = await self._search.take_spare(trial, self._known.familiar, waiting=waiting)
+            if taken is not None:
+                held.push_async_exit(trial.pop_all())
+                return self._slot(taken)
             await self._report_refusal()
         return None
 
-    async def _spare_slots_in_time(self, wanted: int) -> tuple[list[int], bool]:
-        """Raises EngineUnavailable."""
-        context = self.context
-
-        def more_s() -> float:
-            return max(context.lock_turns.patience_s(), context.engine_status.known_wait_s())
-
-        with suppress(TimeIsUp):
-            return await within(self._spare_slots(wanted), context.outage_s, more_s)
-        raise no_answer(context.engine_status, self.name)
-
-    async def _spare_slots(self, wanted: int) -> tuple[list[int], bool]:
-        """Return slots that are free or may be about to be, minus one for each process in the queue, and whether those are all."""
+    async def _count_waiters(self) -> int:
         context = self.context
         context.check_open()
         await self._agree()
-        for group in self.groups:
-            await context.queue_lock(group).is_busy()  # let our own former members leave first
-        queue = await self._ask(lambda: context.engine.roster(self.queue))
+        await context.queue_lock(self.queue).is_busy()  # let our own former member leave first
+        queue = await self._search.ask(lambda: context.engine.roster(self.queue))
         context.absent_waiters.saw(self.queue, queue, self._has_free_slot)
-        waiting = sum(member.expires_in is None for member in queue.members)
-        rosters = await self._look(wanted=waiting + wanted)
-        free = [number for number, roster in enumerate(rosters) if not roster.members]
-        clearing = [
-            number for number, roster in enumerate(rosters) if roster.members and not is_taken(roster.members)
-        ]
-        return [*free, *clearing][waiting:], len(rosters) == len(self._slots)
-
-    async def _ask(self, act: Callable[[], Awaitable[T]], *, continues: bool = True) -> T:
-        context = self.context
-        lane = self.context.lock_turns.claims
-        return await context.after_known_wait(lambda: context.ask_in(lane, act, continues=continues))
+        return sum(member.expires_in is None for member in queue.members)
 
     def _using(self) -> AbstractContextManager[None]:
         if not self._idle.has_kept(self.queue):
-            self._agreed_until_ns = None
+            self._known.agreed = None
         return self._idle.using(self.queue)
 
-    def _slot(self, number: int, term: Term) -> Slot:
+    def _slot(self, taken: TakenSlot) -> Slot:
         version: int | None = None
 
         async def is_wanted() -> bool:
@@ -262,9 +243,9 @@ class SlotElections:
             engine = self.context.engine
             queue = self.queue
             try:
-                version = (await self._ask(lambda: engine.read_cell(queue, CELL))).version
+                version = (await self._search.ask(lambda: engine.read_cell(queue, CELL))).version
                 return before not in (None, version) or bool(
-                    (await self._ask(lambda: engine.roster(queue))).members
+                    (await self._search.ask(lambda: engine.roster(queue))).members
                 )
             except IncumbentError as error:
                 logger.info(
@@ -272,16 +253,16 @@ class SlotElections:
                 )
                 return False
 
-        body_of(term).is_wanted = is_wanted
-        return Slot(number, term, f"{self._short_name}#{number}")
+        body_of(taken.term).is_wanted = is_wanted
+        return Slot(taken.number, taken.term, f"{self._short_name}#{taken.number}")
 
     async def _report_refusal(self) -> None:
         """Raise the version of the semaphore's cell, because a caller that only reads is invisible to the holders."""
         engine = self.context.engine
         queue = self.queue
         now_s = self.context.engine_status.now_s()
-        if now_s - self._idle.refused_s.get(queue, -REFUSAL_S) >= REFUSAL_S:
-            self._idle.refused_s[queue] = now_s
+        if now_s - self._known.refused_s >= REFUSAL_S:
+            self._known.refused_s = now_s
             try:
                 async with asyncio.timeout(REFUSAL_S):
                     if (cell := await engine.read_cell(queue, CELL)).value is not None:
@@ -294,11 +275,12 @@ class SlotElections:
     async def _agree(self) -> None:
         """Check that all processes use the same number of slots."""
         now_ns = self.context.environment.clock.now_ns
-        if self._agreed_until_ns is not None and now_ns() < self._agreed_until_ns:
+        agreed = self._known.agreed
+        if agreed is not None and agreed.slots == self._size and now_ns() < agreed.until_ns:
             return
         engine = self.context.engine
         group = self.queue
-        mine = b"%d" % len(self._slots)
+        mine = b"%d" % self._size
 
         async def ask() -> Cell:
             cell = await engine.read_cell(group, CELL)
@@ -315,30 +297,53 @@ class SlotElections:
                 raise EngineUnavailable("the semaphore was pruned while it was being created")  # retried
             return cell
 
-        cell = await self._ask(ask, continues=False)
+        cell = await self._search.ask(ask, continues=False)
         if cell.value != mine:
             there = (cell.value or b"nothing").decode(errors="replace")[:40]
             raise InvalidInput(
                 "slots",
-                f"is {len(self._slots)}, but {self._short_name!r} was created with {there}",
+                f"is {self._size}, but {self._short_name!r} was created with {there}",
                 "use that number, or another name",
             )
-        self._agreed_until_ns = now_ns() + round(AGREED_S * NS_PER_S)
+        self._known.agreed = AgreedSize(self._size, now_ns() + round(AGREED_S * NS_PER_S))
 
-    async def _enter(self, held: AsyncExitStack) -> Slot:
+    async def _take_unless_queued(self, held: AsyncExitStack) -> TakenSlot | None:
+        """Take a free slot if the queue would admit this caller immediately. Any doubt leaves the decision to the queue."""
+        context = self.context
+        if context.queue_lock(self.queue).users or self._rules.history:  # a history includes the queue's
+            return None
+        try:
+            read = partial(read_election, context.engine, self.queue)
+            queue = await self._search.in_time(self._search.ask(read))
+            is_held_back = queue.control.paused is not None or is_drained(
+                self._queue.candidate, queue.control
+            )
+            if queue.roster.members or is_held_back:
+                return None
+            taken = await self._search.take_free(held, self._known.familiar)
+        except IncumbentError as error:
+            logger.info("semaphore %s: joining the queue after an error: %r", self._short_name, error)
+            return None
+        if taken is not None:
+            context.engine_status.accepted(
+                self.queue, comes_in_bursts=True
+            )  # so a later rejection is retried
+        return taken
+
+    async def _take_in_turn(self, held: AsyncExitStack) -> TakenSlot:
         """Wait in the queue, take a slot, and leave the queue in any case."""
         backoff = Backoff(self.context.environment.rng)
         is_removable = True
         while True:
-            slot: Slot | None = None
+            taken: TakenSlot | None = None
             try:
                 async with self._new_turn(is_removable=is_removable):
-                    slot = await self._take(held)
+                    taken = await self._search.take_next(held)
             except LeadershipLost as error:
                 logger.info("semaphore %s: no longer first in the queue: %s", self._short_name, error.reason)
                 is_removable = False  # a slow process loses its turn only once
-            if slot is not None:
-                return slot
+            if taken is not None:
+                return taken
             await backoff.pause()
 
     def _new_turn(self, *, is_removable: bool) -> CampaignRun:
@@ -354,67 +359,11 @@ class SlotElections:
         )
         return new_run(Contender(self._queue, rules, GUARDS_NOTHING))
 
-    async def _take(self, held: AsyncExitStack) -> Slot:
-        """As the first of the queue, wait for a free slot and take it. `held` releases it."""
-        start = 0
-        while True:
-            number = await self._free(start)
-            # A process that was first before, and has not noticed that it lost its place, may take the slot. Then look again.
-            contest = contest_of(self._slots[number])
-            term = await try_enter(contest, held, self.context.outage_s, raise_on_outage=False)
-            if term is not None:
-                return self._slot(number, term)
-            start = number + 1
-
-    async def _free(self, start: int) -> int:
-        """Return a slot without candidates, searched from `start` on, as soon as there is one."""
-        context = self.context
-        backoff = Backoff(context.environment.rng)
-        while True:
-            rosters = await self._look(start)
-            for number in sorted(range(len(rosters)), key=lambda number: number < start):
-                if not rosters[number].members:
-                    return number
-            expiries = (all_expire_in(roster.members) for roster in rosters)
-            expires_in = min((left for left in expiries if left is not None), default=None)
-            extend_waits(expires_in)
-            news = asyncio.Event()
-            watches = [
-                GroupWatch(context.engine, slot.name, roster.cursor, context.tasks, news)
-                for slot, roster in zip(self._slots, rosters, strict=True)
-            ]
-            try:
-                if expires_in is None:
-                    # With a timeout, because engines differ in what they announce.
-                    await watches[0].wait(context.outage_s)
-                else:
-                    await watches[0].wait(poll_interval(expires_in))
-            finally:
-                for watch in watches:
-                    watch.close()
-            if any(watch.lost for watch in watches):
-                await backoff.pause()
-
     async def _has_free_slot(self) -> bool:
         """The second member of the queue waits for one, because the first may be dead."""
         queue_lock = self.context.queue_lock(self.queue)
         while queue_lock.is_next and queue_lock.blocks_others():
             with suppress(TimeoutError):
-                return await asyncio.wait_for(self._free(0), CLAIM_AGAIN_S) >= 0
-        return not all(roster.members for roster in await self._look())
-
-    async def _look(self, start: int = 0, wanted: int = 1) -> list[Roster]:
-        """Read the slots in growing batches, until `wanted` of those from `start` on are free."""
-        engine = self.context.engine
-        rosters = list[Roster]()
-
-        async def read() -> list[Roster]:
-            batch = self._slots[len(rosters) : max(wanted, BATCH_GROWTH * len(rosters))]
-            found = await asyncio.gather(*(engine.roster(slot.name) for slot in batch))
-            for slot, roster in zip(batch, found, strict=True):
-                self.context.saw_holder(slot.name, roster)
-            return found
-
-        while len(rosters) < len(self._slots) and sum(not each.members for each in rosters[start:]) < wanted:
-            rosters += await self._ask(read)
-        return rosters
+                await asyncio.wait_for(self._search.wait_for_free(self._search.numbers), CLAIM_AGAIN_S)
+                return True
+        return await self._search.has_free()

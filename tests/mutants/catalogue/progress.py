@@ -133,7 +133,7 @@ PROGRESS = (
     ),
     Mutant(
         "free lock: a slot counts as taken by a member that is giving up",
-        "recipes/semaphore.py",
+        "recipes/slot_search.py",
         "not is_taken(roster.members)",
         "all_expire_in(roster.members) is not None",
         (suite(f"{OF_FREE_LOCK}::test_a_slot_with_only_a_member_that_gives_up_is_not_taken"),),

@@ -8,6 +8,7 @@ from tests.mutants.mutant import Mutant, suite
 
 LOCK: Final = "recipes/lock.py"
 SEMAPHORE: Final = "recipes/semaphore.py"
+SLOT_SEARCH: Final = "recipes/slot_search.py"
 MEMBERSHIP: Final = "recipes/membership.py"
 STAY: Final = "recipes/lasting_member.py"
 SCHEDULE: Final = "recipes/schedule.py"
@@ -18,6 +19,7 @@ OF_PARTITION_CHANCE: Final = "tests/recipes/test_partition_chance.py"
 OF_CACHE_EXAMPLE: Final = "tests/recipes/test_cache_example.py"
 OF_LOCK: Final = "tests/recipes/test_lock.py"
 OF_SEMAPHORE: Final = "tests/recipes/test_semaphore.py"
+OF_FREE_SLOTS: Final = "tests/recipes/test_semaphore_free_slots.py"
 OF_MEMBERSHIP: Final = "tests/recipes/test_membership.py"
 OF_SCHEDULE: Final = "tests/recipes/test_schedule.py"
 OF_TICKS: Final = "tests/recipes/test_ticks.py"
@@ -138,9 +140,9 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     ),
     Mutant(
         "a semaphore has one slot more than it says",
-        SEMAPHORE,
-        "for number in range(slots)",
-        "for number in range(slots + 1)",
+        SLOT_SEARCH,
+        "range(slots)",
+        "range(slots + 1)",
         (suite(OF_SEMAPHORE),),
     ),
     Mutant(
@@ -160,51 +162,136 @@ RECIPES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "all slots have one name for sinks",
         SEMAPHORE,
-        'f"{self._short_name}#{number}"',
+        'f"{self._short_name}#{taken.number}"',
         "self._short_name",
         (suite(OF_SEMAPHORE),),
     ),
     Mutant(
         "a slot is let go as soon as it is had",
         SEMAPHORE,
-        "raise_on_outage=False)\n",
-        "raise_on_outage=False)\n            await held.aclose()\n",
+        "            yield self._slot(taken)\n",
+        "            await held.aclose()\n            yield self._slot(taken)\n",
         (suite(OF_SEMAPHORE),),
     ),
     Mutant(
         "a slot that was taken without waiting is released before its block",
         SEMAPHORE,
-        "                        held.push_async_exit(trial.pop_all())\n",
+        "                held.push_async_exit(trial.pop_all())\n",
         "",
         (suite(OF_SEMAPHORE),),
     ),
     Mutant(
         "who is first of the queue stands for a slot that is taken and waits there",
-        SEMAPHORE,
+        SLOT_SEARCH,
         "                if not rosters[number].members:\n",
         "                if True:\n",
         (suite(OF_SEMAPHORE),),
     ),
     Mutant(
         "a slot that nobody may begin in is tried for ever",
-        SEMAPHORE,
-        "            start = number + 1\n",
+        SLOT_SEARCH,
+        "            order.remove(number)\n            order.append(number)\n",
         "",
-        (suite(OF_SEMAPHORE),),
+        (suite(f"{OF_FREE_SLOTS}::test_a_waiter_goes_around_a_paused_slot"),),
     ),
     Mutant(
         "the first of the queue hears of one slot only",
-        SEMAPHORE,
+        SLOT_SEARCH,
         "context.tasks, news)",
         "context.tasks)",
         (suite(OF_SEMAPHORE),),
     ),
     Mutant(
         "the first of the queue waits for a word that does not come",
-        SEMAPHORE,
+        SLOT_SEARCH,
         "                await watches[0].wait(context.outage_s)\n",
         "                await watches[0].wait()\n",
         (suite(OF_SEMAPHORE),),
+    ),
+    Mutant(
+        "semaphore: a newcomer overtakes a waiter",
+        SEMAPHORE,
+        "if queue.roster.members or is_held_back:",
+        "if is_held_back:",
+        (suite(f"{OF_FREE_SLOTS}::test_a_newcomer_does_not_overtake_a_waiter"),),
+    ),
+    Mutant(
+        "semaphore: a try overtakes a waiter in a familiar slot",
+        SLOT_SEARCH,
+        "if not waiting and (taken",
+        "if (taken",
+        (suite(f"{OF_FREE_SLOTS}::test_a_newcomer_does_not_overtake_a_waiter"),),
+    ),
+    Mutant(
+        "semaphore: a pause of the queue is ignored",
+        SEMAPHORE,
+        "queue.control.paused is not None",
+        "False",
+        (
+            suite(
+                f"{OF_FREE_SLOTS}::test_a_pause_or_drain_of_the_queue_holds_back_a_caller_although_slots_are_free"
+            ),
+        ),
+    ),
+    Mutant(
+        "semaphore: a drain of the queue is ignored",
+        SEMAPHORE,
+        " or is_drained(",
+        " or False and is_drained(",
+        (
+            suite(
+                f"{OF_FREE_SLOTS}::test_a_pause_or_drain_of_the_queue_holds_back_a_caller_although_slots_are_free"
+            ),
+        ),
+    ),
+    Mutant(
+        "semaphore: the callers of one process lose their order",
+        SEMAPHORE,
+        "async with self._known.arrivals:",
+        "if True:",
+        (suite(f"{OF_FREE_SLOTS}::test_the_tasks_of_one_process_get_slots_in_the_order_of_their_calls"),),
+    ),
+    Mutant(
+        "semaphore: the size is checked for each object",
+        SEMAPHORE,
+        "if agreed is not None and",
+        "if False and",
+        (suite(f"{OF_FREE_SLOTS}::test_a_familiar_slot_takes_four_requests_beside_ten_holders"),),
+    ),
+    Mutant(
+        "semaphore: one checked size admits any other",
+        SEMAPHORE,
+        " and agreed.slots == self._size",
+        "",
+        (suite(f"{OF_FREE_SLOTS}::test_another_size_is_rejected_right_after_the_stored_one_was_checked"),),
+    ),
+    Mutant(
+        "semaphore: a slot that was lost is tried again",
+        SLOT_SEARCH,
+        "self._queue_lock(number).users > 0",
+        "False",
+        (suite(f"{OF_FREE_SLOTS}::test_a_lost_slot_does_not_delay_a_waiter"),),
+    ),
+    Mutant(
+        "semaphore: the release of a lost slot wakes nobody",
+        SLOT_SEARCH,
+        "    news.set()\n",
+        "",
+        (suite(f"{OF_FREE_SLOTS}::test_a_lost_slot_does_not_delay_a_waiter"),),
+    ),
+    Mutant(
+        "semaphore: a caller waits for a held-back slot beside a free one",
+        SLOT_SEARCH,
+        "limit.reschedule(0)",
+        "pass",
+        (suite(f"{OF_FREE_SLOTS}::test_an_obstacle_in_the_familiar_slot_does_not_delay_a_caller"),),
+    ),
+    Mutant(
+        "semaphore: callers search in the same order",
+        SLOT_SEARCH,
+        "        self._context.environment.rng.shuffle(others)\n",
+        "",
+        (suite(f"{OF_FREE_SLOTS}::test_a_new_name_takes_about_eight_requests_beside_ten_holders"),),
     ),
     Mutant(
         "members that left are told of twice, and those that joined never",
