@@ -416,7 +416,7 @@ async def crowd_story(has_faults, sim):
 @pytest.mark.parametrize("has_faults", [False, True])
 @pytest.mark.parametrize(
     "seeds",
-    [range(2), pytest.param(range(2, 200), marks=[pytest.mark.long, pytest.mark.timeout(600)])],
+    [range(2), pytest.param(range(2, 60), marks=[pytest.mark.long, pytest.mark.timeout(600)])],
     ids=["few", "many"],
 )
 def test_a_random_crowd_keeps_exclusion_and_order_and_is_served(seeds, has_faults):

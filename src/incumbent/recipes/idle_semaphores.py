@@ -14,11 +14,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, NamedTuple
-from weakref import WeakKeyDictionary, proxy
+from weakref import WeakKeyDictionary
 
-from incumbent.engines.api import StoredGroup
+from incumbent.engines.api import Engine, StoredGroup
 from incumbent.errors import IncumbentError
-from incumbent.leadership.connect import Cluster, context_of
+from incumbent.leadership.connect import Cluster
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.pruning import SLOTS_CELL, PruneOptions, prune_one
 from incumbent.leadership.support.environment import TRANSIENT
@@ -58,10 +58,12 @@ class KnownSemaphore:
 
 
 class IdleSemaphores:
-    """Identifies each semaphore by the group of its queue."""
+    """Identifies each semaphore by the group of its queue.
 
-    def __init__(self, context: ClientContext) -> None:
-        self._context: ClientContext = proxy(context)  # its tasks can refer to the key in `_of_clusters`
+    It keeps no `ClientContext`, whose tasks can refer to this object's key in `_of_clusters`.
+    """
+
+    def __init__(self) -> None:
         self._known = Recent[str, KnownSemaphore](KEPT_MAX)
         self._users = Counter[str]()
         self._idle = OrderedDict[str, None]()  # least recently used first
@@ -79,11 +81,11 @@ class IdleSemaphores:
         return queue in self._users or queue in self._idle
 
     @contextmanager
-    def using(self, queue: str) -> Iterator[None]:
+    def using(self, context: ClientContext, queue: str) -> Iterator[None]:
         """Surrounds each wait for a slot, and the time for which it is held."""
         self._idle.pop(queue, None)
         self._users[queue] += 1
-        self._start_removing()  # also here, because the last block may have raised
+        self._start_removing(context)  # also here, because the last block may have raised
         try:
             yield
         finally:
@@ -93,26 +95,28 @@ class IdleSemaphores:
                 self._idle[queue] = None
                 if len(self._idle) > BACKLOG_MAX:
                     self._idle.popitem(last=False)
-        self._start_removing()
+        self._start_removing(context)
 
-    def _start_removing(self) -> None:
+    def _start_removing(self, context: ClientContext) -> None:
         is_running = self._removing is not None and not self._removing.done()
-        is_usable = self._owner.is_current and not self._context.closed
+        is_usable = self._owner.is_current and not context.closed
         if len(self._idle) > KEPT_MAX and is_usable and not is_running:
-            self._removing = self._context.tasks.spawn(self._remove_oldest(), "incumbent-prune-semaphores")
+            self._removing = context.tasks.spawn(
+                self._remove_oldest(context.engine), "incumbent-prune-semaphores"
+            )
 
-    async def _remove_oldest(self) -> None:
+    async def _remove_oldest(self, engine: Engine) -> None:
         while (excess := len(self._idle) - KEPT_MAX) > 0:
             batch = list(islice(self._idle, min(excess, BATCH_MAX)))
-            if not all(await asyncio.gather(*map(self._remove, batch))):
+            if not all(await asyncio.gather(*(self._remove(engine, queue) for queue in batch))):
                 return  # the next use of a semaphore tries again
 
-    async def _remove(self, queue: str) -> bool:
+    async def _remove(self, engine: Engine, queue: str) -> bool:
         """Returns False during an outage. A semaphore that another process uses is left to that process."""
         group = StoredGroup(queue, (SLOTS_CELL,))
         try:
             for _ in range(ATTEMPTS_MAX):
-                if await prune_one(self._context.engine, group, _OPTIONS, now_ms=0) is None:
+                if await prune_one(engine, group, _OPTIONS, now_ms=0) is None:
                     break
         except TRANSIENT as error:
             logger.info("%s: could not remove the unused semaphore yet: %r", queue, error)
@@ -133,4 +137,4 @@ _of_clusters: Final = WeakKeyDictionary[Cluster, IdleSemaphores]()
 
 
 def idle_semaphores(cluster: Cluster) -> IdleSemaphores:
-    return _of_clusters.get(cluster) or _of_clusters.setdefault(cluster, IdleSemaphores(context_of(cluster)))
+    return _of_clusters.get(cluster) or _of_clusters.setdefault(cluster, IdleSemaphores())

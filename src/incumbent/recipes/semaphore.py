@@ -231,7 +231,7 @@ class SlotElections:
     def _using(self) -> AbstractContextManager[None]:
         if not self._idle.has_kept(self.queue):
             self._known.agreed = None
-        return self._idle.using(self.queue)
+        return self._idle.using(self.context, self.queue)
 
     def _slot(self, taken: TakenSlot) -> Slot:
         version: int | None = None
