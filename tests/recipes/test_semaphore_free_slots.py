@@ -241,11 +241,15 @@ def test_a_lost_slot_does_not_delay_a_caller_while_another_is_free(timeout):
 def test_a_lost_slot_does_not_delay_a_waiter(released):
     async def story(sim):
         lab = Lab(sim)
-        async with lab.connect(distant(lab)) as cluster:
+        engine = distant(lab)
+        async with lab.connect(engine) as cluster:
             lost = await lose_slot_0(cluster)
             (holder,) = occupy(lab, [1])
             waiter = asyncio.create_task(use(cluster, 2))
+            await asyncio.sleep(2)
+            engine.calls.clear()
             await asyncio.sleep(1)
+            assert requests(engine) == [], "it keeps trying the lost slot"
             if released == 1:
                 remove(lab, holder)
                 await asyncio.wait([waiter], timeout=SOON_S)

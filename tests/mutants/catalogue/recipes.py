@@ -181,11 +181,11 @@ RECIPES: Final[tuple[Mutant, ...]] = (
         (suite(OF_SEMAPHORE),),
     ),
     Mutant(
-        "who is first of the queue stands for a slot that is taken and waits there",
+        "a caller stands for a slot that it has found taken",
         SLOT_SEARCH,
         "                if not rosters[number].members:\n",
         "                if True:\n",
-        (suite(OF_SEMAPHORE),),
+        (suite(f"{OF_FREE_SLOTS}::test_a_new_name_takes_about_eight_requests_beside_ten_holders"),),
     ),
     Mutant(
         "a slot that nobody may begin in is tried for ever",
