@@ -133,6 +133,10 @@ def test_an_engine_that_hangs_just_before_the_term_is_reported_within_the_stated
                     raise known_wait(EngineUnavailable("promoted"), 3.9 - caller.elapsed_s)
                 await asyncio.sleep(20)
 
+        if is_semaphore:  # a waiter makes the caller join the queue
+            store = caller.lab.store
+            waiter = store.join(store.open_session(60, REQUEST_ID, 0).ref, "semaphore/x/queue", b"waiter")
+            asyncio.get_running_loop().call_later(0.1, store.remove, waiter.group, waiter.id, waiter.revision)
         caller.engine.on_request = on_request
         with pytest.raises(EngineUnavailable):
             await caller.acquire()

@@ -115,9 +115,19 @@ REWORDED = {
 LONGER_OUTAGES = {"recipes/test_schedule.py": {"uniform(1, 2 * TTL_S)": "uniform(1, 3 * TTL_S)"}}
 # uvicorn waits this long for a worker that dies during a check, and the tests wait only 30 s for its replacement.
 RACES_IN_BOTH = {"contrib/server.py": {"healthcheck 30": "healthcheck 15"}, **LONGER_OUTAGES}
+# A test removes a caller from the queue while it takes a free slot. Only one with a history is still in the queue then.
+IN_THE_QUEUE = {
+    "recipes/test_semaphore.py": {
+        '"s", 2, holder="a"), Semaphore': '"s", 2, holder="a", history=True), Semaphore'
+    }
+}
 RACES = {
     # A busy machine needs more than 50 ms to fill the second slot.
-    "0.3.0": {"recipes/test_recipes_on_voters.py": {"name, 0.05)": "name, 0.5)"}, **RACES_IN_BOTH},
+    "0.3.0": {
+        "recipes/test_recipes_on_voters.py": {"name, 0.05)": "name, 0.5)"},
+        **RACES_IN_BOTH,
+        **IN_THE_QUEUE,
+    },
     "0.4.0": {
         # Python can't pass on an exception from a weak reference's callback, and pytest fails the test for that.
         "recipes/test_interrupted.py": {
@@ -126,7 +136,10 @@ RACES = {
             )
         },
         **RACES_IN_BOTH,
+        **IN_THE_QUEUE,
     },
+    "0.5.0": IN_THE_QUEUE,
+    "0.6.0": IN_THE_QUEUE,
 }
 """Like REWORDED, for the set-up of a test that depends on timing."""
 

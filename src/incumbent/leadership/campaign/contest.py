@@ -29,7 +29,11 @@ class Contest(Protocol[T_co]):
     context: ClientContext
     name: str  # for messages
     queue: str  # the group in which callers wait
-    groups: tuple[str, ...]  # all groups in which a dead holder can be in the way
+
+    @property
+    def groups(self) -> tuple[str, ...]:
+        """All groups in which a dead holder can be in the way."""
+        ...
 
     def hold(self) -> AbstractAsyncContextManager[T_co]:
         """Wait in the queue, without a limit."""
