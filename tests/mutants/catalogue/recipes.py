@@ -605,6 +605,19 @@ RECIPES: Final[tuple[Mutant, ...]] = (
         promises=("P67",),
     ),
     Mutant(
+        "a cache loads a row without fencing it",
+        "demo/cache/node.py",
+        "await self._write_row(slot, key, None)",
+        "pass",
+        (
+            suite(
+                OF_CACHE_EXAMPLE
+                + "::test_a_former_owners_late_write_does_not_replace_a_value_that_the_new_owner_has_read"
+            ),
+        ),
+        promises=("P67",),
+    ),
+    Mutant(
         "a cache keeps what it read from the database before a write",
         "demo/cache/node.py",
         "            async with own.turn:\n                if key",
