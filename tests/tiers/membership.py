@@ -68,7 +68,7 @@ REPEATED = (
     "leadership/campaign/test_refusals.py::test_one_refusal_of_a_thousand_",
     "leadership/core/test_absence.py::*_past_30_frozen_waiters_",
     "leadership/core/test_losing.py::test_renewals_never_overlap_",
-    "leadership/core/test_release.py::*_threads_and_busy_loops[0-10]",
+    "leadership/core/test_release.py::*_threads_and_busy_loops[6-16]",
     "recipes/test_lock_bursts.py::*_do_not_block_other_names",
     "sim/test_fast.py::test_a_soak_resumes_",
 )

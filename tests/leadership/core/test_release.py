@@ -22,7 +22,7 @@ from tests.leadership.core import simulation
 from tests.leadership.lab import TTL_S, Lab, cut, mend, until
 from tests.releases.trees import released_env
 
-SAMPLE = range(10)
+SAMPLE = range(6, 16)
 
 
 def play(scenario):

@@ -7,7 +7,7 @@ EVICTION = "tests/leadership/core/test_eviction.py"
 HEALTHY = "tests/leadership/core/test_healthy_holder.py"
 GENERATORS = "tests/leadership/hosts/test_generators.py::"
 FORMS = "tests/recipes/test_lock_forms.py::"
-SIMULATION = f"{RELEASE}test_holders_never_work_at_once_under_operators_threads_and_busy_loops[0-10]"
+SIMULATION = f"{RELEASE}test_holders_never_work_at_once_under_operators_threads_and_busy_loops[6-16]"
 
 
 def mutant(name, file, text, instead, test):
