@@ -7,6 +7,7 @@ from typing import Final
 from tests.mutants.catalogue.blocks import BLOCKS
 from tests.mutants.catalogue.celery import CELERY
 from tests.mutants.catalogue.clients import CLIENTS
+from tests.mutants.catalogue.data_clients import DATA_CLIENTS
 from tests.mutants.catalogue.disks import DISKS
 from tests.mutants.catalogue.django import DJANGO
 from tests.mutants.catalogue.elections import ELECTIONS
@@ -30,6 +31,7 @@ from tests.mutants.catalogue.pickles import PICKLES
 from tests.mutants.catalogue.postgres import POSTGRES
 from tests.mutants.catalogue.programs import PROGRAMS
 from tests.mutants.catalogue.progress import PROGRESS
+from tests.mutants.catalogue.quiet_locks import QUIET_LOCKS
 from tests.mutants.catalogue.reads import READS
 from tests.mutants.catalogue.recipes import RECIPES
 from tests.mutants.catalogue.records import RECORDS
@@ -43,6 +45,7 @@ from tests.mutants.catalogue.restores import RESTORES
 from tests.mutants.catalogue.resumes import RESUMES
 from tests.mutants.catalogue.slow_disks import SLOW_WRITES
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
+from tests.mutants.catalogue.stop_snapshots import STOP_SNAPSHOTS
 from tests.mutants.catalogue.transfers import TRANSFERS
 from tests.mutants.catalogue.verbs import VERBS
 from tests.mutants.catalogue.waiters import WAITERS
@@ -57,6 +60,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *DISKS,
     *SLOW_WRITES,
     *READS,
+    *QUIET_LOCKS,
     *MEMBERSHIPS,
     *REMOVALS,
     *SNAPSHOTS,
@@ -96,5 +100,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *ZAB,
     *FENCES,
     *REPLICATION,
+    *STOP_SNAPSHOTS,
+    *DATA_CLIENTS,
     *PAXOS,
 )
