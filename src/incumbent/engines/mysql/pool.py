@@ -112,6 +112,9 @@ class MysqlPool:
                     self.reconnect()
                 raise translated(error, self.settings, is_write=writes_on is not None) from error
 
+    def count_lost_connections(self) -> int:
+        return sum(pool.count_lost() for pool in self._idle.values())
+
     def reconnect(self) -> None:
         """Drop all connections, and try the other hosts and IP addresses before the one that responded last."""
         self._try_last(self._last_host)

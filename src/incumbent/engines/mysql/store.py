@@ -223,6 +223,9 @@ class MysqlStore:
     def reconnect(self) -> None:
         self.pool.reconnect()
 
+    def count_lost_connections(self) -> int:
+        return self.pool.count_lost_connections()
+
     async def close(self) -> None:
         self.pool.close()
 

@@ -22,6 +22,7 @@ from incumbent.engines.api import (
     Session,
     StoredGroup,
     Waiting,
+    count_lost_connections,
 )
 from incumbent.engines.checked import checked
 from incumbent.engines.idle import IdleTimer, timing_idleness
@@ -85,6 +86,9 @@ class RecordEngine(HasOverdueMarks[bytes]):
     @property
     def guarantees(self) -> Guarantees:
         return self.store.raw.guarantees
+
+    def count_lost_connections(self) -> int:
+        return count_lost_connections(self.store.raw)
 
     def _disconnect(self) -> None:
         self._cleanup.stop()
