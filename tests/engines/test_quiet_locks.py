@@ -148,8 +148,6 @@ async def test_a_client_with_its_own_locks_wakes_nobody_from_its_start_to_its_en
     async def has_published():
         return all(one.since_ms for one in await cluster.elections() if one.leader)
 
-    async with incumbent.connect(url, guardian=False) as cluster, Semaphore(cluster, "s", 4):
-        assert await heard() == [QUEUE]  # it has stored the number of slots
     for _ in range(2):  # after the first sweep, PostgreSQL also has a group without a name
         async with (
             incumbent.connect(url, guardian=False) as cluster,
@@ -171,14 +169,36 @@ async def test_the_watch_of_all_groups_reports_quiet_changes(url, engine):
             assert await anext(names) == "lock/x"
 
 
+async def test_the_watch_of_all_groups_reports_the_quiet_end_of_an_announced_lock(url, engine):
+    async with opened(url) as dashboard, aclosing(dashboard.watch_groups()) as names, asyncio.timeout(WAIT_S):
+        assert await anext(names) is None
+        holder = await stand(engine, "lock/x")
+        await engine.leave(await stand(engine, "lock/x"))
+        assert await anext(names) == "lock/x"
+        await engine.write_cells(MARKER, [CellWrite("c", b"", None)], None)
+        while await anext(names) != MARKER:
+            pass
+        await engine.leave(holder)
+        assert await anext(names) == "lock/x"
+
+
+async def test_the_write_of_a_cell_is_announced_to_a_member(engine, heard):
+    await engine.write_cells(QUEUE, [CellWrite("slots", b"", None)], None)
+    await stand(engine, QUEUE)
+    assert await heard() == []
+    await engine.write_cells(QUEUE, [CellWrite("slots", b"", None)], None)
+    assert await heard() == [QUEUE]
+
+
 @pytest.mark.parametrize("server", ["redis"], indirect=True)
-async def test_a_user_with_the_permissions_of_earlier_releases_announces_everything(server):
+async def test_a_user_with_the_permissions_of_earlier_releases_announces_everything(server, caplog):
     server.ask("ACL", "SETUSER", "old", *OLD_USER, *(f"+{each}" for each in IN_SCRIPTS))
     url = server.url().replace("//", "//old:secret@")
     async with opened(url) as engine, aclosing(engine.watch_groups()) as names:
         assert await anext(names) is None
         await stand(engine, "lock/x")
         assert await asyncio.wait_for(anext(names), WAIT_S) == "lock/x"
+    assert "grant this user &{incumbent}wake*" in caplog.text
 
 
 @pytest.mark.parametrize("server", ["postgresql"], indirect=True)

@@ -7,6 +7,8 @@ A fleet takes thousands of locks that nobody else wants. So a member's own join,
 - it has none of `WATCHED_CELLS`;
 - for the leave from a slot, the semaphore's queue is empty, because its members watch the slots without joining them.
 
+The same goes for a write of another cell while the group has no members, which is how a semaphore stores its size.
+
 The engine checks this at or after the commit. A process that joins later reads the group after the change, so no waiter
 of any release misses one. Only observers do, and they poll.
 """

@@ -8,6 +8,7 @@ import pytest
 from incumbent import LeadershipLost
 from incumbent.errors import EngineUnavailable
 from incumbent.leadership.campaign.monitor import LOOK_AGAIN_S_MIN
+from incumbent.leadership.core.skip_times import ATTENTIVE_MAX
 from incumbent.leadership.support.free_locks import LOOK_S, RESPONSE_S_MAX, UNWATCHED_S, WATCHED_AFTER_S
 from incumbent.recipes import Lock, Semaphore
 from incumbent.sim.loop import simulate
@@ -161,6 +162,33 @@ def test_a_forced_eviction_is_immediate_if_the_member_would_notice(state):
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
+
+    simulate(story, seed=1)
+
+
+@pytest.mark.parametrize("dead", [2, 3, ATTENTIVE_MAX + 1])
+@pytest.mark.parametrize("is_familiar", [False, True])
+def test_skipping_dead_waiters_takes_under_a_second_longer_after_a_short_hold(dead, is_familiar):
+    async def wait_after_release(lab, hold_s):
+        async def take():
+            async with Lock(live, "x"):
+                return lab.now_s
+
+        async with lab.connect(ttl=TTL_S) as holder, lab.connect(ttl=TTL_S) as live:
+            if is_familiar:
+                await take()
+            async with Lock(holder, "x"):
+                lost = lab.engine()
+                for number in range(dead):
+                    await lost.stand(await lost.open_session(TTL_S, f"s{number}"), LOCK, "r", b"dead")
+                taking = asyncio.create_task(take())
+                await asyncio.sleep(hold_s)
+            released_s = lab.now_s
+            return await taking - released_s
+
+    async def story(sim):
+        after_long_s = await wait_after_release(Lab(sim), 1.5)
+        assert await wait_after_release(Lab(sim), 0.5) < after_long_s + UNWATCHED_S
 
     simulate(story, seed=1)
 

@@ -43,10 +43,17 @@ QUIET_LOCKS = (
         FREE,
     ),
     mutant(
+        "a waiter relies on a holder that hasn't seen it",
+        "leadership/campaign/election_wait",
+        "return self._noticed_s",
+        "pass",
+        FREE,
+    ),
+    mutant(
         "PostgreSQL overlooks one waiter",
         "engines/postgres/notifying",
-        "            return self._is_watched(group, 0)\n",
-        "            return self._is_watched(group, 1)\n",
+        "is None:\n            return self._is_watched(group, 0)\n",
+        "is None:\n            return self._is_watched(group, 1)\n",
         f"{BESIDE}[postgresql]",
     ),
     mutant(
@@ -59,8 +66,8 @@ QUIET_LOCKS = (
     mutant(
         "PostgreSQL evicts quietly",
         "engines/postgres/notifying",
-        "operation.endswith(IF_OWN) and ",
-        "",
+        "if not operation.endswith(IF_OWN):",
+        "if False:",
         f"{REMOVAL}[postgresql]",
     ),
     mutant(

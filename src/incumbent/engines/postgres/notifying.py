@@ -76,7 +76,11 @@ class AfterCommit:
         if operation.startswith("end_sessions"):
             return ringing.HAS_GROUPS
         group = str(values[0])
-        if not (operation.endswith(IF_OWN) and quiet.may_be_quiet(group)):
+        if not quiet.may_be_quiet(group):
+            return _ALWAYS
+        if operation.startswith("write_cells"):
+            return self._is_watched(group, 0)
+        if not operation.endswith(IF_OWN):
             return _ALWAYS
         if operation.startswith("update"):
             return self._is_watched(group, 1)

@@ -10,7 +10,7 @@ import psycopg
 
 from incumbent.engines.postgres.hosts import PostgresHosts
 from incumbent.engines.postgres.refusals import translated
-from incumbent.engines.quiet import OBSERVE_EVERY_S
+from incumbent.engines.quiet import OBSERVE_EVERY_S, may_be_quiet
 from incumbent.engines.wakeups import Ready, Wake, Wakeups
 from incumbent.errors import EngineUnavailable, WatchLost
 from incumbent.system.response_timeout import ResponseTimeout
@@ -22,6 +22,8 @@ PROBE_EVERY_S: Final = 1.0
 """How long the listening connection may be quiet before it is tested: a lost server would never wake a watch."""
 ANY_GROUP: Final = "\0"
 """Woken with every group. No group can have this name."""
+UNKNOWN_CHANGES: Final = -1
+"""Differs from every group's number of changes."""
 ANNOUNCED_MAX: Final = 4096
 """Names that wait for a slow reader of `watch_groups`. Beyond that it is told that any group may have changed."""
 
@@ -57,23 +59,28 @@ class GroupAnnouncer:
             due_s = now_s() + OBSERVE_EVERY_S
             yield None
             while losses == source.losses:
-                if names:
+                if not source.polls and now_s() >= due_s:
+                    before = held
+                    held = await held_locks()
+                    due_s = now_s() + OBSERVE_EVERY_S
+                    for lock in {lock for lock, _ in before.items() ^ held.items()}:
+                        yield lock
+                elif names:
                     batch = {None} if None in names else names.copy()
                     names.clear()
                     for name in batch:
+                        if name is not None and may_be_quiet(name):
+                            held[name] = (
+                                UNKNOWN_CHANGES  # its last holder may leave before a poll has seen it
+                            )
                         yield name
                 elif source.polls:
                     await source.wait(source.news(ANY_GROUP), losses)
                     if (found := await fingerprint()) != seen:
                         seen = found
                         yield None
-                elif now_s() < due_s:
-                    await source.wait(source.news(ANY_GROUP), losses, due_s - now_s())
                 else:
-                    before = held
-                    held = await held_locks()
-                    due_s = now_s() + OBSERVE_EVERY_S
-                    names.update(name for name, _ in before.items() ^ held.items())
+                    await source.wait(source.news(ANY_GROUP), losses, due_s - now_s())
             raise WatchLost("the connection for notifications was lost")
         finally:
             del self._readers[key]

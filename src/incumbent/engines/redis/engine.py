@@ -26,7 +26,7 @@ from incumbent.engines.api import (
 from incumbent.engines.checked import checked
 from incumbent.engines.idle import IdleTimer, timing_idleness
 from incumbent.engines.known_wait import known_wait
-from incumbent.engines.quiet import may_be_quiet, queue_of_slot
+from incumbent.engines.quiet import WATCHED_CELLS, may_be_quiet, queue_of_slot
 from incumbent.engines.redis import scripts
 from incumbent.engines.redis.guarantees import guarantees
 from incumbent.engines.redis.outages import RedisOutages
@@ -297,7 +297,10 @@ class RedisEngine:
         if claimed is not None:
             _check_id(claimed.member, NotFirst)
             guard = claimed.member.revision
-        _, (said, *rest) = await self._run(scripts.WRITE, group, guard, *words, to_lead=claimed is not None)
+        flag = "0" if any(write.name in WATCHED_CELLS for write in writes) else _quiet_flag(group)
+        _, (said, *rest) = await self._run(
+            scripts.WRITE, group, guard, flag, *words, to_lead=claimed is not None
+        )
         match said:
             case b"ok":
                 return tuple(Cell(write.value, int(rest[0])) for write in writes)

@@ -65,8 +65,11 @@ async def subscribe_to_all(pool: RedisPool, settings: RedisSettings) -> RedisCon
     try:
         return await subscribe(pool, settings, COMMON, QUIET_CHANNEL)
     except Unsupported:
-        # The permissions of earlier releases only cover the common channel. Such a user's changes are never quiet.
-        return await subscribe(pool, settings, COMMON)
+        link = await subscribe(pool, settings, COMMON)  # all that the permissions of earlier releases cover
+    logger.warning(
+        "%s: locks without waiters may be shown late; grant this user &%s*", settings.shown, _name(settings)
+    )
+    return link
 
 
 async def subscribe(pool: RedisPool, settings: RedisSettings, *channels: str) -> RedisConnection:

@@ -26,6 +26,7 @@ from incumbent.leadership.core.skip_times import ABSENT_S, ATTENTIVE_MAX, LOOK_S
 from incumbent.leadership.reports.predecessors import Predecessors
 from incumbent.leadership.state.dead_members import all_expire_in, log_wait, poll_interval
 from incumbent.leadership.state.election_state import ElectionState
+from incumbent.leadership.support.free_locks import UNWATCHED_S
 
 GIVING_UP_PARTS: Final = 3
 """A candidate that does not want to wait allows a third of `outage_s` for those in front to give up. Their processes may be paused."""
@@ -56,6 +57,7 @@ class ElectionWait:
         self._expires_in: float | None = None  # set while every member in front may be dead
         self._follows = ""  # the member in front, if the last read showed that the others don't matter
         self._looks_s = math.inf  # when it reads again even so
+        self._noticed_s = context.engine_status.now_s() + UNWATCHED_S  # when a lock's holder knows of it
 
     async def step(self, answer: Claimed | Waiting, on_waiting: Callable[[], None]) -> Claimed | None:
         """Return the claim to lead on, or None once it is time to claim again. Raises Yielded and BehindAnother."""
@@ -105,10 +107,7 @@ class ElectionWait:
         self._queue.queue_length, self.predecessors = len(state.queue), self.predecessors or Predecessors()
         self.predecessors.saw(state.roster.token, context.environment.clock.now_ns())
         ahead = list(takewhile(lambda entry: entry.id != member.id, state.roster.members))
-        is_near = len(ahead) <= ATTENTIVE_MAX and context.absent_waiters.can_skip
-        self._looks_s = (
-            context.engine_status.now_s() + LOOK_S_EACH * max(1, len(ahead)) if is_near else math.inf
-        )
+        self._looks_s = self._next_look_s(len(ahead))
         if ahead:
             queue_lock.is_next = len(ahead) == 1
             context.absent_waiters.saw(member.group, state.roster, self._rules.has_free_slot, member.id)
@@ -130,6 +129,16 @@ class ElectionWait:
             return answer
         # Another member is in front, or this one is first and held back, for example because the election is paused.
         return state
+
+    def _next_look_s(self, in_front: int) -> float:
+        """When to check whether the waiters in front have died, in case the holder doesn't do that after its release."""
+        now_s = self._context.engine_status.now_s()
+        if not self._context.absent_waiters.can_skip:
+            return math.inf
+        # A holder that releases in its first second has seen no waiters.
+        if not self._rules.history and in_front > 1 and self._noticed_s - now_s > EARLY_S:
+            return self._noticed_s
+        return now_s + LOOK_S_EACH * max(1, in_front) if in_front <= ATTENTIVE_MAX else math.inf
 
     def _may_give_up(self, answer: Claimed | Waiting) -> bool:
         if not self.only_as_first or self._expires_in is not None:

@@ -15,7 +15,7 @@ return answer(beside(ARGV[2], ARGV[3]))
     alone=True,
 )
 
-# group, the claimed revision or '', then per cell: name, expected version or '', '1' and the value or '0' and ''
+# group, the claimed revision or '', '1' if the write may be quiet, then per cell: name, expected version or '', '1' and the value or '0' and ''
 WRITE: Final = with_prelude(
     """
 local group = ARGV[2]
@@ -25,12 +25,12 @@ if ARGV[3] ~= '' then
     if not front or front ~= find(group, ARGV[3]) then return answer('first') end
     if not current(front) then return answer('incarnation') end
 end
-for at = 4, #ARGV, 4 do
+for at = 5, #ARGV, 4 do
     local version = call('HGET', versions, ARGV[at]) or '0'
     if ARGV[at + 1] ~= '' and ARGV[at + 1] ~= version then return answer('conflict', ARGV[at], version) end
 end
-local version = changed(group)
-for at = 4, #ARGV, 4 do
+local version = changed(group, ARGV[4] == '1' and call('PTTL', P .. 'm:' .. group) == -2)
+for at = 5, #ARGV, 4 do
     call('HSET', versions, ARGV[at], version)
     if ARGV[at + 2] == '1' then call('HSET', values, ARGV[at], ARGV[at + 3]) else call('HDEL', values, ARGV[at]) end
 end

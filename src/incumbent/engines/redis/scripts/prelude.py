@@ -165,7 +165,7 @@ local function publish_to(session, message)  -- the permissions of earlier relea
     return type(redis.pcall('PUBLISH', channel, message)) == 'number'
 end
 local function has_bell(entry) return entry and call('HGET', P .. 's:' .. string.sub(entry, 21), 'bell') end
-local function wake(group, may_be_quiet)  -- only a group's only member passes true
+local function wake(group, may_be_quiet)  -- true if nobody else is in the group
     if may_be_quiet then
         local cells = call('HMGET', P .. 'n:' .. group, unpack(WATCHED_CELLS))
         if not (cells[1] or cells[2]) and publish_to(QUIET_CHANNEL, group) then return end
