@@ -28,8 +28,8 @@ DATA_CLIENTS: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a router takes any view for its own",
         "recipes/cache_ring/key_router.py",
-        "if self._is_own(view):",
-        "if True:",
+        "if self._is_own(view) or",
+        "if True or",
         (suite(f"{ADDRESSES}::test_router_follows_another_cache_only_when_its_own_is_gone"),),
     ),
     Mutant(

@@ -136,6 +136,38 @@ def test_router_follows_another_cache_only_when_its_own_is_gone(version, caplog)
     simulate(scenario, seed=1)
 
 
+async def ask_briefly(router, views):
+    """The address that served the request within two seconds, or None."""
+    with suppress(TimeoutError):
+        return await asyncio.wait_for(router.ask(b"key", serving(views)), 2)
+
+
+@pytest.mark.slow
+def test_router_follows_a_cache_that_was_set_up_again_although_each_request_times_out():
+    async def scenario(_):
+        router = KeyRouter(["a", "b"])
+        router.learn(encode_slots(view_of("former", 5, "a", "b")))
+        views = dict.fromkeys("ab", view_of("new", 100, "a", "b"))
+        assert [await ask_briefly(router, views) for _ in range(4)] == [None, None, "a", "a"]
+
+    simulate(scenario, seed=1)
+
+
+@pytest.mark.slow
+def test_router_counts_neither_idle_time_nor_former_outages_against_its_own_cache():
+    async def scenario(_):
+        router = KeyRouter(["a", "b"])
+        router.learn(encode_slots(view_of("own", 5, "a", "b")))
+        views = {"a": view_of("other", 100, "a")}
+        for _ in range(4):
+            assert await ask_briefly(router, views) is None
+            await asyncio.sleep(3600)
+            own_is_back = {**views, "b": view_of("own", 5, "a", "b")}
+            assert await ask_briefly(router, own_is_back) is None
+
+    simulate(scenario, seed=1)
+
+
 # --- logs and standbys
 
 

@@ -20,6 +20,25 @@ PAUSE_S: Final = 0.005
 PAUSE_S_MAX: Final = 0.2
 FORGOTTEN_S: Final = 10.0
 """A request that finds no owner for this long begins anew without a view. A cache that was set up again has lower versions."""
+GAP_S_MAX: Final = 1.0
+"""The most that the time between two responses of strangers counts. An idle router hasn't tried its own nodes."""
+
+
+class _Suspicion:
+    """Lasts from a stranger's response until one of the router's own nodes responds."""
+
+    def __init__(self, addresses: Iterable[str], now_s: float) -> None:
+        # There are no connections that show which nodes respond, so each counts until a request to it fails.
+        self.trust = NodeTrust[str]()
+        for address in addresses:
+            self.trust.confirm(address)
+        self._heard_at_s = now_s
+        self._asked_for_s = 0.0
+
+    def follows(self, stranger: str, *, is_newer: bool, now_s: float) -> bool:
+        self._asked_for_s += min(now_s - self._heard_at_s, GAP_S_MAX)
+        self._heard_at_s = now_s
+        return self.trust.follows(stranger, is_newer=is_newer, now_s=self._asked_for_s)
 
 
 class KeyRouter:
@@ -44,6 +63,7 @@ class KeyRouter:
         self.view = SlotView()
         self._turn = 0
         self._strangers = set[str]()  # the addresses in use that have been logged as such
+        self._suspicion: _Suspicion | None = None  # outlasts a request, whose timeout may be short
 
     async def ask(self, key: bytes, request: Callable[[str, int], Awaitable[T]]) -> T:
         """Call ``request(address, epoch)`` for the owner of `key`, and return its result.
@@ -62,29 +82,26 @@ class KeyRouter:
         clock = asyncio.get_running_loop().time
         backoff, forgotten = Backoff(min_s=PAUSE_S, max_s=PAUSE_S_MAX), clock() + FORGOTTEN_S
         ask_owner = True
-        trust: NodeTrust[str] | None = None  # only needed once a stranger has responded
         while True:
             node = self.view.asked(key)
             owner = "" if node is None else node.address
             address = owner if owner and ask_owner else self._another(owner)
             try:
-                return await callbacks.call_async("request", request, address, self.view.at(key).epoch)
+                result = await callbacks.call_async("request", request, address, self.view.at(key).epoch)
             except NotOwner as refused:
                 view = _decoded(refused.view)
-                if self._is_own(view):
-                    trust = None
-                    is_followed = True
-                else:
-                    trust = trust or self._suspect(address)
-                    is_newer = view.version > self.view.version
-                    is_followed = trust.follows(address, is_newer=is_newer, now_s=clock())
-                if is_followed and self._adopt(view):
-                    ask_owner = True
-                    continue
+                if self._is_own(view) or self._follows(address, view, clock()):
+                    self._suspicion = None
+                    if self._adopt(view):
+                        ask_owner = True
+                        continue
             except OSError as error:
-                if trust is not None:
-                    trust.lose(address)
+                if self._suspicion is not None:
+                    self._suspicion.trust.lose(address)
                 logger.debug("%s did not respond: %r", address, error)
+            else:
+                self._suspicion = None
+                return result
             # The owner may be dead, and the others know already who follows. If they do not, look again a little later.
             ask_owner = not ask_owner
             if ask_owner:
@@ -104,15 +121,13 @@ class KeyRouter:
     def _is_own(self, view: SlotView) -> bool:
         return not view.origin or self.view.origin in ("", view.origin)
 
-    def _suspect(self, stranger: str) -> NodeTrust[str]:
-        """There are no connections that show which nodes respond, so each counts until a request to it fails."""
+    def _follows(self, stranger: str, view: SlotView, now_s: float) -> bool:
         if stranger not in self._strangers:
             self._strangers.add(stranger)
             logger.warning(STRANGER_IGNORED, "cache", stranger)
-        trust = NodeTrust[str]()
-        for address in self._addresses.in_use():
-            trust.confirm(address)
-        return trust
+        if self._suspicion is None:
+            self._suspicion = _Suspicion(self._addresses.in_use(), now_s)
+        return self._suspicion.follows(stranger, is_newer=view.version > self.view.version, now_s=now_s)
 
     def _adopt(self, view: SlotView) -> bool:
         if view.version <= self.view.version:
