@@ -272,3 +272,28 @@ async def test_a_new_subscription_ignores_another_installation_at_the_only_initi
         async with aclosing(client.outputs(client.shard_of("key"))) as outputs:
             _, output = await anext(outputs)
         assert output.data == b"7"
+
+
+@pytest.mark.slow
+async def test_a_subscription_during_an_outage_does_not_follow_lower_versions(tmp_path, monkeypatch, caplog):
+    """Its client would then ignore its own replicas, and the stranger too."""
+    monkeypatch.setattr(node_addresses, "ALONE_S", 0)
+    async with (
+        asyncio.timeout(WAIT_S),
+        running(Shards(tmp_path / "own", EngineService(revision=10**6), minimum=1), "a") as own,
+        running(Shards(tmp_path / "other", EngineService(), minimum=1), "b") as stranger,
+        ShardsClient([own.addresses["a"], stranger.addresses["b"]]) as client,
+    ):
+        async with ShardsClient([stranger.addresses["b"]]) as other:
+            await other.send("key", b"100")
+        await until(lambda: all(one.active == own.addresses["a"] for one in client._clients))
+        await client.send("key", b"7")
+        await own.stop("a")
+        caplog.clear()
+        async with aclosing(client.outputs(client.shard_of("key"))) as outputs:
+            reading = asyncio.ensure_future(anext(outputs))
+            await until(lambda: reading.done() or IGNORED in caplog.text)
+            own.start("a")
+            _, output = await reading
+        assert output.data == b"7"
+        assert await client.send("key", b"1") == (b"8",)

@@ -96,10 +96,15 @@ class ActiveFinder:
         self._failures = ConnectFailures(addresses)
         self._lost = asyncio.Event()  # set and replaced when there is no active replica any more
         self._newest = self._reported = (0, 0)  # history and epoch of the newest leader, and of any report
+        if group.users and group.newest is not None:
+            # Following lower versions would leave the other users without any replica that they accept.
+            self._reported = term_of(group.newest)
+        group.users += 1
         self._tasks = {address: start_task(self._keep(address)) for address in addresses}
         self._searching = start_task(self._search())
 
     async def close(self) -> None:
+        self._group.users -= 1
         for task in (tasks := [self._searching, *self._tasks.values()]):
             task.cancel()
         await asyncio.wait(tasks)

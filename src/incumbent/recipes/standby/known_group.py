@@ -18,6 +18,7 @@ class KnownGroup:
     def __init__(self, addresses: Iterable[Address]) -> None:
         self.addresses = NodeAddresses(addresses)
         self.newest: ReplicaLeads | None = None
+        self.users = 0  # the client and its subscriptions, while they are open
 
     def has_sent(self, leads: ReplicaLeads) -> bool:
         """Whether a report comes from this group, rather than from another with the same name."""
