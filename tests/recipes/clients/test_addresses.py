@@ -136,6 +136,38 @@ def test_router_follows_another_cache_only_when_its_own_is_gone(version, caplog)
     simulate(scenario, seed=1)
 
 
+async def ask_briefly(router, views):
+    """The address that served the request within two seconds, or None."""
+    with suppress(TimeoutError):
+        return await asyncio.wait_for(router.ask(b"key", serving(views)), 2)
+
+
+@pytest.mark.slow
+def test_router_follows_a_cache_that_was_set_up_again_although_each_request_times_out():
+    async def scenario(_):
+        router = KeyRouter(["a", "b"])
+        router.learn(encode_slots(view_of("former", 5, "a", "b")))
+        views = dict.fromkeys("ab", view_of("new", 100, "a", "b"))
+        assert [await ask_briefly(router, views) for _ in range(4)] == [None, None, "a", "a"]
+
+    simulate(scenario, seed=1)
+
+
+@pytest.mark.slow
+def test_router_counts_neither_idle_time_nor_former_outages_against_its_own_cache():
+    async def scenario(_):
+        router = KeyRouter(["a", "b"])
+        router.learn(encode_slots(view_of("own", 5, "a", "b")))
+        views = {"a": view_of("other", 100, "a")}
+        for _ in range(4):
+            assert await ask_briefly(router, views) is None
+            await asyncio.sleep(3600)
+            own_is_back = {**views, "b": view_of("own", 5, "a", "b")}
+            assert await ask_briefly(router, own_is_back) is None
+
+    simulate(scenario, seed=1)
+
+
 # --- logs and standbys
 
 
@@ -240,3 +272,28 @@ async def test_a_new_subscription_ignores_another_installation_at_the_only_initi
         async with aclosing(client.outputs(client.shard_of("key"))) as outputs:
             _, output = await anext(outputs)
         assert output.data == b"7"
+
+
+@pytest.mark.slow
+async def test_a_subscription_during_an_outage_does_not_follow_lower_versions(tmp_path, monkeypatch, caplog):
+    """Its client would then ignore its own replicas, and the stranger too."""
+    monkeypatch.setattr(node_addresses, "ALONE_S", 0)
+    async with (
+        asyncio.timeout(WAIT_S),
+        running(Shards(tmp_path / "own", EngineService(revision=10**6), minimum=1), "a") as own,
+        running(Shards(tmp_path / "other", EngineService(), minimum=1), "b") as stranger,
+        ShardsClient([own.addresses["a"], stranger.addresses["b"]]) as client,
+    ):
+        async with ShardsClient([stranger.addresses["b"]]) as other:
+            await other.send("key", b"100")
+        await until(lambda: all(one.active == own.addresses["a"] for one in client._clients))
+        await client.send("key", b"7")
+        await own.stop("a")
+        caplog.clear()
+        async with aclosing(client.outputs(client.shard_of("key"))) as outputs:
+            reading = asyncio.ensure_future(anext(outputs))
+            await until(lambda: reading.done() or IGNORED in caplog.text)
+            own.start("a")
+            _, output = await reading
+        assert output.data == b"7"
+        assert await client.send("key", b"1") == (b"8",)
