@@ -21,7 +21,7 @@ from tests.engines import turn_taker
 from tests.engines.leading import opened
 from tests.engines.lock_names import new_session
 from tests.engines.redis.test_busy_locks import OLD_USER
-from tests.releases.processes import WAIT_S, background, until, worker
+from tests.releases.processes import WAIT_S, until, worker
 from tests.releases.trees import released_env
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
@@ -252,11 +252,12 @@ async def test_random_faults_lose_no_wake_up_between_this_release_and_the_last(s
         for call in calls:
             await call(turn_taker.connect, url)
         turns = 0
-        for _ in range(rounds):
-            async with background(cut_later(rng.uniform(0, 0.4))), asyncio.timeout(WAIT_S):
-                turns += sum(
-                    await asyncio.gather(
-                        *(call(turn_taker.take_turns, url, rng.random(), 2) for call in calls)
-                    )
-                )
+        for number in range(rounds):
+            async with asyncio.timeout(WAIT_S), asyncio.TaskGroup() as tasks:
+                if number % 2:  # a cut also wakes everybody, so it would hide an earlier loss
+                    tasks.create_task(cut_later(rng.uniform(0, 0.1)))
+                taking = [
+                    tasks.create_task(call(turn_taker.take_turns, url, rng.random(), 2)) for call in calls
+                ]
+            turns += sum(task.result() for task in taking)
     assert turns > rounds * len(calls)

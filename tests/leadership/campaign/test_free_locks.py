@@ -174,7 +174,15 @@ def test_skipping_dead_waiters_takes_under_a_second_longer_after_a_short_hold(de
             async with Lock(live, "x"):
                 return lab.now_s
 
-        async with lab.connect(ttl=TTL_S) as holder, lab.connect(ttl=TTL_S) as live:
+        async def wake_only_the_first_two(*_):
+            await until(lambda: len(lab.members(LOCK)) <= 2)
+            yield
+            await until(lambda: len(lab.members(LOCK)) == 1)
+            yield
+
+        engine = lab.engine()
+        engine.watch = wake_only_the_first_two
+        async with lab.connect(ttl=TTL_S) as holder, lab.connect(engine, ttl=TTL_S) as live:
             if is_familiar:
                 await take()
             async with Lock(holder, "x"):

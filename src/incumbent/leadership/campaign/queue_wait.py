@@ -75,10 +75,6 @@ class QueueWait:
         """Wait until this member is first, the queue has stalled, or the caller's timeout is near."""
         now_s = self._context.engine_status.now_s
         while isinstance(answer, Waiting):
-            place = "" if answer.is_distant else answer.behind
-            if place != self._place:
-                self._place = place
-                self._stalls_s = now_s() + _read_after_s(answer)
             wait_s = self._stalls_s - now_s()
             if wait_s <= EARLY_S:
                 break
@@ -103,11 +99,18 @@ class QueueWait:
             self._resets.worked()
         self._last, expires_ns, self._first_expires_ns = answer, self._first_expires_ns, math.inf
         if isinstance(answer, Waiting):
+            self._note_place(answer)
             if answer.expired_after is not None:
                 self._first_expires_ns = self._own.asked_ns + answer.expired_after * NS_PER_S
         elif expires_ns < math.inf:
             self.follows_expiry = self._context.environment.clock.now_ns() >= expires_ns
         return answer
+
+    def _note_place(self, answer: Waiting) -> None:
+        place = "" if answer.is_distant else answer.behind
+        if place != self._place:
+            self._place = place
+            self._stalls_s = self._context.engine_status.now_s() + _read_after_s(answer)
 
     async def _claim_from_far_back(self) -> Claimed | Waiting:
         """A server that has restarted can't serve a whole fleet at once, so renewals and the front of the queue go first."""
