@@ -102,14 +102,24 @@ async def test_a_lock_with_a_history_or_settings_announces_every_change(engine, 
     assert await heard() == ["lock/x"] * 4
 
 
-async def test_changes_beside_another_member_are_announced(engine, heard):
-    holder = await stand(engine, "lock/x")
+async def test_changes_beside_another_member_are_announced(url, engine, heard):
+    async with opened(url) as other:
+        holder = await stand(engine, "lock/x")
+        await cycle(other, "lock/x")
+        assert await heard() == ["lock/x"] * 3
+        await stand(other, "lock/x")
+        await engine.update(holder, b"value")
+        await engine.leave(holder)
+        assert await heard() == ["lock/x"] * 3
+
+
+async def test_a_lock_is_quiet_again_after_it_was_free_once(engine, heard):
+    for member in [await stand(engine, "lock/x") for _ in range(2)]:
+        await engine.leave(member)
     await cycle(engine, "lock/x")
-    assert await heard() == ["lock/x"] * 3
-    await stand(engine, "lock/x")
-    await engine.update(holder, b"value")
-    await engine.leave(holder)
-    assert await heard() == ["lock/x"] * 3
+    await heard()
+    await cycle(engine, "lock/x")
+    assert await heard() == []
 
 
 async def test_the_removal_of_a_lone_member_is_announced(engine, heard):
@@ -128,11 +138,12 @@ async def test_a_released_slot_is_announced_while_the_queue_has_a_member(engine,
     assert await heard() == [SLOT]
 
 
-async def test_concurrent_quiet_changes_dont_hide_one_that_is_wanted(engine, heard):
+async def test_concurrent_quiet_changes_dont_hide_one_that_is_wanted(url, engine, heard):
     """PostgreSQL sends them in batches."""
     members = await asyncio.gather(*(stand(engine, f"lock/{number}") for number in range(40)))
     assert await heard() == []
-    await stand(engine, "lock/20")
+    async with opened(url) as other:
+        await stand(other, "lock/20")
     assert await heard() == ["lock/20"]
     await asyncio.gather(*map(engine.leave, members))
     assert "lock/20" in await heard()
@@ -173,7 +184,7 @@ async def test_the_watch_of_all_groups_reports_the_quiet_end_of_an_announced_loc
     async with opened(url) as dashboard, aclosing(dashboard.watch_groups()) as names, asyncio.timeout(WAIT_S):
         assert await anext(names) is None
         holder = await stand(engine, "lock/x")
-        await engine.leave(await stand(engine, "lock/x"))
+        await dashboard.leave(await stand(dashboard, "lock/x"))
         assert await anext(names) == "lock/x"
         await engine.write_cells(MARKER, [CellWrite("c", b"", None)], None)
         while await anext(names) != MARKER:

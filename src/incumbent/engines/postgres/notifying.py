@@ -37,11 +37,11 @@ class AfterCommit:
         self._joins = dict[bytes, None]()  # each statement once
         self._reasons = list[bytes]()  # conditions under which the collected notifications are sent
 
-    def add(self, operation: str, values: tuple[Value, ...]) -> None:
+    def add(self, operation: str, values: tuple[Value, ...], *, is_busy: bool) -> None:
         if operation == "stand":
-            self._joins[self._notify_join(str(values[1]))] = None
+            self._joins[self._notify_join(str(values[1]), is_busy=is_busy)] = None
         elif operation.partition("+")[0] in _COLLECTING:
-            self._reasons.append(self._reason(operation, values))
+            self._reasons.append(_ALWAYS if is_busy else self._reason(operation, values))
 
     def statements(self, set_role: bytes, lock_timeout_ms: int) -> bytes:
         """Return the SQL that follows COMMIT, which may be empty."""
@@ -50,9 +50,9 @@ class AfterCommit:
             return b""
         return b"; " + set_role + b"; ".join([_SETTINGS % lock_timeout_ms, *statements])
 
-    def _notify_join(self, group: str) -> bytes:
+    def _notify_join(self, group: str, *, is_busy: bool) -> bytes:
         """A join concerns only its own group and rarely fails, so it collects nothing, which is cheaper."""
-        if not quiet.may_be_quiet(group):
+        if is_busy or not quiet.may_be_quiet(group):
             return b"NOTIFY %s, %s" % (self._schema, self._literal(group))
         channel = self._literal(self._channel)
         return b"SELECT pg_notify(%s, %s) WHERE %s" % (
