@@ -15,11 +15,12 @@ from incumbent.engines.postgres.connection import Value
 from incumbent.engines.postgres.functions import IF_OWN
 from incumbent.engines.postgres.settings import PostgresSettings
 
-_SETTINGS: Final = (
-    b"SET LOCAL transaction_isolation = 'read committed'; SET LOCAL synchronous_commit = off; "
-    b"SET LOCAL lock_timeout = %d"
-)
+_LOCK_TIMEOUT: Final = b"SET LOCAL lock_timeout = %d"
 """The first transaction's settings have ended. A backend that waited for the server-wide lock would outlast its client."""
+_BEFORE_CHECKS: Final = (
+    b"SET LOCAL transaction_isolation = 'read committed'; SET LOCAL synchronous_commit = off; "
+)
+"""A read can prune a page, which would make the commit wait for a flush while it holds that lock."""
 _COLLECTING: Final = frozenset(["update", "write_cells", "remove", "end_sessions", "leave_others"])
 _WATCHED_CELLS: Final = ", ".join(f"'{name}'" for name in quiet.WATCHED_CELLS).encode()
 _HAS_MEMBERS: Final = b"EXISTS (SELECT FROM %s.member WHERE team = %s OFFSET %d)"
@@ -36,6 +37,7 @@ class AfterCommit:
         self._literal = literal
         self._joins = dict[bytes, None]()  # each statement once
         self._reasons = list[bytes]()  # conditions under which the collected notifications are sent
+        self._reads_tables = False
 
     def add(self, operation: str, values: tuple[Value, ...], *, is_busy: bool) -> None:
         if operation == "stand":
@@ -48,7 +50,8 @@ class AfterCommit:
         statements = [*self._joins, *self._notify_collected()]
         if not statements:
             return b""
-        return b"; " + set_role + b"; ".join([_SETTINGS % lock_timeout_ms, *statements])
+        settings = _BEFORE_CHECKS if self._reads_tables else b""
+        return b"; " + settings + set_role + b"; ".join([_LOCK_TIMEOUT % lock_timeout_ms, *statements])
 
     def _notify_join(self, group: str, *, is_busy: bool) -> bytes:
         """A join concerns only its own group and rarely fails, so it collects nothing, which is cheaper."""
@@ -89,6 +92,7 @@ class AfterCommit:
         return self._is_watched(group, 0) + b" OR " + _HAS_MEMBERS % (self._schema, self._literal(queue), 0)
 
     def _is_watched(self, group: str, own_members: int) -> bytes:
+        self._reads_tables = True
         name = self._literal(group)
         has_others = _HAS_MEMBERS % (self._schema, name, own_members)
         return has_others + b" OR " + _HAS_CELLS % (self._schema, name, _WATCHED_CELLS)
