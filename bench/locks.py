@@ -4,8 +4,8 @@ It prints the tables of docs/reference/performance.md and RESULTS.md, which expl
 Ours and the baseline alternate, so that other load slows both alike. A ratio is our figure divided by the baseline's,
 and the median of neighbouring rounds. The run fails if two clients hold a lock at the same time.
 
-Three parts only run if `--part` names them: `fleets` and `listeners`, which `lock_fleet.py` describes, and `busy`, which
-compares a contended lock with that of `--release`.
+Four parts only run if `--part` names them: `fleets` and `listeners`, which `lock_fleet.py` describes, `snapshot` from
+`lock_snapshot.py`, and `busy`, which compares a contended lock with that of `--release`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from typing import Final, NamedTuple, TypeVar
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
-from bench import lock_fleet
+from bench import lock_fleet, lock_snapshot
 from bench.lock_client import Client, Turn, Work, clients, new_name, preload
 from bench.lock_fleet import FleetPlan
 from bench.lock_servers import default_server
@@ -65,9 +65,13 @@ TABLES: Final = {
     "frozen": ("Engine", "Blocked (s)"),
     "bystanders": ("Engine", "The busy process", "An idle process", "A holder of another lock"),
 }
-OPTIONAL_TABLES: Final = lock_fleet.TABLES | {
-    "busy": ("Engine", "Processes", "Cycles/s", "The release", "Ratio", "Fairness", "The release"),
-}
+OPTIONAL_TABLES: Final = (
+    lock_fleet.TABLES
+    | lock_snapshot.TABLES
+    | {
+        "busy": ("Engine", "Processes", "Cycles/s", "The release", "Ratio", "Fairness", "The release"),
+    }
+)
 WORK_S: Final = 0.001
 OVERLOAD_WORK_S: Final = 0.1
 OVERLOAD_PAUSE_S_MAX: Final = 0.2
@@ -92,9 +96,12 @@ class Sizes:
     overload_s: float = 6.0
     fleet: FleetPlan = field(default_factory=FleetPlan)
     release: str | None = None
+    snapshot_locks: int = 4000
 
 
-TINY: Final = Sizes(1, 0.3, 1, 0.02, (3,), 2, 2, 1.0, FleetPlan((3,), 2, seconds=0.5, listeners=3))
+TINY: Final = Sizes(
+    1, 0.3, 1, 0.02, (3,), 2, 2, 1.0, FleetPlan((3,), 2, seconds=0.5, listeners=3), snapshot_locks=20
+)
 
 
 class Contention(NamedTuple):
@@ -321,6 +328,11 @@ def listeners(engine: str, sizes: Sizes) -> Iterator[Row]:
         yield "listeners", [ENGINES[engine], *cells]
 
 
+def snapshot(_: str, sizes: Sizes) -> Iterator[Row]:
+    for cells in lock_snapshot.old_snapshot(sizes.snapshot_locks):
+        yield "snapshot", cells
+
+
 PARTS: Final[Mapping[str, tuple[Callable[[str, str, Sizes], Iterator[Row]], Sequence[str]]]] = {
     "cycles": (cycles, list(ENGINES)),
     "distant": (distant, ["etcd", "postgresql", "mysql", "redis"]),
@@ -334,6 +346,7 @@ PARTS: Final[Mapping[str, tuple[Callable[[str, str, Sizes], Iterator[Row]], Sequ
 OPTIONAL_PARTS: Final[Mapping[str, tuple[Callable[[str, Sizes], Iterator[Row]], Sequence[str]]]] = {
     "fleets": (fleets, list(ENGINES)),
     "listeners": (listeners, ["postgresql", "redis"]),
+    "snapshot": (snapshot, ["postgresql"]),
     "busy": (busy, list(ENGINES)),
 }
 """These start their own servers."""

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from bench import lock_fleet, locks
+from bench import lock_fleet, lock_snapshot, locks
 from bench.lock_client import importing
 from bench.lock_fleet import Contender, Cost, FleetPlan
 from bench.lock_servers import cpu_ms, default_server
@@ -56,6 +56,14 @@ def test_a_fleet_with_more_connections_than_the_server_allows_is_reported(capfd)
 
 
 @pytest.mark.long
+@pytest.mark.timeout(180)
+def test_the_cost_of_an_old_snapshot_is_measured_for_both_kinds_of_names():
+    rows = printed("locks.py", "--tiny", "--part", "snapshot")["tables"]["snapshot"]
+    assert [len(row) for row in rows] == [len(lock_snapshot.TABLES["snapshot"])] * 2
+    assert all(float(figure) > 0 for row in rows for figure in row[1:])
+
+
+@pytest.mark.long
 @pytest.mark.timeout(480)
 def test_every_optional_part_measures_this_tree_and_a_release():
     parts = [word for part in locks.OPTIONAL_PARTS for word in ("--part", part)]
@@ -63,7 +71,7 @@ def test_every_optional_part_measures_this_tree_and_a_release():
         "locks.py", "--tiny", "--seconds", "2", "--engine", "redis", "--release", "0.6.0", *parts
     )
     tables = report["tables"]
-    assert tables.keys() == locks.OPTIONAL_TABLES.keys()
+    assert tables.keys() == locks.OPTIONAL_TABLES.keys() - lock_snapshot.TABLES.keys()
     for table, rows in tables.items():
         assert {len(row) for row in rows} == {len(locks.OPTIONAL_TABLES[table])}
         assert [row for row in rows if "-" in row] == []
