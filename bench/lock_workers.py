@@ -24,6 +24,9 @@ CONNECTING_MAX: Final = 5
 """Workers of one process that connect at the same time."""
 JOIN_S_MAX: Final = 60.0
 RETRY_S: Final = 0.1
+COUNT_EVERY_S: Final = 1.0
+START_S_EACH: Final = 0.2
+"""Workers start one by one, as in a rolling deployment. Each reads the schedule's queue, which would overload two cores."""
 
 
 @dataclass(frozen=True)
@@ -85,13 +88,14 @@ class Workers:
         for client in self._workers:
             run = client.schedule(SCHEDULE, every="1h").run_async(_job)
             self._schedules.append(asyncio.run_coroutine_threadsafe(run, loop))
+            time.sleep(START_S_EACH)
         election = self._workers[0].election(f"schedule/{SCHEDULE}")
         deadline_s = time.monotonic() + JOIN_S_MAX
-        while (joined := len(election.candidates())) < fleet_size:
+        while (joined := _count_candidates(election)) < fleet_size:
             self._check_schedules()
             if time.monotonic() > deadline_s:
                 raise TimeoutError(f"only {joined} workers joined the schedule within {JOIN_S_MAX:g} s")
-            time.sleep(RETRY_S)
+            time.sleep(COUNT_EVERY_S)
 
     def start(self, load: Load) -> None:
         gc.freeze()  # collecting the objects of many workers would stop them all at once
@@ -123,6 +127,13 @@ class Workers:
             else:
                 self._events.append(Event(time.monotonic()))
             _sleep(load.pause_s)
+
+
+def _count_candidates(election: incumbent.blocking.Election) -> int:
+    try:
+        return len(election.candidates())
+    except incumbent.EngineUnavailable:
+        return 0
 
 
 def _lock(worker: object, slots: int) -> AbstractContextManager[object]:
