@@ -26,7 +26,8 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.engines import GUARDED, RIVALS, TTL_S, WARM_TRIALS, killed_ms, two
 from bench.lock_client import Work, clients, new_name, preload
-from bench.locks import CONNECTIONS, START_S, WORK_S, Sizes, compete, summarize
+from bench.lock_servers import CONNECTIONS
+from bench.locks import START_S, WORK_S, Sizes, compete, summarize
 from bench.report import case, parser, show
 from bench.rivals.locks import OURS
 from tests.engines.leading import opened
