@@ -1,6 +1,8 @@
 # replica.py
 import asyncio
+import signal
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import incumbent
@@ -11,6 +13,8 @@ name, port = sys.argv[1:]
 
 
 async def main():
+    # Stop in order, so that the node can start again with updated dependencies.
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
     async with incumbent.connect(f"local://{Path.cwd()}/election", ttl=2.0) as cluster:
         await ShardedStandby(
             cluster,
@@ -24,4 +28,5 @@ async def main():
         ).serve()
 
 
-asyncio.run(main())
+with suppress(asyncio.CancelledError):
+    asyncio.run(main())
