@@ -14,7 +14,8 @@ name, port = sys.argv[1:]
 
 async def main():
     # Stop in order, so that the node can start again with updated dependencies.
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
+    with suppress(NotImplementedError):  # Windows
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
     async with incumbent.connect(f"local://{Path.cwd()}/election", ttl=2.0) as cluster:
         await ShardedStandby(
             cluster,
