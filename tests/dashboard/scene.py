@@ -66,6 +66,11 @@ async def make_past(cluster, name, until_s_ago):
     return records, at, gap
 
 
+async def count_in_sync(engine, election):
+    status = await read_standby_status(engine, election)
+    return 0 if status is None else len(status.in_sync)  # None until the first leader has stored it
+
+
 async def main(url, directory):
     async def lead(*_):
         await asyncio.Future()
@@ -127,7 +132,7 @@ async def main(url, directory):
             )  # fmt: skip
             replicas.append(tasks.create_task(standby.serve()))
         await until_candidates("standby/ledger", 3)
-        while len((await read_standby_status(first.engine, "standby/ledger")).in_sync) < 3:
+        while await count_in_sync(first.engine, "standby/ledger") < 3:
             await asyncio.sleep(0.02)
         active = (await first.election("standby/ledger").leader()).candidate
         follower = next(task for host, task in zip(HOSTS, replicas, strict=True) if host != active)
