@@ -15,7 +15,7 @@ from bench.lock_workers import Load
 from tests.benches.scripts import printed
 from tests.releases.trees import ROOT, released_tree
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="CPU times come from /proc")
+pytestmark = pytest.mark.linux  # CPU times come from /proc
 
 
 def test_rows_have_the_ratios_to_the_lone_worker_and_to_each_contender():

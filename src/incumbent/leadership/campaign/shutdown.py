@@ -197,17 +197,17 @@ class _Shutdown:
 
     def block_during_fork(self) -> Callable[[], None] | None:
         """A new child would drop a signal that arrives before it has its handler back."""
-        if self._thread is None or sys.platform == "win32":
-            return None
-        parent = os.getpid()
-        mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+        if sys.platform != "win32" and self._thread is not None:
+            parent = os.getpid()
+            mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
 
-        def unblock() -> None:
-            if os.getpid() != parent:
-                self.on_forked()
-            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+            def unblock() -> None:
+                if os.getpid() != parent:
+                    self.on_forked()
+                signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
-        return unblock
+            return unblock
+        return None
 
     def on_forked(self) -> None:
         """The child has no such thread, and `multiprocessing` relies on SIGTERM to end it."""
