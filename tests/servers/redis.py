@@ -122,6 +122,15 @@ class Redis:
         self.ask("ACL", "SETUSER", "default", "-psync", "-sync")
         self.ask("CLIENT", "KILL", "TYPE", "replica")
 
+    def save(self) -> None:
+        """Redis rejects SAVE until it has noticed the end of the background save for a new replica."""
+        end = time.monotonic() + START_TIMEOUT_S
+        while b"rdb_bgsave_in_progress:1" in self.ask("INFO", "persistence"):
+            if time.monotonic() > end:
+                raise TimeoutError("the background save does not end")
+            time.sleep(0.02)
+        self.ask("SAVE")
+
     def stop_replication(self) -> None:
         """The replica has all writes until now, and gets no later one."""
         self.catch_up()

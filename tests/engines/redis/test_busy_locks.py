@@ -143,7 +143,7 @@ async def test_a_holder_whose_claim_was_lost_is_not_skipped(server, loss):
         await engine.leave(first)
         server.catch_up()
         server.stop_replication()
-        server.ask("SAVE")
+        server.save()
         await engine.claim(second)
     server.kill()
     server.promote() if loss == "promotion" else server.start()

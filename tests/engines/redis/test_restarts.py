@@ -35,7 +35,7 @@ def expire(server, **where):
 async def restart(server, *, save=True):
     """As if the server had been down for longer than every TTL."""
     if save:
-        server.ask("SAVE")
+        server.save()
     server.kill()
     await asyncio.to_thread(server.start)
     expire(server)
@@ -90,7 +90,7 @@ async def test_a_session_that_was_about_to_expire_gets_a_whole_ttl(server, engin
     await lead(engine, ttl=600)
     (key,) = server.ask("KEYS", "*}s:*")
     server.ask("PEXPIRE", key, "60000")
-    server.ask("SAVE")
+    server.save()
     server.kill()
     await asyncio.to_thread(server.start)
     await engine.open_session(60, "newcomer")
@@ -118,7 +118,7 @@ async def test_a_session_that_was_removed_before_the_restart_stays_gone(server, 
 async def test_a_session_from_an_outdated_snapshot_is_not_renewed(server, engine, url):
     """Its renewals would keep a member that has left, and so block the lock permanently."""
     session, claimed = await lead(engine)
-    server.ask("SAVE")
+    server.save()
     await engine.leave(claimed.member)
     await restart(server, save=False)
     async with opened(url) as newcomer:
