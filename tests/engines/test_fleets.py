@@ -35,6 +35,7 @@ def no_routine_checks(monkeypatch):
     monkeypatch.setattr("incumbent.leadership.campaign.queue_wait.CLAIM_AGAIN_S", TTL_S)
     monkeypatch.setattr("incumbent.leadership.campaign.queue_wait.STALL_S", 0)  # as in a long wait
     monkeypatch.setattr("incumbent.leadership.campaign.election_wait.LOOK_S_EACH", TTL_S)
+    monkeypatch.setattr("incumbent.leadership.campaign.election_wait.UNWATCHED_S", 0)
     monkeypatch.setattr("incumbent.engines.wakeups.LOOK_EVERY_S", TTL_S)
     monkeypatch.setattr("incumbent.engines.etcd.members.LOOK_AGAIN_S", TTL_S)
     monkeypatch.setattr("incumbent.engines.etcd.watches.SILENT_PULSES_MAX", TTL_S)

@@ -38,6 +38,7 @@ async def test_routine_claims_of_a_long_queue_list_it_only_for_the_front(url, mo
     # Waiters also read the queue to find dead members. Keep those reads out of the count.
     monkeypatch.setattr("incumbent.leadership.campaign.queue_wait.STALL_S", 0)
     monkeypatch.setattr("incumbent.leadership.campaign.election_wait.LOOK_S_EACH", TTL_S)
+    monkeypatch.setattr("incumbent.leadership.campaign.election_wait.UNWATCHED_S", 0)
     async with fleet() as workers:
         for _ in range(20):
             await workers.add(url, "routine", ttl=TTL_S)
