@@ -10,7 +10,7 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
@@ -26,6 +26,7 @@ VALKEY: Final = "valkey-"
 VERSION: Final = chosen("redis", DEBIAN if has_debian_packages() else "7.0")
 START_TIMEOUT_S: Final = 30.0
 ASK_TIMEOUT_S: Final = 10.0
+POLL_S: Final = 0.01
 PRIMARY: Final = "primary"
 REPLICA: Final = "replica"
 
@@ -81,11 +82,7 @@ class Redis:
     def add_replica(self) -> None:
         host, port = self.addresses[PRIMARY]
         self.start(REPLICA, "--replicaof", host, str(port), "--repl-diskless-sync-delay", "0")
-        end = time.monotonic() + START_TIMEOUT_S
-        while b"master_link_status:up" not in self._info(REPLICA):
-            if time.monotonic() > end:
-                raise TimeoutError("the replica does not follow")
-            time.sleep(0.05)
+        _wait_until(lambda: b"master_link_status:up" in self._info(REPLICA), "the replica does not follow")
 
     @property
     def version(self) -> str:
@@ -111,11 +108,7 @@ class Redis:
             # The primary notices the end of the transfer later. Until then, clients miss a replica and reconnect.
             return b"state=wait_bgsave" not in primary._info(PRIMARY)
 
-        end = time.monotonic() + START_TIMEOUT_S
-        while not has_caught_up():
-            if time.monotonic() > end:
-                raise TimeoutError("the replica does not catch up")
-            time.sleep(0.01)
+        _wait_until(has_caught_up, "the replica does not catch up")
 
     def drop_replicas(self) -> None:
         """Disconnect the primary's replicas, and reject their attempts to connect again."""
@@ -124,11 +117,10 @@ class Redis:
 
     def save(self) -> None:
         """Redis rejects SAVE until it has noticed the end of the background save for a new replica."""
-        end = time.monotonic() + START_TIMEOUT_S
-        while b"rdb_bgsave_in_progress:1" in self.ask("INFO", "persistence"):
-            if time.monotonic() > end:
-                raise TimeoutError("the background save does not end")
-            time.sleep(0.02)
+        _wait_until(
+            lambda: b"rdb_bgsave_in_progress:1" not in self.ask("INFO", "persistence"),
+            "the background save does not end",
+        )
         self.ask("SAVE")
 
     def stop_replication(self) -> None:
@@ -202,6 +194,14 @@ class Redis:
 
     def _info(self, name: str) -> bytes:
         return self.ask("INFO", "replication", name=name)
+
+
+def _wait_until(condition: Callable[[], bool], failure: str) -> None:
+    end = time.monotonic() + START_TIMEOUT_S
+    while not condition():
+        if time.monotonic() > end:
+            raise TimeoutError(failure)
+        time.sleep(POLL_S)
 
 
 def _offset(info: bytes) -> int:
