@@ -197,6 +197,7 @@ class _Shutdown:
 
     def block_during_fork(self) -> Callable[[], None] | None:
         """A new child would drop a signal that arrives before it has its handler back."""
+        # After an early return, mypy would report the rest as unreachable on Windows.
         if sys.platform != "win32" and self._thread is not None:
             parent = os.getpid()
             mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
