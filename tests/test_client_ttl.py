@@ -58,7 +58,9 @@ def test_the_running_jobs_of_a_former_leader_have_the_elections_ttl(tmp_path, op
 def test_the_advice_in_a_container_states_the_clients_ttl(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr("incumbent.guardian.container.in_container", lambda: True)
     with caplog.at_level(logging.INFO, "incumbent"), Client(tmp_path, ttl=47):
-        assert "failover waits for the TTL of 47 s" in caplog.text
+        assert "failover waits" not in caplog.text  # the engine notices the death by itself
+        with Client(f"local://{tmp_path}?detect_death=no", ttl=47):
+            assert "failover waits for the TTL of 47 s" in caplog.text
 
 
 def test_proclaim_during_an_outage_states_how_long_it_waited():

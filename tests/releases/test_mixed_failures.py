@@ -64,7 +64,8 @@ def test_guard_ends_sessions_of_the_other_release_only_when_their_work_is_dead(
 ):
     run = f'"$0" -m incumbent run jobs --candidate run --ttl={pods.TTL_S} --fenced -- sh -c "$1" & exec sleep 99'
     source = str(trees[guarded] / "src")
-    with pods.Pod(systems.engine(tmp_path), tmp_path, pods.UNSHARE_PID) as pod:
+    url = f"{systems.engine(tmp_path)}?detect_death=no"  # or the engine could be quicker than the guard
+    with pods.Pod(url, tmp_path, pods.UNSHARE_PID) as pod:
         guard = pod.incumbent("guard", PYTHONPATH=str(trees[guarding] / "src")).says("watching")
         doctor = pod.incumbent("doctor", "--json", PYTHONPATH=source)  # tests the lock on the directory
         process = pod.start(pods.leader(), PYTHONPATH=source).says("leading")

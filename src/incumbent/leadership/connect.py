@@ -395,8 +395,9 @@ async def _connected(
             stack.push_async_callback(engine.close)
         on_response()
         if url is not None and guardian is not False:
-            await watches.add_sidecar(has_resume_file=resume is not None)
-            if guardian or not engine.guarantees.detects_process_death:
+            detects_death = engine.guarantees.detects_process_death
+            await watches.add_sidecar(is_needed=resume is None and not detects_death)
+            if guardian or not detects_death:
                 await watches.add_guardian(required=bool(guardian))
         tasks = Tasks()
         engine_status = EngineStatus(world.clock)

@@ -36,7 +36,7 @@ class ProcessLock:
 
     @classmethod
     def take(cls, path: Path) -> ProcessLock | None:
-        """Returns None if a process holds the lock, this one or another. Makes the file if it is missing, readable by this user only. The file
+        """Returns None if a process holds the lock, this one or another. Makes the file if it is missing, readable by this user only. To exclude others, the file
         must never be deleted: a process that locks a new file of the same name would exclude nobody.
 
         Raises OSError if the file cannot be made, locked or mapped; Unsupported if the platform has no such mapping.
@@ -72,6 +72,22 @@ class ProcessLock:
         if self._address and os.getpid() == self._pid:
             self._libc.munmap(self._address, _LENGTH_BYTES)
             self._address = 0
+
+
+def is_abandoned(path: Path, inode: tuple[int, int]) -> bool:
+    """Whether the lock on this very file has ended although the file is still in place. An error proves nothing."""
+    try:
+        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+    except OSError:
+        return False
+    try:
+        fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)  # shared, so that two checks don't block each other
+        opened = os.fstat(fd)
+        return (opened.st_dev, opened.st_ino) == inode and _is_at(path, opened)
+    except OSError:
+        return False
+    finally:
+        native.close(fd)
 
 
 def holder_of(path: Path) -> str:

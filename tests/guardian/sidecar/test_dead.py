@@ -46,7 +46,8 @@ def test_a_killed_container_loses_its_session_only_with_a_sidecar(pod):
 @pytest.mark.parametrize("program", ["library", "run"])
 def test_on_every_engine(engine, program, tmp_path):
     ttl = 9 if engine == "zookeeper" else TTL_S  # the most that its server grants
-    with EVERY[engine](tmp_path) as url, Pod(url, tmp_path) as pod:
+    options = "?detect_death=no" if engine == "local" else ""  # or it wouldn't need the guard
+    with EVERY[engine](tmp_path) as url, Pod(url + options, tmp_path) as pod:
         guard = pod.guard()
         if program == "run":
             command = ("sh", "-c", "echo LED; sleep 99")

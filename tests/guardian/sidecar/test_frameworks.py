@@ -96,7 +96,7 @@ def test_the_lead_command_of_django_is_guarded(pod, tmp_path):
 
 @pytest.mark.parametrize("version", releases(since="0.2.0"))
 def test_the_resume_file_of_an_earlier_release_is_guarded(version, tmp_path):
-    with Pod(f"local://{tmp_path}/engine", tmp_path, UNSHARE_PID) as pod:
+    with Pod(f"local://{tmp_path}/engine?detect_death=no", tmp_path, UNSHARE_PID) as pod:
         source, path = released_tree(version) / "src", pod.volume / "leader"
         program = leader(before="print(incumbent.__file__)", options=f"resume={str(path)!r}")
         guard = pod.guard(path)

@@ -7,6 +7,7 @@ from typing import Final
 from tests.mutants.catalogue.blocks import BLOCKS
 from tests.mutants.catalogue.celery import CELERY
 from tests.mutants.catalogue.clients import CLIENTS
+from tests.mutants.catalogue.containers import CONTAINERS
 from tests.mutants.catalogue.data_clients import DATA_CLIENTS
 from tests.mutants.catalogue.disks import DISKS
 from tests.mutants.catalogue.django import DJANGO
@@ -93,6 +94,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *ETCD,
     *KUBERNETES,
     *LOCAL,
+    *CONTAINERS,
     *POSTGRES,
     *RECORDS,
     *REDIS,

@@ -29,6 +29,7 @@ def prepare(version, checkout, source):
     for name, replacements in (
         *corrections.REWORDED.get(version, {}).items(),
         *corrections.RACES.get(version, {}).items(),
+        *corrections.SET_UPS.get(version, {}).items(),
     ):
         path = checkout / "tests" / name
         for old, new in replacements.items():

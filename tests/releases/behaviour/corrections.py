@@ -143,6 +143,15 @@ RACES = {
 }
 """Like REWORDED, for the set-up of a test that depends on timing."""
 
+NO_DETECTION = {'/engine", tmp_path': '/engine?detect_death=no", tmp_path'}
+SET_UPS = {
+    # The sidecar's tests need an engine that doesn't notice a killed container, and `local://` now does.
+    "0.4.0": {"sidecar/conftest.py": NO_DETECTION},
+    "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION},
+    "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION},
+}
+"""Like REWORDED, for a set-up that relied on a limit which no longer exists."""
+
 BOTH = {
     "a holder renewed so rarely that a short outage ended its term": (
         "leadership/test_campaign.py::test_elections_do_not_touch_each_other",

@@ -3,6 +3,7 @@
     <directory>/incumbent.db (-wal, -shm)   the state
     <directory>/wake/<pid>-<random>-quiet   the wake-up sockets
     <directory>/wake/<label>+<socket>       what each socket's process watches
+    <directory>/incumbent.db-alive-<random> locked by a process in a container
     <directory>/new-…                       an unfinished database; linked into place when it is complete
 
 The database uses WAL with synchronous=FULL: one fsync for each commit, and readers never wait for a writer. A commit was measured at

@@ -29,6 +29,7 @@ from incumbent.engines.local.boot import Boot, this_boot
 from incumbent.engines.local.directory import refuse_directory_of_others, remove_temporary
 from incumbent.engines.local.guarantees import GUARANTEES
 from incumbent.engines.local.holder import HolderProcess
+from incumbent.engines.local.lock_files import CHECK_EVERY_S
 from incumbent.engines.local.reference import LocalReference
 from incumbent.engines.local.reopening_store import ReopeningStore
 from incumbent.engines.local.store import GroupPeek, LocalPlace, LocalStore
@@ -267,8 +268,8 @@ class LocalEngine:
         return found
 
     async def _wait(self, watch: LocalWatch, peek: GroupPeek, limit_s: float = math.inf) -> None:
-        """Wait for a wake-up, the death of a member's process in front, the next end of a session, or `LOOK_EVERY_S`."""
-        limit_s = min(limit_s, LOOK_EVERY_S)
+        """Wait for a wake-up, the death of a member's process in front, the next end of a session, or the next look."""
+        limit_s = min(limit_s, CHECK_EVERY_S if peek.checks_locks else LOOK_EVERY_S)
         if peek.next_end_ns is not None:
             limit_s = min(limit_s, max(0.0, (peek.next_end_ns - self._clock.now_ns()) / 1e9))
         with suppress(TimeoutError, ProcessLookupError), ExitStack() as deaths:

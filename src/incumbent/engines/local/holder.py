@@ -1,7 +1,7 @@
 """Identifies the process that holds a session, and proves its death.
 
-Pids are reused, but a pid with its start time is unique within one boot. A process in another pid namespace cannot be checked: there
-only the TTL ends its session. A forked child has another pid, so it is not the holder. After exec a process is still the holder.
+Pids are reused, but a pid with its start time is unique within one boot. A process in another pid namespace cannot be checked this way:
+see `lock_files`. A forked child has another pid, so it is not the holder. After exec a process is still the holder.
 
 A wrong proof of death would give two leaders. So only two things count as proof: the kernel says "no such process", or the pid has
 another start time. An unreadable start time, as with /proc mounted with hidepid, proves nothing.
@@ -14,6 +14,7 @@ from contextlib import closing
 from dataclasses import dataclass
 
 from incumbent.errors import Unsupported
+from incumbent.system.machine_id import FIRST_PID_NAMESPACE
 from incumbent.system.process import pid_namespace, process_start_ticks
 from incumbent.system.process_watch import ProcessWatch, watch_process
 
@@ -29,6 +30,11 @@ class HolderProcess:
     def recorded_namespace(self) -> str:
         """What the sessions of this process say, for others that look whether it is dead."""
         return self.namespace if self.detectable else ""
+
+    @property
+    def needs_lock_file(self) -> bool:
+        """A process outside a container has none, because the file's audit hook slows down the whole program."""
+        return self.recorded_namespace not in ("", FIRST_PID_NAMESPACE)
 
     @classmethod
     def this_process(cls) -> HolderProcess:

@@ -26,6 +26,7 @@ from incumbent.engines.local.directory import (
 )
 from incumbent.engines.local.forking import Inode, close_at_forks, refuse_inherited
 from incumbent.engines.local.holder import HolderProcess
+from incumbent.engines.local.lock_files import OwnLockFile
 from incumbent.engines.local.outages import notice_outage
 from incumbent.engines.local.store import LocalStore
 from incumbent.engines.local.wakeups import WakeupSender, WakeupSocket
@@ -60,6 +61,7 @@ class ReopeningStore:
         self._now_ns = now_ns
         self._boot = boot
         self._holder = holder
+        self._lock_file = OwnLockFile()
         self._busy_timeout_s = busy_timeout_s
         self._on_open = on_open
         self._look = look
@@ -98,6 +100,7 @@ class ReopeningStore:
     def close(self) -> None:
         with self.in_use:
             self.close_files()
+            self._lock_file.release()
 
     def close_files(self) -> None:
         """The caller holds `in_use`. The next call opens the files again."""
@@ -133,6 +136,7 @@ class ReopeningStore:
             now_ns=self._now_ns,
             boot=self._boot,
             holder=self._holder,
+            lock_file=self._lock_file,
             on_change=self._wakeups.wake_all,
         )
         note = store.settle(floor_of(self._directory), first_revision(self._directory), tidy=not self._look)

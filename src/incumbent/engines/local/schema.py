@@ -66,5 +66,12 @@ ADDITIONS: Final = (
     END""",
     # See outages.py. A row is void once its session has another `ends_ns`.
     "CREATE TABLE IF NOT EXISTS grace (secret BLOB PRIMARY KEY, ends_ns INTEGER NOT NULL) WITHOUT ROWID",
+    # See lock_files.py. The numbers are text, because they can exceed SQLite's integers.
+    """CREATE TABLE IF NOT EXISTS session_lock (
+        secret BLOB PRIMARY KEY, file TEXT NOT NULL, device TEXT NOT NULL, inode TEXT NOT NULL
+    ) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS session_lock_file ON session_lock (file)",
+    """CREATE TRIGGER IF NOT EXISTS forget_lock AFTER DELETE ON session
+    BEGIN DELETE FROM session_lock WHERE secret = old.secret; END""",
 )
 """Applied at every opening. Earlier releases ignore the tables, and the triggers clean up after their removals too."""

@@ -31,6 +31,7 @@ from incumbent.engines.api import (
 from incumbent.engines.local.boot import UNKNOWN_BOOT, Boot
 from incumbent.engines.local.clocks import DirectoryClock
 from incumbent.engines.local.holder import HolderProcess
+from incumbent.engines.local.lock_files import LockFiles, OwnLockFile
 from incumbent.engines.local.outages import LocalOutages
 from incumbent.engines.local.reference import LocalReference
 from incumbent.engines.local.schema import ADDITIONS
@@ -63,6 +64,7 @@ class GroupPeek:
     changed_at: int
     next_end_ns: int | None  # when the next session of its members ends without a renewal
     holders: tuple[HolderProcess, ...]  # the processes whose death is to be noticed
+    checks_locks: bool = False  # the death of one of them only shows in its lock file
 
 
 class LocalPlace(NamedTuple):
@@ -84,6 +86,7 @@ class LocalStore:
         now_ns: Callable[[], int],
         boot: Boot,
         holder: HolderProcess,
+        lock_file: OwnLockFile,
         on_change: Callable[[int, Collection[str], Mapping[int, bool]], None],
     ) -> None:
         self._connection = connection
@@ -93,6 +96,7 @@ class LocalStore:
         self._clock = DirectoryClock(connection, boot)
         self._outages = LocalOutages(connection, directory, now_ns)
         self._holder = holder
+        self._lock_files = LockFiles(connection, directory, lock_file)
         self._on_change = on_change
         self._changed = set[str]()  # groups that the open transaction has changed
         self._rings: dict[int, bool] = {}  # the waiters that it concerns
@@ -100,7 +104,7 @@ class LocalStore:
         self.revision_seen = 0
 
     def settle(self, floor: int, first_revision: int, *, tidy: bool = True) -> str | None:
-        """Prepare a database after opening it. `tidy`: also delete rows of empty groups.
+        """Prepare a database after opening it. `tidy`: also delete rows of empty groups, and unused lock files.
 
         After a reboot all its sessions are over, and revisions continue from `first_revision`. If its revision is below `floor`, which
         this process has seen, the directory was deleted or replaced: then its sessions are over too, revisions continue from `floor`,
@@ -127,6 +131,7 @@ class LocalStore:
             self._connection.execute("UPDATE meta SET boot = ?", (self._boot.id,))
             if tidy:
                 self._forget_empty_groups()
+                self._lock_files.sweep()
         return note
 
     def bump(self) -> int:
@@ -170,6 +175,8 @@ class LocalStore:
                     ),
                 )  # fmt: skip
                 self._clock.record(secret)
+                if self._holder.needs_lock_file:
+                    self._lock_files.record(secret)
             self._extend(secret, now_ns)
         return Session(LocalReference(uuid, secret, str(self.directory)).to_bytes(), ttl)
 
@@ -292,7 +299,12 @@ class LocalStore:
             return True
 
     def _drop(self, group: str, revision: int) -> None:
-        """Delete a member. Ring for it, for the one behind it, and less urgently for one that has become second."""
+        """Delete a member. Ring for it and for the one behind it.
+
+        Ring less urgently for one that has become second, and for its container's next waiter, which may now have to poll.
+        """
+        if neighbour := self._find(_NEXT_IN_NAMESPACE, group, revision):
+            self._rings.setdefault(neighbour[0], False)
         self._connection.execute(
             "DELETE FROM member WHERE group_name = ? AND revision = ?", (group, revision)
         )
@@ -326,26 +338,29 @@ class LocalStore:
     def peek_place(self, group: str, place: LocalPlace) -> GroupPeek:
         """Like `peek`, but reports no change while the waiter has this place.
 
-        It checks the first member, and the nearest one in front whose death it could prove. So if several die together, the
-        next survivor finds them one by one.
+        It checks the first member that isn't known to be dead, and the nearest one in front from its own PID namespace. So if
+        several die together, the next survivor finds them one by one. Only a container's foremost waiter polls lock files.
         """
         member = _member(group, place.own)
         while True:
             with self._read():
                 ahead = self._ahead(member) if self._is_member(member) else []
                 nearest = self._find(_NEAREST, group, place.own, self._holder.namespace)
-                suspects = {*ahead[:1], *([_Ahead.of(nearest)] if nearest else [])}
-                peek = self._peek(group, suspects)
+                foremost = self._find(_FOREMOST, group, place.own)
+                suspects = {_Ahead.of(row) for row in (foremost, nearest) if row is not None}
+                peek = self._peek(group, suspects, may_poll=nearest is None)
             if not self._mark_dead(suspects):
                 return replace(peek, changed_at=0) if ahead and _place(member, ahead) == place else peek
 
-    def _peek(self, group: str, front: Collection[_Ahead]) -> GroupPeek:
+    def _peek(self, group: str, front: Collection[_Ahead], *, may_poll: bool = True) -> GroupPeek:
         row = self._find("SELECT revision FROM changed WHERE group_name = ?", group)
         changed_at = self._one("SELECT forgotten FROM meta")[0] if row is None else row[0]
         (next_end_ns,) = self._one(
             "SELECT min(ends_ns) FROM session JOIN member USING (secret) WHERE group_name = ?", group
         )
-        return GroupPeek(changed_at, next_end_ns, tuple(one.holder for one in front if not one.dead))
+        live = [one for one in front if not one.dead]
+        checks_locks = may_poll and any(map(self._shows_death_by_lock, live))
+        return GroupPeek(changed_at, next_end_ns, tuple(one.holder for one in live), checks_locks)
 
     def _check_member(self, member: Member) -> None:
         if not self._is_member(member):
@@ -398,7 +413,7 @@ class LocalStore:
 
         Without the delay, work that the dead process had started elsewhere, a request under way for example, could overlap with the
         next leader's."""
-        dead = [s for s in suspects if not s.dead and s.holder.is_dead(self._holder.namespace)]
+        dead = [s for s in suspects if not s.dead and self._is_dead(s)]
         if not dead:
             return False
         with self._write(durable=False) as now_ns:
@@ -410,6 +425,15 @@ class LocalStore:
                 )
             self._expire(now_ns)
         return True
+
+    def _is_dead(self, suspect: _Ahead) -> bool:
+        if self._shows_death_by_lock(suspect):
+            return self._lock_files.proves_death(suspect.secret)
+        return suspect.holder.is_dead(self._holder.namespace)
+
+    def _shows_death_by_lock(self, suspect: _Ahead) -> bool:
+        is_elsewhere = suspect.holder.namespace != self._holder.namespace
+        return is_elsewhere and self._lock_files.has_lock(suspect.secret)
 
     # --- cells ----------------------------------------------------------------------------------------------------
 
@@ -565,6 +589,7 @@ class LocalStore:
         if not over:
             return
         groups = set[str]()
+        lock_files = self._lock_files.names_of(secret for (secret,) in over)
         for secret in over:
             rows = self._connection.execute(
                 "SELECT group_name, revision FROM member WHERE secret = ?", secret
@@ -573,6 +598,7 @@ class LocalStore:
                 groups.add(group)
                 self._drop(group, revision)
             self._connection.execute("DELETE FROM session WHERE secret = ?", secret)
+        self._lock_files.remove_unused(lock_files)
         self._change(sorted(groups))
 
     def _change(self, groups: Sequence[str]) -> int:
@@ -637,6 +663,11 @@ class _Ahead:
 _AHEAD: Final = (
     "SELECT revision, secret, dead, pid, start_ticks, pid_namespace FROM member JOIN session USING (secret)"
 )
+_FOREMOST: Final = f"{_AHEAD} WHERE group_name = ? AND revision < ? AND NOT dead ORDER BY 1 LIMIT 1"
+_NEXT_IN_NAMESPACE: Final = """SELECT revision FROM member JOIN session USING (secret)
+    WHERE group_name = ?1 AND revision > ?2 AND pid_namespace = (
+        SELECT pid_namespace FROM member JOIN session USING (secret) WHERE group_name = ?1 AND revision = ?2
+    ) ORDER BY 1 LIMIT 1"""
 _NEAREST: Final = f"{_AHEAD} WHERE group_name = ? AND revision < ? AND pid_namespace = ? AND NOT dead ORDER BY 1 DESC LIMIT 1"
 
 

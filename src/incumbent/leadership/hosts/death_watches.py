@@ -59,11 +59,11 @@ class DeathWatches:
         self.all.append(session_file)
         return session_file
 
-    async def add_sidecar(self, *, has_resume_file: bool) -> None:
+    async def add_sidecar(self, *, is_needed: bool) -> None:
         """Save the sessions where `incumbent guard` finds them. A failure only costs time, so it is logged."""
         directory = container.guard_directory()
         if directory is None:
-            if not has_resume_file and container.in_container():
+            if is_needed and container.in_container():
                 _advise_sidecar(self._ttl)
             return
         from incumbent.guardian.saved_sessions import SOCKET, beside, temporary_path
