@@ -134,7 +134,16 @@ def test_skipping_the_host_name_still_verifies_the_chain():
         ("redis://h\n?db=1", "line break"),
         ("host=h dbname=a password=secret", "keyword form"),
         ("https://h:2379", "etcd://.*tls=1"),
-        ("unix:///run/redis.sock", "TCP"),
+        ("unix:/run/redis.sock", "unix:///path/to/redis.sock"),
+        ("redis+unix:///run/redis.sock", "unix:///path/to/redis.sock"),
+        ("unix://run/redis.sock", "unix:///path/to/redis.sock"),
+        ("redis:///run/redis.sock:1", "unix:///path/to/redis.sock"),
+        ("redis://s1:26379?sentinel=jobs&sentinel_fallback=s2:26379", r"s2:26379/0\?master_name=NAME"),
+        ("postgresql://me:pw@localhost/app?host=/cloudsql/p:r:i", r"@/dbname\?host=HOST"),
+        ("file:///var/lib/cinder", "local:///absolute/directory"),
+        ("sqlite:///app.db", "local:///absolute/directory"),
+        ("etcd3+http://h:2379", "etcd://host"),
+        ("kazoo://h:2181", "zookeeper://host"),
     ],
 )
 def test_the_error_names_the_part_to_change(url, says):

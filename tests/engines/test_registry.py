@@ -163,5 +163,5 @@ def test_importing_the_registry_imports_no_engine() -> None:
     out = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     assert set(json.loads(out)) == {
         f"incumbent.engines.{m}"
-        for m in ("api", "examination", "url", "sentinel_url", "registry", "required")
+        for m in ("api", "examination", "url", "sentinel_url", "socket_url", "registry", "required")
     }

@@ -23,6 +23,7 @@ from urllib.parse import urlencode
 from incumbent.engines.api import Ender, Engine, Guarantees
 from incumbent.engines.examination import Examination
 from incumbent.engines.required import adapt_engine, adapt_settings
+from incumbent.engines.socket_url import SOCKET_FORM
 from incumbent.engines.url import EngineUrl, in_own_scheme, read_url, scheme_of, without_line_ending
 from incumbent.errors import EngineError, InvalidInput, Unsupported
 from incumbent.ids import TOKEN_INCARNATION_MAX, split_token
@@ -47,8 +48,13 @@ WITH_PASSWORDS: Final = ("etcd", "mysql", "postgresql", "redis", "zookeeper")
 _SCHEME_HINTS: Final = {
     "http": "for etcd, use etcd://host:2379,host:2379",
     "https": "for etcd, use etcd://host:2379,host:2379?tls=1",
+    **dict.fromkeys(("etcd3", "etcd3+http"), "use etcd://host:2379,host:2379"),
+    "etcd3+https": "use etcd://host:2379,host:2379?tls=1",
+    **dict.fromkeys(("redis+unix", "valkey+unix", "valkey+socket"), f"use {SOCKET_FORM}"),
+    "kazoo": "use zookeeper://host:2181,host:2181",
     **dict.fromkeys(
-        ("unix", "redis+socket"), "only TCP connections to Redis are supported: use redis://host:6379/0"
+        ("file", "ipc", "sqlite", "sqlite+aiosqlite", "sqlite+pysqlite"),
+        "for the processes of one machine, use local:///absolute/directory",
     ),
 }
 REQUIRABLE: Final = tuple(f.name for f in fields(Guarantees) if f.type in (bool, "bool"))

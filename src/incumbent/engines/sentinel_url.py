@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from typing import Final
+from urllib.parse import unquote
 
 from incumbent.errors import InvalidInput
 
@@ -30,8 +31,9 @@ def rewrite_sentinel_url(url: str) -> str:
             )
         login, _, host = netloc.rpartition("@")
         name, _, database = path.strip("/").partition("/")
-        if not database and name.isdigit():
-            name, database = "", name
+        is_swapped = "/" not in database and not unquote(database).strip("/").isdigit()
+        if name.isdigit() and is_swapped:  # /0, or python-socketio's /0/name
+            name, database = database, name
         hosts.append(host)
         logins.add(login)
         databases.add(database or "0")

@@ -11,6 +11,7 @@ from typing import Final
 from urllib.parse import parse_qsl, quote, unquote
 
 from incumbent.engines.sentinel_url import SENTINEL_SCHEME, rewrite_sentinel_url
+from incumbent.engines.socket_url import SOCKET_FORM, SOCKET_SCHEME, rewrite_socket_url
 from incumbent.errors import InvalidInput
 from incumbent.net.address import split_address
 from incumbent.text import get_logger
@@ -29,6 +30,7 @@ _DIALECTS: Final = (
     (r"valkey|rediscache", "redis"),
     (r"valkeys", "rediss"),
     (SENTINEL_SCHEME, "redis"),
+    (SOCKET_SCHEME, "redis"),
 )
 """Schemes of SQLAlchemy, Celery, Django's URL packages and Valkey. Unlike ALIASES, a third-party engine can claim them."""
 FILE_OPTIONS: Final = frozenset({
@@ -166,7 +168,7 @@ def read_url(url: str | EngineUrl) -> EngineUrl:
     if isinstance(url, EngineUrl):
         return url
     url = _with_drive_in_path(without_line_ending(url))
-    url = in_own_scheme(rewrite_sentinel_url(url))
+    url = in_own_scheme(rewrite_socket_url(rewrite_sentinel_url(url)))
     parsed = EngineUrl.parse(url)
     _reject_ambiguous(url)
     _reject_stray_password(parsed)
@@ -262,6 +264,8 @@ def _written_scheme(url: str) -> str:
         raise _bad_url("begins with a space, a quote or a byte order mark", "remove it")
     if _LIBPQ_KEYWORDS.match(url):
         raise _bad_url("is in libpq's keyword form", "use postgresql://user:password@host:port/dbname")
+    if re.match(rf"(?i:{SOCKET_SCHEME}):/(?!/)", url):
+        raise _bad_url("has one slash after its scheme", f"use {SOCKET_FORM}")
     if not separator or not scheme or not all(c.isascii() and (c.isalnum() or c in "+-.") for c in scheme):
         raise _bad_url(
             "has no scheme", "begin with one such as postgresql://, without a prefix such as jdbc:"

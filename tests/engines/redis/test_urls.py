@@ -84,6 +84,7 @@ def test_kombu_reads_the_same_sentinels() -> None:
         "sentinel://:pw@a/2?master_name=jobs; sentinel://:pw@b:1/2?master_name=jobs;",
         "redis+sentinel://:pw@a,b:1/jobs/2",
         "rediss+sentinel://:pw@a,b:1/jobs/2",
+        "redis+sentinel://:pw@a,b:1/2/jobs",
         "valkey+sentinel://:pw@a,b:1/2?service_name=jobs",
         "redis-sentinel://:pw@a,b:1/2#jobs",
         "rediss-sentinel://:pw@a,b:1/2?sentinelMasterId=jobs",
@@ -143,3 +144,9 @@ def test_the_guardian_finds_files_from_another_directory(
     url = read("rediss://h?password_file=my%20password&tls_ca=ca.pem").url
     monkeypatch.chdir("/")
     assert (read(url).login.file, read(url).tls.ca) == (f"{tmp_path}/my password", f"{tmp_path}/ca.pem")
+
+
+@pytest.mark.parametrize("path", ["5/1", "5//1", "5/%31"])
+def test_the_first_of_two_numbers_in_a_sentinel_path_is_the_name(path):
+    found = read(f"redis+sentinel://a/{path}")
+    assert (found.sentinel.master_name, found.database) == ("5", 1)

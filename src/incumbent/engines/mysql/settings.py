@@ -36,6 +36,7 @@ IGNORED: Final = (
     *("charset", "collation", "use_unicode", "autocommit", "sql_mode", "init_command", "isolation_level"),
     *("connect_timeout", "read_timeout", "write_timeout", "local_infile", "binary_prefix", "compress"),
     *("conn_max_age", "conn_health_checks", "reconnect", "connection_limit", "pool_timeout", "program_name"),
+    *("max_idle_connection_lifetime", "max_connection_lifetime"),
 )
 """They configure the application's own driver or pool, and do not affect where or as whom it connects."""
 OPTIONS: Final = (

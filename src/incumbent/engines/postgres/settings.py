@@ -33,6 +33,7 @@ LIBPQ_OPTIONS: Final = (
 _IGNORED: Final = (
     *("client_encoding", "pgbouncer", "connection_limit", "pool_timeout", "supa"),
     *("prepared_statement_cache_size", "conn_max_age", "conn_health_checks"),
+    *("max_idle_connection_lifetime", "max_connection_lifetime"),
 )
 """They configure the application's own driver or pool, and do not affect where or as whom it connects."""
 OPTIONS: Final = (
@@ -135,7 +136,9 @@ def _places(url: EngineUrl) -> tuple[HostParameters, ...]:
     """The hosts before the URL's path. The option `port` applies to those that have none."""
     if url.hosts and url.options.keys() & {"host", "hostaddr"}:
         raise InvalidInput(
-            "url", "specifies hosts twice", "if you use host= or hostaddr=, remove the host before the path"
+            "url",
+            "specifies hosts twice",
+            "if you use host= or hostaddr=, remove the host before the path: postgresql://user:password@/dbname?host=HOST",
         )
     port = url.options.get("port") or "5432"
     for each in [port] if url.hosts else filter(None, port.split(",")):

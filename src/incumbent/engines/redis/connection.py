@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from incumbent.engines.redis.rights import IN_SCRIPTS, recommended
 from incumbent.engines.redis.settings import RedisSettings
-from incumbent.engines.redis.wire import ErrorReply, Wire, Word, connect
+from incumbent.engines.redis.wire import ErrorReply, Wire, Word, connect, connect_to_socket
 from incumbent.errors import (
     EngineUnavailable,
     IncumbentError,
@@ -56,9 +56,7 @@ class RedisConnection:
         settings = self._settings
         try:
             async with ResponseTimeout(settings.timeout_s):
-                self._wire = await connect(
-                    *self.address, settings.context(), settings.timeout_s, _aliases(settings, self.address)
-                )
+                self._wire = await self._dial()
                 await self._log_in()
         except ErrorReply as error:
             self.close()
@@ -69,6 +67,14 @@ class RedisConnection:
         except BaseException:
             self.close()
             raise
+
+    async def _dial(self) -> Wire:
+        settings = self._settings
+        if settings.socket_path is not None and self.address in settings.addresses:
+            return await connect_to_socket(settings.socket_path, settings.timeout_s)
+        return await connect(
+            *self.address, settings.context(), settings.timeout_s, _aliases(settings, self.address)
+        )
 
     async def _log_in(self) -> None:
         settings, ask = self._settings, self._wire.ask

@@ -148,7 +148,7 @@ def _judge(
 "the old primary keeps leading alongside the new leader" + (fix if config.get("min-replicas-to-write", "0") == "0" else ""),
         )  # fmt: skip
     if not settings.tls:
-        hosts = [host for host, _ in settings.addresses]
+        hosts = [host for host, _ in settings.addresses if settings.socket_path is None]
         yield from plain_text("redis", hosts, "set tls=1")
     elif not (settings.tls.verify and settings.tls.check_hostname):
         yield Finding(

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import re
 import ssl
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
+from urllib.parse import unquote
 
 from incumbent.engines.password import Password, PasswordFunction
 from incumbent.engines.redis.wire import TIMEOUT_S
+from incumbent.engines.socket_url import SOCKET_FORM
 from incumbent.engines.tls import TLS_OPTIONS, ClientTls
 from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
@@ -84,14 +87,24 @@ class RedisSettings:
         """The password in the URL."""
         return self.login.text
 
+    @property
+    def socket_path(self) -> str | None:
+        """The Unix socket that the URL has in place of a host."""
+        return _socket_path(self.host)
+
     @classmethod
     def parse(cls, url: str | EngineUrl, password_function: PasswordFunction | None = None) -> RedisSettings:
         """Raises InvalidInput(field="url")."""
         parsed = read_url(url)
+        if "sentinel" in parsed.options:  # as tooz writes it
+            fix = "list the Sentinels as hosts: redis://s1:26379,s2:26379/0?master_name=NAME"
+            raise InvalidInput("url", "redis:// does not support the option 'sentinel'", fix)
         parsed.allow_options(OPTIONS)
         sentinel = _sentinel(parsed)
         if not parsed.hosts:
-            raise InvalidInput("url", "contains 0 hosts", "use redis://host:6379/0")
+            raise InvalidInput("url", "contains 0 hosts", f"use redis://host:6379/0, or {SOCKET_FORM}")
+        tls = _tls(parsed)
+        _check_socket(parsed, tls)
         database = parsed.either("db", parsed.path.strip("/")) or "0"
         if not (database.isascii() and database.isdigit() and len(database) < 6):
             raise InvalidInput("url", "the path or db is not a database number", "use redis://host:6379/0")
@@ -118,13 +131,30 @@ class RedisSettings:
             namespace,
             parsed.seconds("timeout", TIMEOUT_S),
             accept == ADVISORY,
-            _tls(parsed),
+            tls,
             sentinel,
         )
 
     def context(self) -> ssl.SSLContext | None:
         """None: no TLS. Raises InvalidInput for files that cannot be read."""
         return None if self.tls is None else self.tls.context()
+
+
+def _socket_path(host: str) -> str | None:
+    path = unquote(host)
+    return path if path.startswith("/") else None
+
+
+def _check_socket(url: EngineUrl, tls: ClientTls | None) -> None:
+    if not any(_socket_path(host.name) for host in url.hosts):
+        return
+    if sys.platform == "win32":
+        raise InvalidInput("url", "has a Unix socket, which is not available on Windows", "specify a host")
+    if len(url.hosts) > 1 or "master_name" in url.options:
+        fix = "specify only the socket of the primary, or reach Sentinels and Redis Cluster by TCP"
+        raise InvalidInput("url", "has a Unix socket and several servers", fix)
+    if tls is not None:
+        raise InvalidInput("url", "has a Unix socket, on which Redis has no TLS", "remove the TLS options")
 
 
 def _sentinel(url: EngineUrl) -> SentinelSettings | None:

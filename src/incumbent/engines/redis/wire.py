@@ -186,6 +186,12 @@ async def connect(
     return await _connect(host, port, tls, last, timeout_s)
 
 
+async def connect_to_socket(path: str, timeout_s: float) -> Wire:
+    """Raises OSError."""
+    _, wire = await asyncio.get_running_loop().create_unix_connection(lambda: Wire(timeout_s), path)
+    return wire
+
+
 async def _connect(host: str, port: int, tls: ssl.SSLContext | None, name: str, timeout_s: float) -> Wire:
     loop = asyncio.get_running_loop()
     _, wire = await connect_to_any(
