@@ -248,7 +248,10 @@ class StaleToken(IncumbentError):
         self.highest_holder = highest_holder
 
     def __str__(self) -> str:
-        hint = 'if the engine was changed or restored, see "Moving to another engine" in the manual'
+        hint = (
+            "if every leader gets this error after a change or restore of the engine, it needs "
+            '`incumbent engine bump URL --above TOKEN`: see "Moving to another engine" in the manual'
+        )
         return f"{super().__str__()}; {hint}"
 
 

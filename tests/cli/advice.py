@@ -50,6 +50,7 @@ FOLLOWED = {
     ]
     * 2,
     "engines/zookeeper/sessions.py: doctor": [f"{ADVICE}doctor_shows_the_limits"],
+    "errors.py: engine bump": ["engines/test_moving.py::test_tokens_rise_over_a_move"],
     "guardian/container.py: guard": ["guardian/sidecar/test_advice.py::test_doctor_reports_a_container"],
     "leadership/campaign/active_term.py: why": [f"{ADVICE}why_describes"] * 2,
     "leadership/context.py: engine bump": [f"{RECOVERY}a_rebuilt_cluster"],
