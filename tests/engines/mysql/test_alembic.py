@@ -23,10 +23,12 @@ def dropped_tables(connection, script):
     return {table.name for change, table in changes if change == "remove_table"}
 
 
+def documented_filter():
+    (script,) = (each for each in blocks(ROOT / "docs/guides/fencing.md", "python") if "include_name" in each)
+    return script
+
+
 async def test_autogenerate_with_the_documented_filter_drops_only_the_applications_tables():
-    (documented,) = (
-        each for each in blocks(ROOT / "docs/guides/fencing.md", "python") if "include_name" in each
-    )
     with mysql() as server:
         async with opened(server.url()):
             with closing(Fence(server.connect, "jobs")) as fence:
@@ -38,4 +40,4 @@ async def test_autogenerate_with_the_documented_filter_drops_only_the_applicatio
         with database.connect() as connection:
             unfiltered = dropped_tables(connection, "context.configure(connection=connection)")
             assert unfiltered == {"obsolete", "incumbent_records", "incumbent_fence"}
-            assert dropped_tables(connection, documented) == {"obsolete"}
+            assert dropped_tables(connection, documented_filter()) == {"obsolete"}
