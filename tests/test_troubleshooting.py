@@ -7,7 +7,8 @@ import re
 from incumbent import Reason, errors
 from tests.examples import ROOT
 
-PAGE = (ROOT / "docs/operations/troubleshooting.md").read_text()
+_, MESSAGES = (ROOT / "docs/reference/errors.md").read_text().split("## Common messages")
+PAGE = (ROOT / "docs/operations/troubleshooting.md").read_text() + MESSAGES
 SOURCE = "".join(path.read_text() for path in (ROOT / "src").rglob("*.py"))
 
 
