@@ -20,6 +20,7 @@ from tempfile import TemporaryDirectory
 from packaging.version import Version
 
 from tests.releases import (
+    applications,
     clients,
     deployment,
     extensions,
@@ -105,7 +106,12 @@ async def record_call(function, arguments, target, directory, tree):
 
 
 SCENARIOS = (
-    outputs.SCENARIOS | inspection.SCENARIOS | deployment.SCENARIOS | operating.SCENARIOS | clients.SCENARIOS
+    outputs.SCENARIOS
+    | inspection.SCENARIOS
+    | deployment.SCENARIOS
+    | operating.SCENARIOS
+    | clients.SCENARIOS
+    | applications.SCENARIOS
 )
 ENDPOINT_SLICE = {"kind": "EndpointSlice", "metadata": {"name": "web"}, "addressType": "IPv4"}
 PARTS = [  # file, first release that has it, recorder
@@ -142,6 +148,7 @@ PARTS = [  # file, first release that has it, recorder
     ("idle-and-evicted.tar.xz", "0.5.0", partial(record_call, extensions.write_idle_and_evicted, [])),
     ("clock-sequences.tar.xz", "0.6.0", partial(record_call, clients.next_numbers, [True])),
     ("standby-checksums.tar.xz", "0.6.0", partial(record_call, clients.write_checksums, [])),
+    ("standby-stop.tar.xz", "0.7.0", partial(record_call, applications.write_stop_snapshot, [])),
 ]
 
 
