@@ -29,7 +29,7 @@ from incumbent.leadership.core.lease import RELEASE_DELAY_S
 
 TTL_S: Final = 5.0
 BASELINE: Final = "advisory lock"
-ENGINES: Final = ("postgresql", "redis", "etcd", "cluster")
+ENGINES: Final = ("postgresql", "redis", "etcd", "cluster", "local")
 
 
 def killed_ms(recipe: str, url: str, directory: str, election: str) -> float:
