@@ -65,12 +65,12 @@ def start(tmp_path):
     """Starts a program in a new container, in the time namespace of another program, or on the host."""
     need_namespaces()
 
-    def start(*, offset_s=0, beside=None, on_host=False, release=None):
+    def start(*, offset_s=0, beside=None, on_host=False, release=None, options=""):
         prefix = () if on_host else (*UNSHARE, f"--boottime={offset_s}")
         if beside is not None:
             prefix = ("nsenter", "--time", "--no-fork", f"--target={first_process(beside.pid)}")
         source = HIDE_OFFSETS + PROGRAM if release == NO_OFFSETS else PROGRAM
-        command = [*prefix, sys.executable, "-u", "-c", source, f"local://{tmp_path}"]
+        command = [*prefix, sys.executable, "-u", "-c", source, f"local://{tmp_path}{options}"]
         env = released_env(release) if release in releases() else os.environ
         program = Program(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         stack.enter_context(program)
@@ -100,7 +100,7 @@ def test_containers_with_the_same_clock_share_a_queue(start, offset_s):
 
 
 def test_a_restarted_container_leads_when_its_predecessor_expires_and_admits_an_old_process(start, tmp_path):
-    killed = start()
+    killed = start(options="?detect_death=no")
     restarted = start()
     assert killed.do("join") == "Claimed"
     killed.kill()
