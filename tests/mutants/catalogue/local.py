@@ -45,8 +45,8 @@ LOCAL: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a local waiter watches only the process of the first member",
         STORE,
-        "[_Ahead.of(nearest)] if nearest else []",
-        "[]",
+        "for row in (foremost, nearest)",
+        "for row in (foremost,)",
         (suite(f"{WAKING}a_waiter_notices_at_once_that_all_in_front_have_died[0.0]"),),
     ),
     Mutant(
