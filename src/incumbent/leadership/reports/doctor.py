@@ -154,7 +154,7 @@ def platform_findings() -> list[Finding]:
         (info, "no-watchdog", "on_stuck='kill' is not available", capabilities.why_no_watchdog()),
         (info, "no-run", "`incumbent run` is not available", capabilities.why_no_run()),
         (info, "no-resume", "resume= is not available", capabilities.why_no_resume()),
-        (warning if container.guard_directory() else info, "no-sidecar", "if this container is killed, the guardian dies too, and failover waits for the TTL (on local://, only under `incumbent run`)", _why_no_sidecar()),
+        (warning if container.guard_directory() else info, "no-sidecar", "if this container is killed, the guardian dies too, and failover waits for the TTL (on local://, only for the `run` command)", _why_no_sidecar()),
     )  # fmt: skip
     return [
         Finding(severity, code, f"{effect}: {reason}") for severity, code, effect, reason in probes if reason
