@@ -148,13 +148,13 @@ def _socket_path(host: str) -> str | None:
 def _check_socket(url: EngineUrl, tls: ClientTls | None) -> None:
     if not any(_socket_path(host.name) for host in url.hosts):
         return
-    if sys.platform == "win32":
-        raise InvalidInput("url", "has a Unix socket, which is not available on Windows", "specify a host")
     if len(url.hosts) > 1 or "master_name" in url.options:
         fix = "specify only the socket of the primary, or reach Sentinels and Redis Cluster by TCP"
         raise InvalidInput("url", "has a Unix socket and several servers", fix)
     if tls is not None:
         raise InvalidInput("url", "has a Unix socket, on which Redis has no TLS", "remove the TLS options")
+    if sys.platform == "win32":
+        raise InvalidInput("url", "has a Unix socket, which is not available on Windows", "specify a host")
 
 
 def _sentinel(url: EngineUrl) -> SentinelSettings | None:
