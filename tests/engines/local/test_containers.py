@@ -117,6 +117,7 @@ def test_a_waiter_notices_a_killed_container_without_its_routine_look(pod, direc
     waiter.says("leading")
 
 
+@pytest.mark.timing
 def test_the_release_delays_of_a_killed_containers_workers_run_together(pod, directory):
     workers = "any(os.fork() == 0 for _ in range(3))"
     killed = start(pod, leader(ttl=TTL_S, before=workers, fenced=False)).says("leading")
