@@ -39,9 +39,9 @@ PRIVATE_CONSTRUCTORS = {
 }  # fmt: skip
 INTERNAL_MEMBERS = re.compile(
     r"recipes\.blocking:\w+\.(portal|recipe|inner)$|:LedPartition\.(commit|finish|leader|service)$"
-    r"|blocking:Operations\.(portal|inner)$|board:HOLDING$"
+    r"|blocking:Operations\.(portal|inner)$|board:HOLDING$|examination:TRIAL_ATTEMPTS$"
     r"|wakeups:(BellCursor|CHANNELS_MAX|COMMON|RINGS_MAX|SECOND_S|UNWANTED_MAX)\b"
-    r"|wakeups:Wakeups\.(channels|ring|sequence|subscribed|until_channels_change|watch_bell|watching)$"
+    r"|wakeups:Wakeups\.(channels|ring|sequence|subscribed|until_channels_change|updated|watch_bell|watching)$"
 )
 """Never documented, although they have no underscore."""
 SPECIAL_METHODS = {"__enter__", "__aenter__", "__iter__", "__aiter__", "__call__", "__bool__", "__len__"}

@@ -30,7 +30,7 @@ def test_released_names_are_unchanged(version):
 
 
 def test_version_is_not_older_than_the_last_release():
-    assert releases()[:6] == ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"]
+    assert releases()[:7] == ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"]
     assert Version(incumbent.__version__) >= Version(releases()[-1])
 
 
@@ -42,6 +42,7 @@ def test_version_is_not_older_than_the_last_release():
         ("SkippingEngine", "0.6.0"),
         ("RetainingEngine", "0.6.0"),
         ("IndependentlyRenewingEngine", "0.6.0"),
+        ("LossCountingEngine", "0.7.0"),
     ],
 )
 def test_engine_with_the_released_methods_implements_an_optional_protocol(name, version):
