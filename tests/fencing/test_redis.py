@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import socket
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -145,6 +146,60 @@ def test_a_script_reads_and_writes_in_one_step(connect: Connect, fence: Fence) -
     with pytest.raises(InvalidInput, match="^body: is too long"):
         fence.run(9, " " * (redisscript.BODY_BYTES_MAX + 1))
     assert fence.highest() == 8
+
+
+@pytest.mark.parametrize("value", [{"paid": 1}, None, True, "\ud800"])
+def test_a_value_that_cannot_be_sent_is_invalid_input(connect, fence, value):
+    with pytest.raises(InvalidInput, match="pass text, bytes or a number"), fence.write(5) as batch:
+        batch.call("SET", "first", "x")
+        batch.call("SET", "order", value)
+    with pytest.raises(InvalidInput, match="pass text, bytes or a number"):
+        fence.run(5, "return 1", args=[value])
+    assert connect().keys() == []
+
+
+@pytest.mark.parametrize("options", [{"protocol": 2}, {"protocol": 3}, {"decode_responses": True}])
+def test_the_results_of_a_batch_are_exact(connect, options):
+    with Fence(connect(**options), "scheduler").write(5) as batch:
+        batch.call("INCRBY", "n", 2**53)
+        batch.call("INCR", "n")
+        batch.call("LPOP", "missing")
+        batch.call("HINCRBY", "h", "f", 2**63 - 1)
+        batch.call("DECRBY", "m", 2**53 + 1)
+        batch.call("INCR", "small")
+    assert batch.results == [2**53, 2**53 + 1, None, 2**63 - 1, -(2**53) - 1, 1]
+
+
+def test_a_result_that_cannot_be_decoded_is_not_reported_as_a_failure(connect):
+    connect().set("a", b"\xff")
+    with (
+        pytest.raises(OutcomeUnknown, match="decode_responses"),
+        Fence(connect(decode_responses=True), "scheduler").write(5) as batch,
+    ):
+        batch.call("GETSET", "a", "written")
+    assert connect().get("a") == b"written"
+
+
+def test_an_error_that_a_script_returns_is_its_result_with_a_warning(fence):
+    with pytest.warns(RuntimeWarning, match="returned an error"):
+        assert "no funds" in str(fence.run(5, "return redis.error_reply('no funds')"))
+
+
+@pytest.mark.parametrize("token", [5, 6])
+def test_a_demoted_server_is_unavailable_and_the_next_write_connects_again(server, connect, token):
+    fence = Fence(connect(client_name="fenced"), "scheduler")
+    fence.prime(5)
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.1", 0))
+        server.ask("REPLICAOF", *map(str, silent.getsockname()))
+        try:
+            (before,) = (each["id"] for each in connect().client_list() if each["name"] == "fenced")
+            with pytest.raises(EngineUnavailable, match="read only replica"):
+                fence.run(token, "return redis.call('SET', KEYS[1], 1)", ["a"])
+        finally:
+            server.ask("REPLICAOF", "NO", "ONE")
+    fence.prime(token)
+    assert max(int(each["id"]) for each in connect().client_list() if each["name"] == "fenced") > int(before)
 
 
 def test_a_server_that_forgot_its_scripts_is_told_them_again(connect: Connect, fence: Fence) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import inspect
+import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -96,7 +97,7 @@ class Check:
             case code if code == REFUSED:
                 raise self.refusals.refuse(token, holder, HighestToken(int(reply[1]), _text(reply[2])))
             case code if code == DONE:
-                return reply[1] if len(reply) > 1 else None
+                return _result(reply)
             case _:
                 done, problem = int(reply[1]), _text(reply[2])
                 if done == 0 and not problem.startswith(_WRONG):
@@ -128,12 +129,12 @@ class Fence:
         Unsupported: The client has no connection pool. For Redis Cluster, use `Check` instead.
     """
 
-    exclusive: Final = False
+    exclusive: bool = False
 
     def __init__(
         self, client: Any, name: str, *, tag: str | None = None, on_refused: OnRefused | None = None
     ) -> None:
-        from redis.exceptions import NoScriptError, RedisError, ResponseError
+        from redis.exceptions import DataError, NoScriptError, RedisError, ResponseError
 
         self._check = Check(name, tag=tag, on_refused=on_refused)
         self.name = name
@@ -155,6 +156,7 @@ class Fence:
             self._get_connection = partial(self._pool.get_connection, "EVALSHA")
         self._no_script: type[Exception] = NoScriptError
         self._refused_by_server: type[Exception] = ResponseError
+        self._not_encodable = (DataError, TypeError, UnicodeEncodeError)
         self._failed = (RedisError, OSError)
 
     @contextmanager
@@ -179,8 +181,7 @@ class Fence:
         check_holder(holder)
         batch = Batch(self._check.tag)
         yield batch
-        words = self._check.command(token, holder, batch)
-        batch.results = self._check.read(self._once(words), token, holder)
+        batch.results = self._execute(self._check.command(token, holder, batch), token, holder)
 
     def run(
         self, token: int, body: str, keys: Sequence[Value] = (), args: Sequence[Value] = (), holder: str = ""
@@ -188,10 +189,17 @@ class Fence:
         """Atomically check the token and run the Lua code in `body`, and return its result.
 
         The code finds `keys` in KEYS and `args` in ARGV. Errors are the same as for `write`. If the code
-        fails, this raises `OutcomeUnknown`, because Redis has no rollback.
+        fails, this raises `OutcomeUnknown`, because Redis has no rollback. An error that the code returns,
+        as from ``redis.error_reply``, is the result, and emits a `RuntimeWarning`.
         """
-        words = self._check.script(token, body, keys, args, holder)
-        return self._check.read(self._once(words), token, holder)
+        result = self._execute(self._check.script(token, body, keys, args, holder), token, holder)
+        if isinstance(result, Exception):
+            warnings.warn(
+                "the script returned an error as its result; raise it with error() or redis.call(), or return a value",
+                RuntimeWarning,
+                stacklevel=2,
+            )
+        return result
 
     def prime(self, token: int, holder: str = "") -> None:
         """Raise the fence to `token` without writing. Errors are the same as for `write`."""
@@ -212,20 +220,36 @@ class Fence:
         except self._failed as error:
             raise EngineUnavailable(f"{self.name}: Redis is not available: {error}") from error
 
-    def _once(self, words: Sequence[Value]) -> Any:
+    def _execute(self, words: Sequence[Value], token: int, holder: str) -> Any:
+        connection = self._reached(self._get_connection)
+        try:
+            return self._check.read(self._once(connection, words), token, holder)
+        except EngineUnavailable as error:
+            if "read only" in str(error):  # redis-py drops the code READONLY from some errors
+                connection.disconnect()  # after a switchover, the address leads to the new primary
+            raise
+        finally:
+            self._pool.release(connection)
+
+    def _once(self, connection: Any, words: Sequence[Value]) -> Any:
         """Run the script by its digest, and send its text only if the server does not know it."""
         _, script, *rest = words
         digest = hashlib.sha1(str(script).encode(), usedforsecurity=False).hexdigest()
         try:
-            return self._exchange(("EVALSHA", digest, *rest))
+            return self._exchange(connection, ("EVALSHA", digest, *rest))
         except self._no_script:
-            return self._exchange(words)
+            return self._exchange(connection, words)
 
-    def _exchange(self, words: Sequence[Value]) -> Any:
-        """Send one request on one connection. An error before sending means that nothing was done; after sending the outcome is unknown."""
-        connection = self._reached(self._get_connection)
+    def _exchange(self, connection: Any, words: Sequence[Value]) -> Any:
+        """Send one request. An error before sending means that nothing was done; after sending the outcome is unknown."""
         try:
-            connection.send_packed_command(connection.pack_command(*words))
+            packed = connection.pack_command(*words)
+        except self._not_encodable as error:
+            raise InvalidInput(
+                "command", f"has a value that Redis can't store: {error}", "pass text, bytes or a number"
+            ) from error
+        try:
+            connection.send_packed_command(packed)
             return connection.read_response()
         except self._no_script:
             raise
@@ -244,17 +268,30 @@ class Fence:
             raise OutcomeUnknown(
                 f"{self.name}: the write was sent, but no response arrived: {error}"
             ) from error
+        except UnicodeDecodeError as error:
+            connection.disconnect()
+            raise OutcomeUnknown(
+                f"{self.name}: the write was sent, but its response is not text; use a client without decode_responses"
+            ) from error
         except BaseException:
-            connection.disconnect()  # a late answer must not be read as that of the next request
+            connection.disconnect()  # a late response must not be read as that of the next request
             raise
-        finally:
-            self._pool.release(connection)
 
     def _reached(self, get_connection: Callable[[], Any]) -> Any:
         try:
             return get_connection()
         except self._failed as error:
             raise EngineUnavailable(f"{self.name}: Redis cannot be reached: {error}") from error
+
+
+def _result(reply: Sequence[Any]) -> Any:
+    """Return the result of a script that has run to its end."""
+    if len(reply) == 1:
+        return None
+    if len(reply) == 2:
+        return reply[1]
+    _, results, large = reply
+    return [int(result) if index in large else result for index, result in enumerate(results)]
 
 
 def _text(value: Any) -> str:

@@ -46,26 +46,39 @@ elseif owner == '' and holder ~= '' then
   redis.call('HSET', KEYS[1], 'holder', holder)
 end
 """
-# Each command is given as the number of its words, followed by the words.
+# Each command is given as the number of its words, followed by the words. Lua rounds a counter from 2**53 on, so such a
+# result is read again as text, and `large` lists its position.
 _CALLS: Final = """\
-local results, at = {}, 3
+local results, large, at = {}, {}, 3
 while at <= #ARGV do
   local count = tonumber(ARGV[at])
   local result = redis.pcall(unpack(ARGV, at + 1, at + count))
   if type(result) == 'table' and result.err then return {2, #results, result.err} end
+  if type(result) == 'number' and math.abs(result) >= 2^53 then
+    if ARGV[at + 1] == 'HINCRBY' then
+      result = redis.pcall('HGET', ARGV[at + 2], ARGV[at + 3])
+    else
+      result = redis.pcall('GET', ARGV[at + 2])
+    end
+    if type(result) == 'table' then return {2, #results + 1, result.err} end
+    large[#large + 1] = #results
+  end
   results[#results + 1] = result
   at = at + count + 1
 end
-return {1, results}
+return {1, results, large}
 """
+# Redis only raises the errors in `before_any_write` while a script has not written yet.
 _BODY: Final = """\
 local function body(KEYS, ARGV)
 %s
 end
 local keys, args = {unpack(KEYS, 2)}, {unpack(ARGV, 3)}
 local ok, result = pcall(body, keys, args)
-if not ok then return {2, 1, type(result) == 'table' and result.err or tostring(result)} end
-return {1, result}
+if ok then return {1, result} end
+local problem = type(result) == 'table' and result.err or tostring(result)
+local before_any_write = {READONLY = true, NOREPLICAS = true, MISCONF = true, OOM = true}
+return {2, before_any_write[string.match(problem, '^[A-Z]*')] and 0 or 1, problem}
 """
 
 
