@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from fastapi import FastAPI, Response
 
 from incumbent.errors import EngineUnavailable, InvalidInput, StaleToken, Unsupported
 from incumbent.fencing import asgi, wsgi
@@ -177,6 +178,44 @@ def test_a_refusal_of_the_handlers_own_transaction_is_answered(
     status, headers, _ = server.ask(token="7")
     assert (status, headers["fencing-token-highest"]) == (412, "9")
     fence.prime(7)  # it was let go
+
+
+def ask_fastapi(fence, handler, *, is_outermost=True, **options):
+    app = FastAPI()
+    app.post("/")(handler)
+    if is_outermost:
+        app = asgi.Fenced(app, fence, **options)
+    else:
+        app.add_middleware(asgi.Fenced, fence=fence, **options)
+    sent = []
+
+    async def send(message):
+        sent.append(message)
+
+    async def receive():
+        return {"type": "http.request"}
+
+    headers = [(b"fencing-token", b"7")]
+    scope = {"type": "http", "method": "POST", "path": "/", "query_string": b"", "headers": headers}
+    asyncio.run(app(scope, receive, send))
+    start, body = sent
+    return start["status"], body["body"]
+
+
+@pytest.mark.parametrize("is_outermost", [True, False])
+@pytest.mark.parametrize("exclusive", [False, True])
+def test_a_stale_token_of_a_fastapi_handler_gives_412(fence, exclusive, is_outermost):
+    def handler():
+        raise StaleToken("scheduler", 7, 9)
+
+    status, body = ask_fastapi(fence, handler, is_outermost=is_outermost, exclusive=exclusive)
+    assert (status, json.loads(body)["highest"]) == (412, "9")
+
+
+def test_other_server_errors_of_a_fastapi_handler_stay_its_own(fence):
+    assert ask_fastapi(fence, lambda: Response("own", 500)) == (500, b"own")
+    with pytest.raises(ZeroDivisionError):
+        ask_fastapi(fence, lambda: 1 / 0)
 
 
 def test_the_token_goes_on_to_the_handlers_own_transaction(kind: str, fence: Fence, tmp_path: Path) -> None:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, MutableMapping
 from contextlib import asynccontextmanager
+from http import HTTPStatus
 from typing import Any, Final
 
 from incumbent.errors import (
@@ -114,22 +116,17 @@ class Fenced:
             await self._admit(found, scope, receive, send)
 
     async def _admit(self, admitted: Admitted, scope: Scope, receive: Receive, send: Send) -> None:
-        begun = False
-
-        async def watched(message: Message) -> None:
-            nonlocal begun
-            begun = True
-            await send(message)
-
+        response = _Response(self._door, scope, send)
         ran = False
         try:
             async with self._passed(admitted):
                 ran = True
-                await self._app({**scope, ADMITTED: admitted}, receive, watched)
+                await self._app({**scope, ADMITTED: admitted}, receive, response.send)
         except StaleToken as stale:  # raised by the fence, or by the application's own check
-            if begun:
+            if not response.has_begun:
+                await response.reject(stale)
+            elif not response.is_rejection:
                 raise
-            await _reply(self._door.answer(stale), scope, send)
         except (EngineError, OutcomeUnknown) as error:
             if ran:
                 raise  # the application raised it, or releasing the fence failed: the request may have had an effect
@@ -198,6 +195,35 @@ class Fenced:
             await asyncio.wait({acting})
             acting.exception()  # retrieved, or asyncio logs it: the request was cancelled, so nothing waits for it
             raise
+
+
+class _Response:
+    """Passes on the application's response, unless that reports its own `StaleToken` as a server error.
+
+    Starlette and FastAPI send their 500 while they handle the exception, and only then raise it again.
+    """
+
+    def __init__(self, check: RequestCheck, scope: Scope, send: Send) -> None:
+        self._check = check
+        self._scope = scope
+        self._send = send
+        self.has_begun = False
+        self.is_rejection = False
+
+    async def send(self, message: Message) -> None:
+        if self.is_rejection:
+            return
+        error = sys.exception()
+        if message.get("status") == HTTPStatus.INTERNAL_SERVER_ERROR and isinstance(error, StaleToken):
+            await self.reject(error)
+            return
+        self.has_begun = True
+        await self._send(message)
+
+    async def reject(self, stale: StaleToken) -> None:
+        self.has_begun = True
+        self.is_rejection = True
+        await _reply(self._check.answer(stale), self._scope, self._send)
 
 
 def _lines(scope: Scope, header: str) -> list[str]:

@@ -33,7 +33,7 @@ class Fenced:
 
     Any other request with a token raises the fence, and the application finds the token in
     ``environ["incumbent.fencing"]``. If the application raises `StaleToken` before it starts its response,
-    the client also gets a 412.
+    the client also gets a 412. Flask and Django catch it first, so they need an error handler.
 
     The check is not atomic with the application's writes. Either check the token again in their transaction,
     or pass ``exclusive=True``.
