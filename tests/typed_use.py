@@ -8,6 +8,7 @@ from typing import assert_type
 
 import incumbent
 from incumbent.contrib.fastapi import leader_lifespan, schedule_lifespan
+from incumbent.fencing import api, files, memory, mysql, postgres, redis, sqlite
 from incumbent.recipes import Lock, Semaphore, Slot, Tick, blocking, held_term, locked
 
 
@@ -102,3 +103,9 @@ async def _client(client: incumbent.Client) -> None:
     leader_lifespan(client, "e", work)
     schedule_lifespan(client, "s", job, cron="0 3 * * *")
     client.lock("l", tll=5)  # type: ignore[call-arg]
+
+
+def _fences(
+    fence: files.Fence | memory.Fence | mysql.Fence | postgres.Fence | redis.Fence | sqlite.Fence,
+) -> api.Fence:
+    return fence

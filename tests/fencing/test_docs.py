@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import inspect
+import os
 import re
 import sqlite3
+import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
@@ -13,12 +17,16 @@ import psycopg
 import pytest
 import sqlalchemy
 
+import incumbent
 from incumbent.errors import StaleToken
 from incumbent.fencing import asgi, files, memory, redisscript, rule
 from incumbent.fencing.sql import Check
+from tests.contrib.other_packages import FLASK
 from tests.examples import ROOT, blocks, run, sections
+from tests.fencing.packages import S3
 from tests.servers.postgres import postgres
 from tests.servers.redis import redis
+from tests.surroundings.programs import SRC, installed
 
 PAGE = ROOT / "docs/guides/fencing.md"
 SECTIONS = sections(PAGE)
@@ -92,6 +100,104 @@ async def test_sqlalchemy(tmp_path: Path) -> None:
     engine.dispose()
 
 
+async def test_an_orm_session_is_checked_after_each_commit_and_stays_rejected(tmp_path):
+    engine = sqlalchemy.create_engine(f"sqlite:///{tmp_path}/orders.db", poolclass=sqlalchemy.NullPool)
+    check = Check("scheduler")
+    insert = sqlalchemy.text("insert into runs values (1)")
+    with closing(sqlite3_with_runs(f"{tmp_path}/orders.db")) as other:
+        other.execute(check.schema)
+        recipe = SECTIONS["In your own transaction"][2]
+        names = await run(recipe, engine=engine, check=check, term=SimpleNamespace(token=TOKEN))
+        with names["session"] as session:
+            session.execute(insert)
+            session.commit()
+            check.run(other.cursor(), TOKEN + 1)
+            other.commit()
+            with pytest.raises(StaleToken):
+                session.execute(insert)
+            with pytest.raises(sqlalchemy.exc.PendingRollbackError):
+                session.execute(insert)
+            session.rollback()
+            with pytest.raises(StaleToken):
+                session.execute(insert)
+        assert other.execute("select count(*) from runs").fetchall() == [(1,)]
+
+
+def test_a_conditional_update_rejects_a_lower_token():
+    (update,) = blocks(PAGE, "sql")
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.execute("create table orders as select 1 as id, 'new' as status, 0 as token")
+        for token, matches in ((7, 1), (8, 1), (8, 1), (7, 0)):
+            assert database.execute(update, {"id": 1, "status": token, "token": token}).rowcount == matches
+        assert database.execute("select status from orders").fetchall() == [(8,)]
+
+
+ON_S3 = """
+import boto3, moto
+from botocore.exceptions import ClientError
+
+with moto.mock_aws():
+    s3 = boto3.client("s3", region_name="us-east-1")
+    s3.create_bucket(Bucket="orders")
+    s3.put_object(Bucket="orders", Key="1", Body='{"token": "0"}', IfNoneMatch="*")
+    save(s3, "orders", "1", "same", 7)
+
+    class Paused:
+        get_object = s3.get_object
+
+        def put_object(self, **arguments):
+            save(s3, "orders", "1", "same", 8)  # the successor changes nothing but the token
+            s3.put_object(**arguments)
+
+    for client in (Paused(), s3):
+        try:
+            save(client, "orders", "1", "late", 7)
+        except ClientError as error:
+            print(error.response["Error"]["Code"])
+        except StaleToken:
+            print("StaleToken")
+    print(json.load(s3.get_object(Bucket="orders", Key="1")["Body"])["data"])
+"""
+
+
+def output_of(program, packages):
+    env = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, (SRC, installed(packages))))}
+    return subprocess.check_output([sys.executable, "-c", program], env=env, text=True).split()
+
+
+@pytest.mark.long
+def test_the_recipe_for_s3_rejects_a_writer_that_is_paused_after_its_read():
+    (recipe,) = SECTIONS["Other stores"]
+    assert output_of(recipe + ON_S3, S3) == ["PreconditionFailed", "StaleToken", "same"]
+
+
+IN_FLASK = """
+import flask
+from incumbent.fencing import memory, wsgi
+
+flask_app = flask.Flask("app")
+flask_app.wsgi_app = wsgi.Fenced(flask_app.wsgi_app, memory.Fence("scheduler"))
+{handler}
+
+@flask_app.post("/")
+def write():
+    raise StaleToken("scheduler", 7, 9)
+
+print(flask_app.test_client().post("/", headers={{"Fencing-Token": "7"}}).status_code)
+"""
+
+
+@pytest.mark.slow
+def test_the_handler_for_flask_gives_412():
+    assert output_of(IN_FLASK.format(handler=SECTIONS["HTTP"][1]), FLASK) == ["412"]
+
+
+def test_the_examples_idle_limits_are_below_the_clients_ttl():
+    limits = re.findall(r"(?:max_idle_s=|_timeout = '?)(\d+)", PAGE.read_text())
+    assert len(limits) > 2
+    assert max(map(int, limits)) < inspect.signature(incumbent.Client).parameters["ttl"].default
+
+
 @pytest.mark.slow
 async def test_redis(tmp_path: Path) -> None:
     with redis(tmp_path) as server:
@@ -106,10 +212,16 @@ async def test_files(tmp_path: Path) -> None:
     names = await run_section("Files", ("/var/lib/app", str(tmp_path)))
     assert (tmp_path / "state.json").read_text() == '{"runs": 3}'
     refuses(names["fence"])
+    with names["fence"].write(TOKEN):
+        pass
+    assert (tmp_path / "state.json").read_text() == '{"runs": 3}'
+    with names["fence"].write(TOKEN) as file:
+        file.write(b"")
+    assert (tmp_path / "state.json").read_text() == ""
 
 
 async def test_http(tmp_path: Path) -> None:
-    names = await run_section("HTTP", ("/var/lib/app", str(tmp_path)), app=None, login=lambda app: app)
+    names = await run(SECTIONS["HTTP"][0], ("/var/lib/app", str(tmp_path)), app=None, login=lambda app: app)
     assert isinstance(names["app"], asgi.Fenced)
 
 

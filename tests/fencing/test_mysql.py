@@ -12,7 +12,6 @@ import sqlalchemy
 from incumbent.errors import EngineUnavailable, InvalidInput, NotAllowed, OutcomeUnknown, StaleToken
 from incumbent.fencing.mysql import Check, Fence
 from tests.examples import run
-from tests.fencing.forking import in_a_child
 from tests.fencing.suite import ELECTION, LockingSuite, Sink
 from tests.fencing.test_docs import SECTIONS, WRITE, refuses, run_section
 from tests.servers.mysql import (
@@ -170,7 +169,6 @@ def test_a_lost_connection_is_opened_again_and_no_write_is_repeated(sink):
         sink.server.ask(f"kill {cursor.connection.thread_id()}")
     sink.write(fence, 5, "kept")
     assert sink.notes() == ["kept"]
-    assert in_a_child(lambda: fence.prime(6)) is InvalidInput
     fence.close()
 
 
@@ -191,7 +189,7 @@ def test_a_rejected_commit_leaves_the_connection_as_it_was(sink):
     login = {"host": host, "port": port, "user": USER, "password": PASSWORD, "database": DATABASE}
     with pymysql.connect(**login, autocommit=True) as connection:
         try:
-            with pytest.raises(OutcomeUnknown), Fence(connection, ELECTION).write(5) as cursor:
+            with pytest.raises(EngineUnavailable), Fence(connection, ELECTION).write(5) as cursor:
                 sink.put(cursor, "rejected")
                 sink.server.ask("set global read_only = on")
         finally:
@@ -203,6 +201,15 @@ def test_a_rejected_commit_leaves_the_connection_as_it_was(sink):
         pytest.raises(NotAllowed),
     ):
         fence.prime(5)
+
+
+def test_a_commit_that_times_out_behind_a_backups_lock_wrote_nothing(sink):
+    backup = sink.connect().cursor()
+    with pytest.raises(EngineUnavailable, match="rolled back"), sink.fence(wait_s=1).write(5) as cursor:
+        sink.put(cursor, "rejected")
+        backup.execute("flush tables with read lock")
+    backup.execute("unlock tables")
+    assert sink.notes() == []
 
 
 def test_a_missing_table_is_named(sink):

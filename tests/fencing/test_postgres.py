@@ -451,6 +451,92 @@ def test_a_commit_that_is_refused_wrote_nothing(server: Postgres, connect: Conne
     assert notes(server) == ["first"]
 
 
+def test_a_deferred_trigger_raises_the_drivers_error_and_writes_nothing(server, fence):
+    server.ask(
+        "create or replace function reject() returns trigger language plpgsql as $$begin raise 'unbalanced'; end$$;"
+        "create constraint trigger balance after insert on runs initially deferred for each row execute function reject()"
+    )
+    with pytest.raises(psycopg.errors.RaiseException), fence.write(5) as cursor:
+        cursor.execute("insert into runs (note) values ('rejected')")
+    fence.prime(2)
+    assert (notes(server), fence.highest()) == ([], 2)
+
+
+def test_an_error_after_a_successful_commit_is_an_unknown_outcome(server, fence, monkeypatch):
+    """A proxy can respond with an error of its own."""
+
+    def commit():
+        fence._connection.execute("commit")
+        raise psycopg.errors.SystemError
+
+    monkeypatch.setattr(fence._connection, "commit", commit)
+    with pytest.raises(OutcomeUnknown), fence.write(5) as cursor:
+        cursor.execute("insert into runs (note) values ('written')")
+    assert notes(server) == ["written"]
+
+
+def test_a_block_that_commits_and_then_ignores_an_error_is_not_told_that_nothing_was_written(server, fence):
+    with pytest.raises(OutcomeUnknown, match="ended inside the block"), fence.write(5) as cursor:
+        cursor.execute("insert into runs (note) values ('written')")
+        cursor.connection.commit()
+        with pytest.raises(psycopg.errors.UndefinedTable):
+            cursor.execute("select * from nonesuch")
+    assert notes(server) == ["written"]
+
+
+def test_a_block_that_commits_and_then_loses_its_connection_has_an_unknown_outcome(server, fence):
+    with pytest.raises(OutcomeUnknown, match="ended inside the block"), fence.write(5) as cursor:
+        cursor.connection.commit()
+        end_all_connections(server)
+
+
+def test_a_block_may_use_savepoints_and_reset_its_settings(server, fence):
+    with fence.write(5) as cursor:
+        with pytest.raises(psycopg.errors.UndefinedTable), cursor.connection.transaction():
+            cursor.execute("select * from nonesuch")
+        cursor.execute("reset all")
+        cursor.execute("insert into runs (note) values ('kept')")
+    assert notes(server) == ["kept"]
+
+
+def test_a_write_takes_three_statements_of_the_fence(connect, fence):
+    """The limits, the check, and the test before the commit."""
+    statements = []
+
+    class Counting(psycopg.Cursor):
+        def execute(self, statement, *rest):
+            statements.append(statement)
+            return super().execute(statement, *rest)
+
+    counted = Fence(connect(cursor_factory=Counting), "scheduler")
+    counted.prime(1)
+    statements.clear()
+    counted.prime(1)
+    assert len(statements) == 3
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_a_write_in_a_pipeline_waits_for_its_commit(server, connect, fence, autocommit):
+    server.ask("alter table runs add constraint once unique (note) deferrable initially deferred")
+    connection = connect(autocommit=autocommit)
+    pipelined = Fence(connection, "scheduler")
+    with connection.pipeline():
+        pipelined.prime(5)
+        assert fence.highest() == 5
+        with pytest.raises(psycopg.errors.UniqueViolation), pipelined.write(5) as cursor:
+            cursor.execute("insert into runs (note) values ('twice'), ('twice')")
+
+
+def test_a_check_outside_a_transaction_warns_at_the_callers_line(connect, fence):
+    cursor = connect(autocommit=True).cursor()
+    for check in (fence.check, Check("scheduler", paramstyle="format").run):
+        with pytest.warns(RuntimeWarning, match="outside a transaction.*begin one") as caught:
+            check(cursor, 5)
+        assert [each.filename for each in caught] == [__file__]
+        with cursor.connection.transaction():
+            check(cursor, 5)
+
+
 def test_a_pool_that_loses_prepared_statements_is_told_by_its_name(server: Postgres, fence: Fence) -> None:
     """As PgBouncer does before 1.22; psycopg prepares what it executes often."""
 

@@ -215,7 +215,7 @@ def test_a_commit_that_fails_otherwise_has_an_unknown_outcome(database: Path) ->
         fails = False
 
         def execute(self, statement: str, /, *values: Any) -> sqlite3.Cursor:
-            if self.fails and statement == "commit":
+            if self.fails and statement.startswith("release"):
                 error = sqlite3.OperationalError("disk I/O error")
                 error.sqlite_errorcode = sqlite3.SQLITE_IOERR
                 raise error
@@ -229,6 +229,55 @@ def test_a_commit_that_fails_otherwise_has_an_unknown_outcome(database: Path) ->
         write(fence, 9, "lost?")
     connection.fails = False
     write(fence, 10, "the connection is usable again")
+
+
+def test_a_deferred_foreign_key_raises_the_drivers_error_and_writes_nothing(database):
+    connection = connect(database)
+    connection.executescript(
+        "pragma foreign_keys = on; create table parent (id primary key);"
+        "create table child (id references parent deferrable initially deferred)"
+    )
+    fence = Fence(connection, "scheduler")
+    with pytest.raises(sqlite3.IntegrityError), fence.write(5) as cursor:
+        cursor.execute("insert into child values (1)")
+    write(fence, 2, "usable")
+    assert connection.execute("select * from child").fetchall() == []
+
+
+def test_a_stale_token_is_reported_although_a_reader_blocks_its_count(database, caplog):
+    fence = Fence(connect(database, timeout=0.05), "scheduler")
+    fence.prime(5)
+    reader = connect(database)
+    reader.execute("begin")
+    reader.execute("select * from runs").fetchall()
+    with pytest.raises(StaleToken):
+        fence.prime(4)
+    reader.rollback()
+    assert "could not count" in caplog.text
+    write(fence, 5, "usable")
+
+
+def test_a_write_locks_and_commits_attached_databases_too(database, tmp_path):
+    other = connect(tmp_path / "other.db", timeout=0)
+    connection = connect(database)
+    connection.execute("attach ? as other", (str(tmp_path / "other.db"),))
+    with Fence(connection, "scheduler").write(5) as cursor:
+        with pytest.raises(sqlite3.OperationalError, match="locked"):
+            other.execute("begin immediate")
+        cursor.execute("insert into other.runs values ('kept')")
+    assert notes(tmp_path / "other.db") == ["kept"]
+
+
+def test_a_function_is_called_on_first_use_and_its_connection_is_checked(database):
+    fence = Fence(lambda: sqlite3.connect(database), "scheduler")
+    assert not database.exists()
+    for _ in range(2):
+        with pytest.raises(InvalidInput, match="isolation_level=None"):
+            fence.prime(1)
+    fence = Fence(lambda: connect(database), "scheduler")
+    assert fence.highest() == 0
+    with fence.write(5):
+        assert fence.highest() == 5
 
 
 def test_a_file_that_is_no_database_is_reported(tmp_path: Path) -> None:
@@ -282,9 +331,10 @@ def test_a_forked_child_neither_writes_nor_ends_its_parents_write(database: Path
     with fence.write(5) as cursor:
         cursor.execute("insert into runs values ('parent')")
         assert in_a_child(lambda: fence.prime(9)) is InvalidInput
-    with fence.write(5) as cursor:
+    block = fence.write(5)
+    with block as cursor:
         cursor.execute("insert into runs values ('again')")
-        assert in_a_child(lambda: fence._refuse_fork("leave a block of its parent's")) is InvalidInput
+        assert in_a_child(lambda: block.__exit__(None, None, None)) is InvalidInput
     assert (fence.highest(), notes(database)) == (5, ["parent", "again"])
 
 

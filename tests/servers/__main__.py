@@ -6,6 +6,7 @@ from functools import partial
 from bench.rivals import etcd as etcd_baseline
 
 from tests.contrib.other_packages import FLASK, REDBEAT, UVICORN_STANDARD
+from tests.fencing.packages import DRIVERS, S3
 from tests.leadership.campaign.test_work import WITH_UVLOOP
 from tests.platforms import workflow
 from tests.recipes.test_other_locks_guide import OTHER_LOCKS
@@ -52,6 +53,8 @@ CI = TEST | {
     "gevent, uvloop and others": partial(programs.installed, programs.PACKAGES),
     "uvicorn[standard]": partial(programs.installed, UVICORN_STANDARD),
     "django-redis and tooz": partial(programs.installed, OTHER_LOCKS),
+    "PostgreSQL drivers": partial(programs.installed, DRIVERS),
+    "Flask": partial(programs.installed, FLASK),
     "Chromium": browser.chromium,
     "axe-core": browser.axe,
     "Prometheus": prometheus.program,
@@ -65,7 +68,7 @@ ALL = CI | {
     "MySQL Connector/Python": partial(programs.installed, mysql.CONNECTOR),
     "uWSGI": programs.uwsgi,
     "uWSGI with Python 3.12": partial(programs.uwsgi, "3.12.12"),
-    "Flask-APScheduler": partial(programs.installed, FLASK),
+    "An imitation of S3": partial(programs.installed, S3),
     "RedBeat": partial(programs.installed, REDBEAT),
     "huey": partial(programs.installed, HUEY),
     "Dask, debugpy and RQ": partial(programs.installed, TOOLS),

@@ -26,7 +26,7 @@ async def deposit(number: int, amount: int):
     check = Check(term.election, paramstyle="pyformat")
     async with await psycopg.AsyncConnection.connect(DATABASE_URL) as db:  # commits at the end
         # Otherwise a lost host would keep the fence's row locked.
-        await db.execute("set local idle_in_transaction_session_timeout = '60s'")
+        await db.execute("set local idle_in_transaction_session_timeout = '20s'")
         cursor = await db.execute(check.text, check.parameters(term.token))
         check.read(await cursor.fetchone(), term.token)
 

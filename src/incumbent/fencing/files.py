@@ -58,7 +58,7 @@ class Fence:
             unreliable.
     """
 
-    exclusive: Final = True
+    exclusive: bool = True
 
     def __init__(
         self,

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
 
 from incumbent.errors import InvalidInput
 from incumbent.fencing.refusals import OnRefused, Refusals
@@ -30,7 +29,7 @@ class Fence:
         InvalidInput: An argument is invalid.
     """
 
-    exclusive: Final = True
+    exclusive: bool = True
 
     def __init__(self, name: str, *, wait_s: float = WAIT_S, on_refused: OnRefused | None = None) -> None:
         key_of(name)

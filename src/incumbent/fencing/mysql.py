@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, NotAllowed, OutcomeUnknown
+from incumbent.fencing.drivers import was_closed
 from incumbent.fencing.refusals import OnRefused, Refusals
 from incumbent.fencing.rule import HOLDER_BYTES_MAX, KEY_BYTES_MAX, check_holder, check_token, key_of
 from incumbent.fencing.server import ServerFence
@@ -23,9 +24,13 @@ from incumbent.fencing.turn import WAIT_S
 DENIED: Final = (1044, 1045, 1142, 1143)
 NO_TABLE: Final = 1146
 LOCK_TIMEOUT: Final = 1205
-DEADLOCK: Final = 1213
 NO_SAVEPOINT: Final = 1305
 IN_TRANSACTION: Final = 1568
+READ_ONLY: Final = (1290, 1792, 1836)
+"""The server has `read_only`, the session is read-only, or InnoDB is."""
+ROLLED_BACK: Final = (LOCK_TIMEOUT, 1213, 3101, *READ_ONLY)
+"""A commit that fails with one of these wrote nothing. 1213 is a deadlock or Galera's conflict, 3101 that of Group Replication."""
+_ENDINGS: Final = "a commit, a rollback, a statement such as CREATE TABLE, or an ignored deadlock"
 _COLUMNS: Final = ("token", "holder", "refused", "autocommit")
 
 
@@ -141,7 +146,8 @@ class Fence(ServerFence):
 
     Args:
         connection: A PEP 249 connection, with or without autocommit, that you close yourself. You can also
-            pass a function that opens one. The fence then reconnects when needed, and you must call `close`.
+            pass a function that opens one. The fence then connects again after a lost connection, a switchover
+            or a fork, and you must call `close`.
         name: The election's name.
         table: The table that stores the tokens. The default is ``incumbent_fence``.
         wait_s: How long a write waits for another writer's transaction, or for any other lock in its
@@ -153,8 +159,6 @@ class Fence(ServerFence):
     Raises:
         InvalidInput: An argument is invalid.
     """
-
-    _closes_cursor = True
 
     def __init__(
         self,
@@ -170,17 +174,6 @@ class Fence(ServerFence):
             Check(name, table=table, on_refused=on_refused), connection, table, wait_s, max_idle_s
         )
         self._restore = ""  # the statement that restores the connection's settings
-
-    def create_table(self) -> None:
-        """Create the table if it does not exist. Raises EngineUnavailable."""
-        try:
-            with self._transaction() as cursor:
-                cursor.execute(self.schema)
-                cursor.execute("savepoint incumbent_fence")  # the statement has ended the transaction
-        except IncumbentError:
-            raise
-        except self._error as error:
-            raise EngineUnavailable(f"{self.name}: the table cannot be created: {error}") from error
 
     def check(self, cursor: SqlCursor, token: int, holder: str = "") -> None:
         """Check the token in the cursor's current transaction. Call this before you read or write, and roll back
@@ -201,7 +194,7 @@ class Fence(ServerFence):
             self._connection.consume_results()
         return super()._execute(statement)
 
-    def _start(self) -> None:
+    def _start_on_server(self) -> Any:
         try:
             self._execute("set transaction read write")  # BEGIN would silently commit an open transaction
         except self._error as error:
@@ -221,16 +214,20 @@ class Fence(ServerFence):
         # After a deadlock, the server rolls back. With autocommit, the rest of the block would be committed unfenced.
         self._execute(settings.format(0, *[math.ceil(self._wait_s)] * 2))
         self._execute("savepoint incumbent_fence")
+        return self._connection.cursor()
 
-    def _still_open(self) -> None:
+    def _finish(self, cursor: Any) -> None:
+        with suppress(self._error):  # the block may have closed it
+            cursor.close()  # unread rows would block the connection
+
+    def _check_still_open(self) -> None:
+        if was_closed(self._connection):
+            raise self._ended_early("a closed connection")
         try:
             self._execute("release savepoint incumbent_fence")
         except self._error as error:
             if _code(error) == NO_SAVEPOINT:
-                raise OutcomeUnknown(
-                    f"{self.name}: the transaction ended inside the block, because of a commit, a statement such as "
-                    "CREATE TABLE, or an ignored deadlock; what the block wrote after that was not fenced"
-                ) from error
+                raise self._ended_early(_ENDINGS) from error
             raise EngineUnavailable(
                 f"{self.name}: the transaction was lost before the commit: {error}"
             ) from error
@@ -239,9 +236,7 @@ class Fence(ServerFence):
         try:
             self._end("commit")
         except self._error as error:
-            with suppress(self._error):
-                self._end("rollback")
-            if _code(error) == DEADLOCK:  # also a conflict on Galera
+            if _code(error) in ROLLED_BACK:
                 raise EngineUnavailable(f"{self.name}: the transaction was rolled back: {error}") from error
             raise OutcomeUnknown(f"{self.name}: the commit was sent, but not confirmed: {error}") from error
 
@@ -262,7 +257,10 @@ class Fence(ServerFence):
         """Close even the caller's connection. Left without autocommit, it would silently lose later writes."""
         with suppress(self._error):
             self._connection.close()
-        self._drop()
+        self._source.close()
+
+    def _is_read_only(self, error: Exception) -> bool:
+        return _code(error) in READ_ONLY
 
     def _unavailable(self, error: Exception) -> IncumbentError:
         if _code(error) in DENIED:

@@ -7,18 +7,24 @@ database, so it is as durable as the data, shared by all clients, and included i
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from contextlib import closing
 from typing import Any, Final
 
-from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, OutcomeUnknown
+from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown
+from incumbent.fencing.drivers import (
+    INSIDE,
+    is_in_transaction,
+    is_pipelined,
+    libpq_status,
+    unwrapped,
+    was_closed,
+)
 from incumbent.fencing.refusals import OnRefused
 from incumbent.fencing.server import ServerFence
-from incumbent.fencing.sql import TABLE, Check, ParamStyle, SqlCursor
+from incumbent.fencing.sql import TABLE, Check, ParamStyle, SqlCursor, warn_outside_transaction
 from incumbent.fencing.turn import WAIT_S
 
-IDLE: Final = 0
-INSIDE: Final = frozenset({1, 2, 3})
-"""libpq's PGTransactionStatusType: PQTRANS_IDLE; and ACTIVE, INTRANS, INERROR."""
 UNDEFINED_TABLE: Final = "42P01"
 DUPLICATES: Final = frozenset({"42P07", "42710", "23505"})
 """duplicate_table, duplicate_object, unique_violation of the catalogue: another client created the table at the same time."""
@@ -26,13 +32,16 @@ LOCK_NOT_AVAILABLE: Final = "55P03"
 PREPARED: Final = frozenset({"42P05", "26000"})
 """duplicate_prepared_statement, invalid_sql_statement_name: a connection pool moved the client to another server connection."""
 IN_FAILED_TRANSACTION: Final = "25P02"
+READ_ONLY: Final = "25006"
 INTEGRITY: Final = "23"
-ROLLBACK: Final = "40"
-"""Error classes (the first two characters) of a refused commit. PostgreSQL then has rolled the transaction back."""
+"""The class (the first two characters) of a violated constraint."""
+ROLLED_BACK: Final = frozenset({"40000", "40001", "40002", "40P01", "25P03"})
+"""A commit that fails with one of these wrote nothing: a conflict, a deadlock, or the limit for an idle transaction."""
 KEEPALIVE: Final = {"tcp_keepalives_idle": 30, "tcp_keepalives_interval": 10, "tcp_keepalives_count": 3}
 """The server drops a lost host after a minute. The kernel of a slow writer still responds to these probes."""
 IDLE_LIMITS: Final = ("idle_in_transaction_session_timeout", "tcp_user_timeout")
 """These also disconnect a writer that is only slow to send its next statement, or to read a large result."""
+_ENDINGS: Final = "a commit or a rollback"
 
 
 class Fence(ServerFence):
@@ -44,7 +53,8 @@ class Fence(ServerFence):
 
     Args:
         connection: A PEP 249 connection, with or without autocommit, that you close yourself. You can also
-            pass a function that opens one. The fence then reconnects when needed, and you must call `close`.
+            pass a function that opens one. The fence then connects again after a lost connection, a switchover
+            or a fork, and you must call `close`.
         name: The election's name.
         paramstyle: The driver's parameter style: ``"format"`` (psycopg), ``"pyformat"``, ``"qmark"``,
             ``"named"`` or ``"dollar"``.
@@ -72,18 +82,17 @@ class Fence(ServerFence):
     ) -> None:
         check = Check(name, paramstyle=paramstyle, table=table, on_refused=on_refused)
         super().__init__(check, connection, table, wait_s, max_idle_s)
+        self._statements = check
         self._has_set_config: bool | None = None
+        self._transaction_id: int | None = None  # of the current transaction, once it has the check
 
     def create_table(self) -> None:
         """Create the table if it does not exist. Raises EngineUnavailable."""
         try:
-            with self._transaction() as cursor:
-                cursor.execute(self.schema)
-        except IncumbentError:
-            raise
-        except self._error as error:
+            super().create_table()
+        except EngineUnavailable as error:
             if _state(error) not in DUPLICATES:
-                raise EngineUnavailable(f"{self.name}: the table cannot be created: {error}") from error
+                raise
 
     def check(self, cursor: SqlCursor, token: int, holder: str = "") -> None:
         """Check the token in the cursor's current transaction. Call this before you write, and roll back if
@@ -94,14 +103,15 @@ class Fence(ServerFence):
         rollback also undoes the database's count of rejected writes, but `refusals` keeps its own.
 
         Driver errors propagate. In particular, you get a serialization failure (40001) if your transaction's
-        snapshot is older than a newer leader's write.
+        snapshot is older than a newer leader's write. Outside a transaction, this emits a `RuntimeWarning`.
 
         Raises:
             StaleToken: The fence has seen a newer leader.
             InvalidInput: An argument is invalid.
         """
         self._set_limits(cursor)
-        self._check.run(cursor, token, holder)
+        self._statements.read(self._statements.ask(cursor, token, holder), token, holder)
+        warn_outside_transaction(cursor)
 
     def _set_limits(self, cursor: SqlCursor, **timeouts_ms: int) -> None:
         if self._max_idle_s is not None:
@@ -130,60 +140,112 @@ class Fence(ServerFence):
     def _unavailable(self, error: Exception) -> EngineUnavailable:
         return EngineUnavailable(f"{self.name}: the database is not available: {_said(error)}")
 
-    def _start(self) -> None:
-        if self._status() in INSIDE:
-            raise self._in_transaction()
-        if self._autocommit:
-            self._execute("begin")
-        # Without autocommit this is the statement before which the driver sends BEGIN.
-        with closing(self._connection.cursor()) as cursor:
-            self._set_limits(cursor, lock_timeout=max(1, round(self._wait_s * 1000)))
+    def _is_read_only(self, error: Exception) -> bool:
+        return _state(error) == READ_ONLY
 
-    def _still_open(self) -> None:
-        """Make sure that a commit will commit: PostgreSQL rolls back a failed transaction at COMMIT, and drivers do not report it."""
-        if self._status() == IDLE:
-            raise OutcomeUnknown(
-                f"{self.name}: the block ended the transaction itself; its later writes were not fenced"
-            )
+    def _start_on_server(self) -> Any:
+        self._transaction_id = None
+        with closing(self._connection.cursor()) as cursor:  # only now does Django connect, and set autocommit
+            if self._has_callers_transaction():
+                raise self._in_transaction()
+            if self._autocommit:
+                cursor.execute("begin")
+            # Without autocommit, the driver sends BEGIN before this statement.
+            self._set_limits(cursor, lock_timeout=max(1, round(self._wait_s * 1000)))
+        return self._connection.cursor()
+
+    def _has_callers_transaction(self) -> bool:
+        connection = self._connection
+        if libpq_status(connection) in INSIDE or getattr(connection, "in_atomic_block", False):
+            return True
+        # With pg8000 or a wrapper, programs rely on continuing a transaction that has only read.
+        return bool(is_in_transaction(unwrapped(connection))) and self._current_id() is not None
+
+    def _run_check(self, cursor: Any, token: int, holder: str) -> Any:
+        """The check also returns the id of its transaction, which costs no round trip."""
+        check = self._statements
+        cursor.execute(f"{check.text}, txid_current() as transaction_id", check.parameters(token, holder))
+        (row,) = cursor.fetchall()
+        self._transaction_id = int(_last_column(row))
+        return row
+
+    def _check_still_open(self) -> None:
+        """After a commit or rollback, most drivers silently begin another transaction.
+
+        The statement also finds a failed transaction, whose COMMIT would roll back without an error.
+        """
+        if was_closed(self._connection):
+            raise self._ended_early("a closed connection, as at the end of `with connection:`")
+        if is_in_transaction(unwrapped(self._connection)) is False:
+            raise self._ended_early(_ENDINGS)
         try:
-            self._execute("select 1")
+            current_id = self._current_id()
         except self._error as error:
-            if _state(error) == IN_FAILED_TRANSACTION:
-                raise InvalidInput(
-                    "block", "ignored a database error, so nothing was written",
-                    "let the error propagate from the block, or roll back to a savepoint",
-                ) from error  # fmt: skip
-            raise EngineUnavailable(
-                f"{self.name}: the connection was lost before the commit: {_said(error)}"
-            ) from error
+            if _state(error) != IN_FAILED_TRANSACTION:
+                raise EngineUnavailable(
+                    f"{self.name}: the connection was lost before the commit: {_said(error)}"
+                ) from error
+            if self._outcome() == "committed":
+                raise self._ended_early(_ENDINGS) from error
+            raise InvalidInput(
+                "block", "ignored a database error, so nothing was written",
+                "let the error propagate from the block, or roll back to a savepoint",
+            ) from error  # fmt: skip
+        if current_id != self._transaction_id:
+            raise self._ended_early(_ENDINGS)
 
     def _commit(self) -> None:
         try:
             self._end("commit")
         except self._error as error:
             state = _state(error)
-            if state and state.startswith(ROLLBACK):
+            if state in ROLLED_BACK:
                 raise EngineUnavailable(f"{self.name}: the transaction was rolled back: {error}") from error
-            if state and state.startswith(INTEGRITY):
-                raise  # a deferred constraint of the caller's tables failed: rolled back
-            self._drop()
+            if state and (state.startswith(INTEGRITY) or self._outcome() == "aborted"):
+                raise  # a deferred constraint or trigger of the caller's tables failed
+            self._source.close()
             raise OutcomeUnknown(
                 f"{self.name}: the commit was sent, but no response arrived: {error}"
             ) from error
 
+    def _current_id(self) -> int | None:
+        """Return the id of the current transaction, which has none until it writes."""
+        value = self._select("txid_current_if_assigned()")
+        return None if value is None else int(value)
+
+    def _outcome(self) -> object:
+        """After an error, ask the server what became of the checked transaction: "committed", "aborted" or None."""
+        if self._transaction_id is None:
+            return None
+        try:
+            self._end("rollback")
+            return self._select(f"txid_status({self._transaction_id})")
+        except self._error:
+            return None
+
+    def _select(self, expression: str) -> Any:
+        with closing(self._connection.cursor()) as cursor:
+            cursor.execute(f"select {expression}")
+            (row,) = cursor.fetchall()
+        return _last_column(row)
+
     def _end(self, how: str) -> None:
-        if self._autocommit:
-            self._execute(how)
-        else:
+        if not self._autocommit:
             getattr(self._connection, how)()
+        elif is_pipelined(self._connection):
+            with self._connection.pipeline():  # its end waits for the response
+                self._execute(how)
+        else:
+            self._execute(how)
 
     @property
     def _autocommit(self) -> bool:
         return bool(getattr(self._connection, "autocommit", False))
 
-    def _status(self) -> int | None:
-        """The transaction's state, or None if the driver does not tell."""
-        return getattr(getattr(self._connection, "info", None), "transaction_status", None)
+
+def _last_column(row: Any) -> Any:
+    values = list(row.values()) if isinstance(row, Mapping) else row
+    return values[-1]
 
 
 def _limits(timeouts_ms: dict[str, int]) -> str:
@@ -206,9 +268,11 @@ def _said(error: Exception) -> str:
     )
 
 
-def _state(error: Exception) -> str | None:
-    """The SQLSTATE, where drivers keep it: psycopg, psycopg2, pg8000."""
+def _state(error: BaseException) -> str | None:
+    """Return the SQLSTATE from an error of psycopg, psycopg2 or pg8000, or from one that wraps it, as Django's do."""
     state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
     if state is None and error.args and isinstance(error.args[0], dict):
         state = error.args[0].get("C")
+    if state is None and error.__cause__ is not None:
+        return _state(error.__cause__)
     return state

@@ -8,10 +8,12 @@ It works on PostgreSQL, and on SQLite 3.35 or newer.
 from __future__ import annotations
 
 import re
+import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal, Protocol
 
 from incumbent.errors import InvalidInput, invariant
+from incumbent.fencing.drivers import connection_of, is_in_transaction
 from incumbent.fencing.refusals import OnRefused, Refusals
 from incumbent.fencing.rule import HighestToken, check_holder, check_token, key_of
 
@@ -99,7 +101,7 @@ class Check:
         return {"name": self._key} if self._by_name else (self._key,)
 
     def read(self, row: Any, token: int, holder: str = "") -> None:
-        """Check the row that `text` returned.
+        """Check the row that `text` returned. Unlike `run`, this can't tell whether there is a transaction.
 
         Raises:
             StaleToken: The fence has seen a newer leader. Roll back, so that nothing is written.
@@ -111,13 +113,15 @@ class Check:
     def run(self, cursor: SqlCursor, token: int, holder: str = "") -> None:
         """Check the token in the cursor's current transaction.
 
-        Call this before you write, and roll back if it raises. Driver errors propagate.
+        Call this before you write, and roll back if it raises. Driver errors propagate. Outside a
+        transaction, the check protects nothing, and emits a `RuntimeWarning`.
 
         Raises:
             StaleToken: The fence has seen a newer leader.
             InvalidInput: The token or holder is invalid.
         """
         self.read(self.ask(cursor, token, holder), token, holder)
+        warn_outside_transaction(cursor)
 
     def ask(self, cursor: SqlCursor, token: int, holder: str = "") -> Any:
         """Execute the check, and return its row without reading it, so that the caller can commit the count of a refusal."""
@@ -130,6 +134,17 @@ class Check:
         """Return the fence's row, or None."""
         cursor.execute(self.state_text, self.state_parameters)
         return next(iter(cursor.fetchall()), None)
+
+
+def warn_outside_transaction(cursor: SqlCursor) -> None:
+    """Call this after the check, before which a driver may begin a transaction. It warns the caller's caller."""
+    if is_in_transaction(connection_of(cursor)) is False:
+        warnings.warn(
+            "the fencing token was checked outside a transaction, so the check protects nothing; begin one "
+            "first, on the connection that writes (in Django: connections[alias] inside atomic(using=alias))",
+            RuntimeWarning,
+            stacklevel=3,
+        )
 
 
 def check_table(table: str) -> str:

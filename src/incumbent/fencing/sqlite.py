@@ -7,10 +7,8 @@ and included in backups.
 
 from __future__ import annotations
 
-import os
 import sqlite3
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import Any, Final
 
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, Unsupported
@@ -19,10 +17,11 @@ from incumbent.fencing.refusals import OnRefused
 from incumbent.fencing.sql import TABLE, Check
 from incumbent.fencing.sqlfence import SqlFence
 from incumbent.fencing.sqlite_fork import take_inherited_locks
-from incumbent.fencing.turn import Turn
+from incumbent.fencing.turn import WAIT_S
 
 SQLITE_LEAST: Final = (3, 35)
 """The first version with RETURNING (2021)."""
+_ENDINGS: Final = "a commit, a rollback, executescript() or an ignored error"
 
 
 class Fence(SqlFence[sqlite3.Cursor]):
@@ -34,7 +33,8 @@ class Fence(SqlFence[sqlite3.Cursor]):
     Args:
         connection: A connection in autocommit mode (``isolation_level=None``, or ``autocommit=True`` from
             Python 3.12), because `write` manages the transaction. Its ``timeout`` limits how long a write
-            waits for another one.
+            waits for another one. You can also pass a function that opens one. The fence then connects on
+            first use and again after a fork, and you must call `close`.
         name: The election's name.
         table: The table that stores the tokens, created if necessary. The default is ``incumbent_fence``.
         on_refused: A function to call for each rejected write.
@@ -47,43 +47,78 @@ class Fence(SqlFence[sqlite3.Cursor]):
 
     def __init__(
         self,
-        connection: sqlite3.Connection,
+        connection: sqlite3.Connection | Callable[[], sqlite3.Connection],
         name: str,
         *,
         table: str = TABLE,
         on_refused: OnRefused | None = None,
     ) -> None:
         check = Check(name, paramstyle="qmark", table=table, on_refused=on_refused)
-        super().__init__(check)
+        super().__init__(check, connection, WAIT_S)
         self._state = check.state_text, check.state_parameters
         if sqlite3.sqlite_version_info < SQLITE_LEAST:
             raise Unsupported(
                 f"the fence needs SQLite 3.35 or newer, but {sqlite3.sqlite_version} is installed"
             )
-        if _begins_by_itself(connection):
+        self._path = ""
+        self._has_attachments = False
+        if self._connection is not None:
+            self._prepare()
+
+    def _open(self) -> None:
+        super()._open()
+        try:
+            self._prepare()
+        except BaseException:
+            self._source.close()
+            raise
+
+    def _prepare(self) -> None:
+        """Check a new connection, and create the table."""
+        if _begins_by_itself(self._connection):
             raise InvalidInput(
                 "connection",
                 "starts transactions implicitly",
                 "open it with isolation_level=None, or autocommit=True",
             )
-        self._connection = connection
-        self._pid = os.getpid()
-        self._turn = Turn(name)
         self._wait_s = self._read("pragma busy_timeout")[0] / 1000
         self._path = str(self._read("pragma database_list")[2] or "")
+        databases = "select 1 from pragma_database_list where name not in ('main', 'temp')"
+        self._has_attachments = self._read(databases) is not None
         self._read("select count(*) from sqlite_master")
         if self._read("pragma locking_mode")[0] != "exclusive":  # a shared lock would replace that one
             take_inherited_locks(self._path)
-        with self._transaction() as cursor:
-            cursor.execute(self._check.schema)
-
-    def _ask(self, cursor: sqlite3.Cursor, token: int, holder: str) -> Any:
+        turn = self._source.connection_turn()
+        turn.acquire(self.name, self._wait_s)
         try:
+            self._reject_open_transaction()
+            self._read(self._check.schema)
+        finally:
+            turn.release()
+
+    def _ask(self, token: int, holder: str, cursor: sqlite3.Cursor) -> Any:
+        """Begin the transaction as a savepoint, whose name tells it from one that the block begins.
+
+        The check takes the write lock, so no other write comes between it and the commit. After BEGIN, a savepoint
+        would copy each changed page in WAL mode, so BEGIN is only used to lock attached databases too.
+        """
+        try:
+            if self._has_attachments:
+                cursor.execute("begin immediate")
+            cursor.execute("savepoint incumbent_fence")
             return self._check.ask(cursor, token, holder)
         except sqlite3.Error as error:
-            raise EngineUnavailable(f"{self.name}: the database is not available: {error}") from error
+            raise self._unavailable(error) from error
 
     def _kept(self) -> Any:
+        """This takes neither the write lock nor a turn, so it also works inside a block."""
+        source = self._source
+        if source.connect is not None:
+            source.check_process()
+        if source.current is None:
+            with source.fence_turn.taken(self._wait_s):
+                if source.current is None:
+                    self._open()
         return self._read(*self._state)
 
     def _read(self, statement: str, parameters: Any = ()) -> Any:
@@ -93,68 +128,64 @@ class Fence(SqlFence[sqlite3.Cursor]):
         try:
             rows = cursor.execute(statement, parameters).fetchall()
         except sqlite3.Error as error:
-            raise EngineUnavailable(f"{self.name}: the database is not available: {error}") from error
+            raise self._unavailable(error) from error
         return rows[0] if rows else None
 
-    @contextmanager
-    def _transaction(self) -> Iterator[sqlite3.Cursor]:
-        """A transaction that takes the write lock first (IMMEDIATE), so that no other write comes between the check and the commit."""
-        self._refuse_fork("use it")
-        with self._turn.taken(self._wait_s):
-            if self._connection.in_transaction:
-                raise InvalidInput("connection", "is already in a transaction", "commit or roll back first")
-            cursor = self._connection.cursor()
-            try:
-                cursor.execute("begin immediate")
-            except sqlite3.Error as error:
-                raise EngineUnavailable(
-                    f"{self.name}: the database is not available: {self._why(error)}"
-                ) from error
-            try:
-                yield cursor
-            except BaseException:
-                self._refuse_fork("end its parent's transaction")
-                self._roll_back()
-                raise
-            self._refuse_fork("end its parent's transaction")
-            self._commit()
+    def _reject_open_transaction(self) -> None:
+        if self._connection.in_transaction:
+            raise InvalidInput("connection", "is already in a transaction", "commit or roll back first")
+
+    def _start(self) -> sqlite3.Cursor:
+        self._reject_open_transaction()
+        cursor: sqlite3.Cursor = self._connection.cursor()
+        return cursor
+
+    def _check_still_open(self) -> None:
+        """Only the commit finds out whether the open transaction is still the fence's."""
+        try:
+            is_open = self._connection.in_transaction
+        except sqlite3.ProgrammingError as error:
+            raise self._ended_early("a closed connection") from error
+        if not is_open:
+            raise self._ended_early(_ENDINGS)
 
     def _commit(self) -> None:
-        if not self._connection.in_transaction:
-            raise OutcomeUnknown(
-                f"{self.name}: the block ended the transaction itself; its later writes were not fenced"
-            )
         try:
-            self._connection.execute("commit")  # with autocommit=True, commit() and rollback() do nothing
+            self._connection.execute("release incumbent_fence")
+            self._end("commit")
+        except sqlite3.IntegrityError:
+            raise  # a deferred foreign key of the caller's tables failed
         except sqlite3.Error as error:
-            # SQLITE_BUSY: a reader still holds its lock, so nothing was committed, and the transaction can be rolled back.
-            busy = error.sqlite_errorcode == sqlite3.SQLITE_BUSY
-            reader = reader_of(self._path) if busy else None
-            self._roll_back()
-            if busy:
-                who = "a reader" if reader is None else describe(reader)
-                raise EngineUnavailable(f"{self.name}: {who} kept the database locked: {error}") from error
-            raise OutcomeUnknown(f"{self.name}: the commit failed: {error}") from error
+            if "no such savepoint" in str(error):
+                raise self._ended_early(_ENDINGS) from error
+            if _code(error) != sqlite3.SQLITE_BUSY:
+                raise OutcomeUnknown(f"{self.name}: the commit failed: {error}") from error
+            reader = reader_of(self._path)  # it still holds its lock, so nothing was committed
+            who = "a reader" if reader is None else describe(reader)
+            raise EngineUnavailable(f"{self.name}: {who} kept the database locked: {error}") from error
 
-    def _roll_back(self) -> None:
+    def _end(self, how: str) -> None:
         if self._connection.in_transaction:
-            self._connection.execute("rollback")
+            self._connection.execute(how)  # with autocommit=True, commit() and rollback() do nothing
 
-    def _why(self, error: sqlite3.Error) -> str:
-        if error.sqlite_errorcode != sqlite3.SQLITE_BUSY:
+    def _is_read_only(self, error: Exception) -> bool:
+        return _code(error) == sqlite3.SQLITE_READONLY
+
+    def _unavailable(self, error: Exception) -> EngineUnavailable:
+        return EngineUnavailable(f"{self.name}: the database is not available: {self._why(error)}")
+
+    def _why(self, error: Exception) -> str:
+        if _code(error) != sqlite3.SQLITE_BUSY:
             return str(error)
         if (writer := writer_of(self._path)) is not None:
             return f"{error}: timed out after {self._wait_s} s; {describe(writer)} holds the lock"
         return f"{error}: another writer did not end its transaction in {self._wait_s} s; is that process stopped?"
 
-    def _refuse_fork(self, what: str) -> None:
-        """Raises InvalidInput in a forked child: if a child ended the parent's transaction, it would delete the parent's journal."""
-        if os.getpid() != self._pid:
-            raise InvalidInput(
-                "connection",
-                f"a forked child cannot {what}",
-                "open a new one in the child, or end the child with os._exit",
-            )
+
+def _code(error: Exception) -> int:
+    """Return SQLite's primary result code. An error that the Python module raises by itself has none."""
+    extended: int = getattr(error, "sqlite_errorcode", 0)
+    return extended & 0xFF
 
 
 def _begins_by_itself(connection: sqlite3.Connection) -> bool:

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from typing import Final
 
 from incumbent.errors import EngineUnavailable, InvalidInput
@@ -28,15 +27,20 @@ class Turn:
         self._name = name
         self._lock = threading.Lock()
 
-    @contextmanager
-    def taken(self, wait_s: float) -> Iterator[None]:
-        """Raises EngineUnavailable when another write of this process does not end in time: nothing was written."""
+    def taken(self, wait_s: float) -> AbstractContextManager[None]:
+        """Wait for the turn, which the caller's `with` block then ends.
+
+        Raises EngineUnavailable if another write of this process does not end in time.
+        """
         if not self._lock.acquire(timeout=wait_s):
             raise EngineUnavailable(
                 f"{self._name}: another write through this fence did not finish in {wait_s} s; check for "
                 "nested writes"
             )
-        try:
-            yield
-        finally:
-            self._lock.release()
+        return self
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, *_: object) -> None:
+        self._lock.release()

@@ -21,6 +21,19 @@ OF_REDIS: Final = (suite("tests/fencing/test_redis.py"),)
 OF_SQLITE: Final = (suite("tests/fencing/test_sqlite.py"),)
 
 HOLDER: Final = "fencing/lock_holder.py"
+CONNECTION: Final = "fencing/connection.py"
+SQL_FENCE: Final = "fencing/sqlfence.py"
+SQLITE: Final = "fencing/sqlite.py"
+
+
+def leaving(driver):
+    test = "test_a_late_write_is_rejected_or_reported_unless_the_guide_calls_it_unprotected"
+    return (suite(f"tests/fencing/test_leaving.py::{test}[{driver}]"),)
+
+
+def of_connections(test):
+    return (suite(f"tests/fencing/test_connections.py::{test}"),)
+
 
 FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
@@ -206,15 +219,15 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a transaction that failed passes for committed",
         POSTGRES,
-        '            self._execute("select 1")\n',
-        "            pass\n",
+        "            current_id = self._current_id()\n",
+        "            current_id = self._transaction_id\n",
         OF_POSTGRES,
     ),
     Mutant(
         "a fence closes a connection that was given to it",
-        "fencing/server.py",
-        "        if self._connect is not None and self._connection is not None:\n            lost",
-        "        if self._connection is not None:\n            lost",
+        CONNECTION,
+        "        if self.connect is None or self.current is None:\n",
+        "        if self.current is None:\n",
         OF_POSTGRES,
     ),
     Mutant(
@@ -245,5 +258,178 @@ FENCES: Final[tuple[Mutant, ...]] = (
         'raise OutcomeUnknown(\n                f"{self.name}: the write was sent',
         'raise EngineUnavailable(\n                f"{self.name}: the write was sent',
         OF_REDIS,
+    ),
+    Mutant(
+        "a PostgreSQL block continues in another transaction unnoticed",
+        POSTGRES,
+        "if current_id != self._transaction_id:",
+        "if False:",
+        leaving("psycopg"),
+        promises=("P33",),
+    ),
+    Mutant(
+        "an SQLite block continues in another transaction unnoticed",
+        SQLITE,
+        'self._connection.execute("release incumbent_fence")',
+        "pass",
+        leaving("sqlite3"),
+        promises=("P33",),
+    ),
+    Mutant(
+        "a MySQL block continues in another transaction unnoticed",
+        "fencing/mysql.py",
+        'self._execute("release savepoint incumbent_fence")',
+        "pass",
+        leaving("pymysql"),
+        promises=("P33",),
+    ),
+    Mutant(
+        "a block that committed and closed its PostgreSQL connection is told that nothing was written",
+        POSTGRES,
+        "if was_closed(self._connection):",
+        "if False:",
+        leaving("psycopg"),
+    ),
+    Mutant(
+        "a block that closed its MySQL connection is told that nothing was written",
+        "fencing/mysql.py",
+        "if was_closed(self._connection):",
+        "if False:",
+        leaving("pymysql"),
+    ),
+    Mutant(
+        "a block that committed and lost its connection is told that nothing was written",
+        POSTGRES,
+        "if is_in_transaction(unwrapped(self._connection)) is False:",
+        "if False:",
+        OF_POSTGRES,
+    ),
+    Mutant(
+        "a block that committed and ignored an error is told that nothing was written",
+        POSTGRES,
+        'if self._outcome() == "committed":',
+        "if False:",
+        OF_POSTGRES,
+    ),
+    Mutant(
+        "any error of a PostgreSQL commit passes for a rollback",
+        POSTGRES,
+        'self._outcome() == "aborted"',
+        "True",
+        OF_POSTGRES,
+    ),
+    Mutant(
+        "a pipelined commit is not awaited",
+        POSTGRES,
+        "elif is_pipelined(self._connection):",
+        "elif False:",
+        OF_POSTGRES,
+    ),
+    Mutant(
+        "a fence commits the writes of a wrapped connection's open transaction",
+        POSTGRES,
+        " and self._current_id() is not None",
+        " and False",
+        of_connections("test_a_wrapped_connections_transaction_is_only_continued_if_it_has_not_written"),
+        promises=("P33",),
+    ),
+    Mutant(
+        "a check outside a transaction is silent",
+        SQL,
+        "if is_in_transaction(connection_of(cursor)) is False:",
+        "if False:",
+        leaving("sqlite3"),
+        promises=("P33",),
+    ),
+    Mutant(
+        "a fence's check outside a transaction is silent",
+        POSTGRES,
+        "        warn_outside_transaction(cursor)\n",
+        "",
+        OF_POSTGRES,
+    ),
+    Mutant(
+        "fences on one connection do not take turns",
+        CONNECTION,
+        "self._turns.setdefault(id(connection), ConnectionTurn(connection))",
+        "ConnectionTurn(connection)",
+        of_connections("test_fences_on_one_connection_take_turns_and_lose_no_write"),
+    ),
+    Mutant(
+        "a fence waits for the block that it is nested in",
+        CONNECTION,
+        "if user is not None and user[0] == thread:",
+        "if False:",
+        of_connections("test_a_fence_inside_another_ones_block_is_rejected_and_leaves_its_transaction"),
+    ),
+    Mutant(
+        "a forked child writes on its parent's connection",
+        CONNECTION,
+        "            self.current = None\n            self.fence_turn",
+        "            self.fence_turn",
+        of_connections("test_a_forked_child_opens_its_own_connection_and_leaves_its_parents"),
+    ),
+    Mutant(
+        "a fork without Python's hooks is not noticed",
+        CONNECTION,
+        "            if os.getpid() != self.pid:\n",
+        "            if False:\n",
+        of_connections("test_a_child_that_was_forked_without_pythons_hooks_opens_its_own_connection"),
+    ),
+    Mutant(
+        "a function returns the parent's connection to a child",
+        CONNECTION,
+        "if id(connection) in _known.inherited:",
+        "if False:",
+        of_connections("test_a_child_is_not_given_its_parents_connection"),
+    ),
+    Mutant(
+        "a child finalizes its parent's connection",
+        CONNECTION,
+        "        ctypes.pythonapi.Py_IncRef(ctypes.py_object(connection))\n",
+        "",
+        of_connections("test_a_child_that_exits_normally_inside_a_block_leaves_its_parents_transaction"),
+    ),
+    Mutant(
+        "a child commits its parent's block",
+        SQL_FENCE,
+        "                if has_forked:\n",
+        "                if False:\n",
+        OF_SQLITE,
+    ),
+    Mutant(
+        "a fence stays on a read-only server",
+        SQL_FENCE,
+        "and self._is_read_only(error.__cause__):",
+        "and False:",
+        of_connections("test_a_fence_leaves_a_read_only_postgresql_in_its_next_call"),
+    ),
+    Mutant(
+        "an SQLite write does not lock attached databases",
+        SQLITE,
+        "if self._has_attachments:",
+        "if False:",
+        OF_SQLITE,
+    ),
+    Mutant(
+        "a large result of a Redis batch is rounded",
+        "fencing/redisscript.py",
+        "math.abs(result) >= 2^53",
+        "false",
+        OF_REDIS,
+    ),
+    Mutant(
+        "any failed Redis script passes for one that wrote nothing",
+        "fencing/redisscript.py",
+        "and 0 or 1, problem",
+        "and 0 or 0, problem",
+        OF_REDIS,
+    ),
+    Mutant(
+        "a FastAPI handler's stale token is a server error",
+        "fencing/asgi.py",
+        "error = sys.exception()",
+        "error = None",
+        OF_HTTP,
     ),
 )

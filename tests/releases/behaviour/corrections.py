@@ -144,13 +144,19 @@ RACES = {
 """Like REWORDED, for the set-up of a test that depends on timing."""
 
 NO_DETECTION = {'/engine", tmp_path': '/engine?detect_death=no", tmp_path'}
+# A test makes SQLite's commit fail, and the fence now commits by releasing a savepoint.
+FAILING_COMMIT = {"fencing/test_sqlite.py": {'statement == "commit"': 'statement.startswith("release")'}}
+# A test ends by expecting the limit that a fence with a function can't be used in a forked child.
+AFTER_A_FORK = {"fencing/test_mysql.py": {"fence.prime(6)) is InvalidInput": "fence.prime(6)) is None"}}
 SET_UPS = {
+    "0.3.0": FAILING_COMMIT,
     # The sidecar's tests need an engine that doesn't notice a killed container, and `local://` now does.
-    "0.4.0": {"sidecar/conftest.py": NO_DETECTION},
-    "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION},
-    "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION},
+    "0.4.0": {"sidecar/conftest.py": NO_DETECTION, **FAILING_COMMIT, **AFTER_A_FORK},
+    "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FAILING_COMMIT, **AFTER_A_FORK},
+    "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FAILING_COMMIT, **AFTER_A_FORK},
+    "0.7.0": {**FAILING_COMMIT, **AFTER_A_FORK},
 }
-"""Like REWORDED, for a set-up that relied on a limit which no longer exists."""
+"""Like REWORDED, for a test that relied on an internal detail, or on a limit which no longer exists."""
 
 BOTH = {
     "a holder renewed so rarely that a short outage ended its term": (
@@ -165,6 +171,11 @@ BOTH = {
 ABANDONED_BY_CLOSE = (
     "closing a cluster stopped renewing and guarding the session of work that was still running"
 )
+REJECTED_COMMIT = {
+    "a commit that a read-only MySQL had rejected was reported as an unknown outcome": (
+        "fencing/test_mysql.py::test_a_rejected_commit_leaves_the_connection_as_it_was",
+    ),
+}
 CORRECTED = {
     "0.3.0": {
         **BOTH,
@@ -187,6 +198,7 @@ CORRECTED = {
     },
     "0.4.0": {
         **BOTH,
+        **REJECTED_COMMIT,
         "a campaign that was never entered, and so held nothing, was dropped without a warning": (
             "leadership/test_lifetimes.py::test_a_forked_child_connects_by_itself_and_inherits_no_term",
         ),
@@ -217,6 +229,7 @@ CORRECTED = {
         ABANDONED_BY_CLOSE: ("sidecar/test_alive.py::test_a_holder_that_closes_while_its_work_runs",),
     },
     "0.5.0": {
+        **REJECTED_COMMIT,
         ABANDONED_BY_CLOSE: (
             "guardian/sidecar/test_alive.py::test_a_holder_that_closes_while_its_work_runs",
         ),
@@ -225,6 +238,8 @@ CORRECTED = {
             "releases/behaviour/test_cases.py::test_blocking_run_returns_the_context_manager",
         ),
     },
+    "0.6.0": REJECTED_COMMIT,
+    "0.7.0": REJECTED_COMMIT,
 }
 """By release and wrong result: the beginnings of the ids of the tests that expect it. They have to fail."""
 
