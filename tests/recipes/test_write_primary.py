@@ -55,6 +55,24 @@ def test_the_client_follows_failovers_and_a_stale_write_is_rejected(tmp_path):
         assert sorted(database.execute("select * from notes")) == [("a",), ("b",), ("c",)]
 
 
+@pytest.mark.slow
+def test_a_standby_outlasts_a_primary_that_is_paused_inside_a_write(tmp_path):
+    primary, client = (program.save(tmp_path) for program in programs(PAGE))
+    url, port = f"local://{tmp_path}/engine", free_port()
+    with closing(sqlite3.connect(tmp_path / "notes.db", isolation_level=None)) as paused:
+        paused.execute("begin exclusive")  # the lock of a commit
+        command = [sys.executable, primary, url, str(port)]
+        with subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as standby:
+            try:
+                for _ in range(2):
+                    assert "database is locked" in standby.stderr.readline()
+                paused.rollback()
+                said = subprocess.check_output([sys.executable, client, url, "a"], text=True, timeout=40)
+            finally:
+                standby.kill()
+    assert said == f"stored by 127.0.0.1:{port}\n"
+
+
 async def publish_with_a_ring(cluster):
     config = LeaderValue(cluster, "cache", "config")
     await Ring(cluster, "cache", node="a").serve(lambda term: config.set(term, "published"))
