@@ -255,8 +255,8 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a request to Redis without an answer passes for one that was not done",
         "fencing/redis.py",
-        'raise OutcomeUnknown(\n                f"{self.name}: the write was sent',
-        'raise EngineUnavailable(\n                f"{self.name}: the write was sent',
+        'raise OutcomeUnknown(\n                f"{self.name}: the write was sent, but no',
+        'raise EngineUnavailable(\n                f"{self.name}: the write was sent, but no',
         OF_REDIS,
     ),
     Mutant(
