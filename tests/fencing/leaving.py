@@ -14,7 +14,7 @@ import uuid
 import warnings
 from contextlib import closing, suppress
 
-from incumbent.errors import EngineUnavailable, StaleToken
+from incumbent.errors import EngineUnavailable
 from incumbent.fencing import mysql, postgres, sql, sqlite
 
 WAYS = ("commit", "rollback", "with", "script", "autocommit", "lost")
@@ -231,7 +231,7 @@ def session(cell, _):
     def check_token(_session, _transaction, connection):
         try:
             check_with_sqlalchemy(cell, connection)
-        except StaleToken:
+        except BaseException:
             connection.invalidate()
             raise
 

@@ -18,6 +18,7 @@ from incumbent.errors import EngineUnavailable, InvalidInput, StaleToken
 from incumbent.fencing import mysql as on_mysql
 from incumbent.fencing import postgres as on_postgres
 from incumbent.fencing import sqlite as on_sqlite
+from incumbent.fencing.lock_holder import own_descriptors
 from tests.fencing.forking import in_a_child
 from tests.fencing.packages import DRIVERS
 from tests.servers.mysql import DATABASE, PASSWORD, USER, mysql
@@ -25,6 +26,36 @@ from tests.servers.postgres import PRIMARY, postgres
 from tests.surroundings.programs import SRC, installed
 
 pytestmark = pytest.mark.slow
+
+
+WORKER_OF_SQLITE = """
+import os, subprocess, sys
+from incumbent.errors import IncumbentError
+from incumbent.fencing.sqlite import Fence
+
+fence = Fence(connect, "e")
+fence.prime(1)
+parents = fence
+if sys.argv[1] == "own":
+    parents = connect()
+    parents.execute("select * from runs").fetchall()
+closed, closing = os.pipe()
+if os.fork():
+    parents.close()
+    os.write(closing, b"x")
+    sys.exit(os.wait()[1])
+os.read(closed, 1)
+try:
+    with fence.write(1) as cursor:
+        cursor.execute("insert into runs values ('worker')")
+        path = cursor.execute("pragma database_list").fetchall()[0][2]
+    successor = f"import sqlite3; sqlite3.connect({path!r}, isolation_level=None).execute('update incumbent_fence set token = 2')"
+    subprocess.run([sys.executable, "-c", successor], check=True)
+    fence.prime(1)
+except IncumbentError as error:
+    print(type(error).__name__, flush=True)
+os._exit(0)
+"""
 
 
 class Database:
@@ -134,6 +165,13 @@ def database(request, tmp_path):
 
 only_postgresql = pytest.mark.parametrize("database", ["postgresql"], indirect=True)
 only_servers = pytest.mark.parametrize("database", ["postgresql", "mysql"], indirect=True)
+only_sqlite = pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+given_or_returned = pytest.mark.parametrize(
+    ("database", "is_function"),
+    # SQLite's fence closes what a function has returned after each call.
+    [("postgresql", False), ("postgresql", True), ("mysql", False), ("mysql", True), ("sqlite", False)],
+    indirect=["database"],
+)
 
 
 def put(cursor, note):
@@ -145,7 +183,7 @@ def write(fence, note, token=1):
         put(cursor, note)
 
 
-@pytest.mark.parametrize("is_function", [False, True])
+@given_or_returned
 def test_fences_on_one_connection_take_turns_and_lose_no_write(database, is_function):
     connection = database.connect()
 
@@ -162,7 +200,7 @@ def test_fences_on_one_connection_take_turns_and_lose_no_write(database, is_func
     assert database.notes() == sorted(f"{order}-{n}" for order in range(4) for n in range(40) if n % 5)
 
 
-@pytest.mark.parametrize("is_function", [False, True])
+@given_or_returned
 def test_a_fence_inside_another_ones_block_is_rejected_and_leaves_its_transaction(database, is_function):
     connection = database.connect()
     outer = database.fence(connection, "outer")
@@ -207,6 +245,7 @@ def test_fences_on_a_proxy_for_each_threads_connection_do_not_wait_for_each_othe
     assert database.notes() == ["b"]
 
 
+@only_servers
 def test_a_forked_child_opens_its_own_connection_and_leaves_its_parents(database):
     """P75."""
     fence = database.fence(database.connect, "e")
@@ -247,7 +286,7 @@ def test_a_child_that_was_forked_without_pythons_hooks_opens_its_own_connection(
     assert database.notes() == ["child"]
 
 
-@pytest.mark.parametrize("is_function", [False, True])
+@given_or_returned
 def test_a_child_is_not_given_its_parents_connection(database, is_function):
     """P75."""
     connection = database.connect()
@@ -320,13 +359,65 @@ def test_a_fence_connects_again_once_in_each_call_while_mysql_is_read_only(datab
     assert database.notes() == ["new primary"]
 
 
-@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
-def test_a_fence_leaves_a_read_only_sqlite_connection(database):
+@only_sqlite
+def test_a_worker_is_fenced_on_sqlite_after_its_parent_has_closed_the_fence(database):
+    """P33, P75: the last connection to close deletes the write-ahead log."""
+    program = f"{database.code}\n{WORKER_OF_SQLITE}"
+    assert subprocess.check_output([sys.executable, "-c", program, "fence"], text=True) == "StaleToken\n"
+    assert (database.notes(), database.ask("pragma integrity_check")) == (["worker"], [("ok",)])
+
+
+@only_sqlite
+@pytest.mark.linux
+def test_a_child_is_rejected_if_sqlite_would_use_its_parents_deleted_log(database):
+    """P33, P75."""
+    program = f"{database.code}\n{WORKER_OF_SQLITE}"
+    assert subprocess.check_output([sys.executable, "-c", program, "own"], text=True) == "InvalidInput\n"
+    assert (database.notes(), database.ask("pragma integrity_check")) == ([], [("ok",)])
+
+
+@only_sqlite
+def test_a_child_is_rejected_on_sqlite_if_a_block_ran_during_its_fork(database):
     fence = database.fence(database.connect, "e")
-    fence.prime(1)
-    database.opened[0].execute("pragma query_only = on")
-    write(fence, "kept")
-    assert database.notes() == ["kept"]
+    with fence.write(1) as cursor:
+        put(cursor, "parent")
+        assert in_a_child(lambda: fence.prime(1)) is InvalidInput
+    assert database.notes() == ["parent"]
+
+
+@only_sqlite
+def test_rows_that_a_block_left_unread_do_not_keep_sqlite_open(database):
+    with database.fence(database.connect, "e").write(1) as cursor:
+        cursor.execute("select 1 from sqlite_master").fetchone()
+    assert own_descriptors(str(database.path)) == []
+
+
+@only_servers
+def test_a_child_only_uses_a_sqlalchemy_pool_after_disposing_of_its_parents(database):
+    """P75."""
+    engine = sqlalchemy.create_engine(database.url)
+    database.stack.callback(engine.dispose)
+    engine.connect().close()
+    fence = database.fence(engine.raw_connection, "e")
+
+    def dispose_and_write():
+        engine.dispose(close=False)
+        write(fence, "child")
+
+    assert in_a_child(lambda: write(fence, "on the parent's connection")) is InvalidInput
+    assert in_a_child(dispose_and_write) is None
+    assert database.notes() == ["child"]
+
+
+@only_postgresql
+def test_reading_the_fence_keeps_the_settings_of_a_wrapped_connection(database):
+    engine = sqlalchemy.create_engine(database.url, poolclass=sqlalchemy.NullPool)
+    with closing(engine.raw_connection()) as connection:
+        connection.cursor().execute("set search_path = public, tenant")
+        fence = database.fence(connection, "e")
+        assert fence.highest() == 0
+        with fence.write(1) as cursor:
+            assert cursor.execute("show search_path").fetchall() == [("public, tenant",)]
 
 
 @only_postgresql

@@ -101,7 +101,9 @@ async def test_sqlalchemy(tmp_path: Path) -> None:
 
 
 async def test_an_orm_session_is_checked_after_each_commit_and_stays_rejected(tmp_path):
-    engine = sqlalchemy.create_engine(f"sqlite:///{tmp_path}/orders.db", poolclass=sqlalchemy.NullPool)
+    engine = sqlalchemy.create_engine(
+        f"sqlite:///{tmp_path}/orders.db?timeout=0.05", poolclass=sqlalchemy.NullPool
+    )
     check = Check("scheduler")
     insert = sqlalchemy.text("insert into runs values (1)")
     with closing(sqlite3_with_runs(f"{tmp_path}/orders.db")) as other:
@@ -112,7 +114,12 @@ async def test_an_orm_session_is_checked_after_each_commit_and_stays_rejected(tm
             session.execute(insert)
             session.commit()
             check.run(other.cursor(), TOKEN + 1)
+            with pytest.raises(sqlalchemy.exc.OperationalError, match="locked"):
+                session.execute(insert)
             other.commit()
+            with pytest.raises(sqlalchemy.exc.PendingRollbackError):
+                session.execute(insert)
+            session.rollback()
             with pytest.raises(StaleToken):
                 session.execute(insert)
             with pytest.raises(sqlalchemy.exc.PendingRollbackError):
@@ -190,6 +197,29 @@ print(flask_app.test_client().post("/", headers={{"Fencing-Token": "7"}}).status
 @pytest.mark.slow
 def test_the_handler_for_flask_gives_412():
     assert output_of(IN_FLASK.format(handler=SECTIONS["HTTP"][1]), FLASK) == ["412"]
+
+
+IN_DJANGO = """
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.test import RequestFactory
+from django.urls import path
+from incumbent.fencing import memory, wsgi
+
+def write(request):
+    raise StaleToken("scheduler", 7, 9)
+
+urlpatterns = [path("", write)]
+settings.configure(ROOT_URLCONF="__main__", MIDDLEWARE=["__main__.StaleTokenMiddleware"], ALLOWED_HOSTS=["*"])
+environ = RequestFactory().post("/", headers={"Fencing-Token": "7"}).environ
+wsgi.Fenced(get_wsgi_application(), memory.Fence("scheduler"))(environ, lambda status, _: print(status))
+"""
+
+
+@pytest.mark.slow
+def test_the_middleware_for_django_gives_412():
+    output = subprocess.check_output([sys.executable, "-c", SECTIONS["HTTP"][2] + IN_DJANGO], text=True)
+    assert output == "412 Precondition Failed\n"
 
 
 def test_the_examples_idle_limits_are_below_the_clients_ttl():

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fastapi import FastAPI, Response
+from fastapi import Depends, FastAPI, Response
 
 from incumbent.errors import EngineUnavailable, InvalidInput, StaleToken, Unsupported
 from incumbent.fencing import asgi, wsgi
@@ -210,6 +210,19 @@ def test_a_stale_token_of_a_fastapi_handler_gives_412(fence, exclusive, is_outer
 
     status, body = ask_fastapi(fence, handler, is_outermost=is_outermost, exclusive=exclusive)
     assert (status, json.loads(body)["highest"]) == (412, "9")
+
+
+def test_a_stale_token_at_the_end_of_a_dependency_with_the_scope_function_gives_412(fence):
+    def batch():
+        yield
+        raise StaleToken("scheduler", 7, 9)
+
+    dependency = Depends(batch, scope="function")
+
+    def handler(_=dependency):
+        return "saved"
+
+    assert ask_fastapi(fence, handler)[0] == 412
 
 
 def test_other_server_errors_of_a_fastapi_handler_stay_its_own(fence):

@@ -6,7 +6,9 @@ import asyncio
 import signal
 import socket
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -14,6 +16,7 @@ import redis as client_library
 from redis import asyncio as client_on_a_loop
 from redis.backoff import NoBackoff
 from redis.retry import Retry
+from redis.sentinel import SentinelConnectionPool
 
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, StaleToken, Unsupported
 from incumbent.fencing import redisscript
@@ -83,6 +86,17 @@ class TestRedis(LastingSuite):
 @pytest.fixture
 def fence(connect: Connect) -> Fence:
     return Fence(connect(), "scheduler")
+
+
+@contextmanager
+def demoted(server):
+    with socket.socket() as unresponsive:
+        unresponsive.bind(("127.0.0.1", 0))
+        server.ask("REPLICAOF", *map(str, unresponsive.getsockname()))
+        try:
+            yield
+        finally:
+            server.ask("REPLICAOF", "NO", "ONE")
 
 
 def test_a_block_is_one_step_and_has_its_replies(connect: Connect, fence: Fence) -> None:
@@ -180,6 +194,24 @@ def test_a_result_that_cannot_be_decoded_is_not_reported_as_a_failure(connect):
     assert connect().get("a") == b"written"
 
 
+@pytest.mark.parametrize(
+    "error", ["{err = 'READONLY order is archived'}", "{err = 'OOM: quota'}", "{err = {}}"]
+)
+def test_a_scripts_own_error_after_a_write_is_an_unknown_outcome(fence, error):
+    with pytest.raises(OutcomeUnknown):
+        fence.run(5, f"redis.call('SET', KEYS[1], 1) error({error})", ["a"])
+
+
+def test_a_primary_that_sentinel_has_demoted_is_unavailable(server, connect):
+    address = server.addresses[PRIMARY]
+    pool = SentinelConnectionPool("any", SimpleNamespace(discover_master=lambda _: address), socket_timeout=5)
+    fence = Fence(client_library.Redis(connection_pool=pool), "scheduler")
+    fence.prime(5)
+    with demoted(server), pytest.raises(EngineUnavailable, match="rejected"):
+        fence.prime(6)
+    pool.disconnect()
+
+
 def test_an_error_that_a_script_returns_is_its_result_with_a_warning(fence):
     with pytest.warns(RuntimeWarning, match="returned an error"):
         assert "no funds" in str(fence.run(5, "return redis.error_reply('no funds')"))
@@ -189,15 +221,9 @@ def test_an_error_that_a_script_returns_is_its_result_with_a_warning(fence):
 def test_a_demoted_server_is_unavailable_and_the_next_write_connects_again(server, connect, token):
     fence = Fence(connect(client_name="fenced"), "scheduler")
     fence.prime(5)
-    with socket.socket() as silent:
-        silent.bind(("127.0.0.1", 0))
-        server.ask("REPLICAOF", *map(str, silent.getsockname()))
-        try:
-            (before,) = (each["id"] for each in connect().client_list() if each["name"] == "fenced")
-            with pytest.raises(EngineUnavailable, match="read only replica"):
-                fence.run(token, "return redis.call('SET', KEYS[1], 1)", ["a"])
-        finally:
-            server.ask("REPLICAOF", "NO", "ONE")
+    (before,) = (each["id"] for each in connect().client_list() if each["name"] == "fenced")
+    with demoted(server), pytest.raises(EngineUnavailable, match="read only replica"):
+        fence.run(token, "return redis.call('SET', KEYS[1], 1)", ["a"])
     fence.prime(token)
     assert max(int(each["id"]) for each in connect().client_list() if each["name"] == "fenced") > int(before)
 

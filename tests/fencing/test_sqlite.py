@@ -276,8 +276,8 @@ def test_a_function_is_called_on_first_use_and_its_connection_is_checked(databas
             fence.prime(1)
     fence = Fence(lambda: connect(database), "scheduler")
     assert fence.highest() == 0
-    with fence.write(5):
-        assert fence.highest() == 5
+    fence.prime(5)
+    assert fence.highest() == 5
 
 
 def test_a_file_that_is_no_database_is_reported(tmp_path: Path) -> None:

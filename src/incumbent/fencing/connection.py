@@ -11,7 +11,7 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from incumbent.errors import EngineUnavailable, InvalidInput
-from incumbent.fencing.drivers import behind_proxy
+from incumbent.fencing.drivers import behind_proxy, pool_of
 from incumbent.fencing.turn import Turn
 from incumbent.system import callbacks, native
 from incumbent.system.fork import call_in_child
@@ -89,6 +89,8 @@ class ConnectionSource:
         self.connect: Final[Callable[[], Any] | None] = None if is_given else source
         self.current: Any = source if is_given else None
         self.fence_turn = Turn(name)
+        self.was_open_at_fork = False
+        self._parents_pool: object = None
         self._name = name
         self.pid = os.getpid()
         self._connection_turn: ConnectionTurn | None = None
@@ -98,6 +100,8 @@ class ConnectionSource:
         if self.current is not None:
             _known.inherit(self.current)
         if self.connect is not None:
+            self.was_open_at_fork |= self.current is not None
+            self._parents_pool = pool_of(self.connect)
             self.current = None
             self.fence_turn = Turn(self._name)
             self.pid = os.getpid()
@@ -111,6 +115,15 @@ class ConnectionSource:
         with _known.lock:  # uWSGI forks without calling Python's hooks
             if os.getpid() != self.pid:
                 self.on_forked()
+
+    def check_pool(self) -> None:
+        """Raises InvalidInput if `connect` could return one of the parent's idle connections."""
+        if self._parents_pool is not None and pool_of(self.connect) is self._parents_pool:
+            raise InvalidInput(
+                "connection",
+                "would come from a pool that was created before a fork",
+                "call engine.dispose(close=False) in the child",
+            )
 
     def connection_turn(self) -> ConnectionTurn:
         connection = behind_proxy(self.current)

@@ -30,6 +30,12 @@ def behind_proxy(connection: Any) -> Any:
     return getattr(connection.cursor, "__self__", connection)
 
 
+def pool_of(connect: object) -> object:
+    """Return the current pool of SQLAlchemy's `engine.raw_connection`, and None for another function."""
+    engine: Any = getattr(connect, "__self__", None)
+    return engine.pool if hasattr(engine, "raw_connection") else None
+
+
 def libpq_status(connection: Any) -> int | None:
     """Return the state of the transaction with psycopg 2 or 3, and otherwise None."""
     return getattr(getattr(connection, "info", None), "transaction_status", None)

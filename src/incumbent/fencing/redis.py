@@ -261,9 +261,8 @@ class Fence:
             raise EngineUnavailable(f"{self.name}: Redis rejected the write: {error}") from error
         except self._failed as error:
             connection.disconnect()
-            if (
-                getattr(error, "status_code", None) is not None
-            ):  # the server answered: it has too many clients, or is loading its data
+            is_busy = getattr(error, "status_code", None) is not None  # too many clients, or loading its data
+            if is_busy or "previous master is now a slave" in str(error):  # Sentinel's form of READONLY
                 raise EngineUnavailable(f"{self.name}: Redis rejected the write: {error}") from error
             raise OutcomeUnknown(
                 f"{self.name}: the write was sent, but no response arrived: {error}"

@@ -76,9 +76,12 @@ end
 local keys, args = {unpack(KEYS, 2)}, {unpack(ARGV, 3)}
 local ok, result = pcall(body, keys, args)
 if ok then return {1, result} end
-local problem = type(result) == 'table' and result.err or tostring(result)
-local before_any_write = {READONLY = true, NOREPLICAS = true, MISCONF = true, OOM = true}
-return {2, before_any_write[string.match(problem, '^[A-Z]*')] and 0 or 1, problem}
+local problem = tostring(type(result) == 'table' and result.err or result)
+local before_any_write = {"READONLY You can't write", 'NOREPLICAS Not enough', 'MISCONF ', 'OOM command not allowed'}
+for _, beginning in ipairs(before_any_write) do
+  if string.find(problem, beginning, 1, true) == 1 then return {2, 0, problem} end
+end
+return {2, 1, problem}
 """
 
 

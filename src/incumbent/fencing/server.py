@@ -6,7 +6,7 @@ from abc import abstractmethod
 from contextlib import suppress
 from typing import Any, Final
 
-from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput
+from incumbent.errors import EngineUnavailable, IncumbentError, InvalidInput, OutcomeUnknown
 from incumbent.fencing.sqlfence import SqlFence, TokenCheck
 from incumbent.fencing.turn import WAIT_MAX_S, check_wait
 
@@ -45,7 +45,10 @@ class ServerFence(SqlFence[Any]):
 
     def _kept(self) -> Any:
         with self._transaction(self._read_state) as (_, row):
-            self._roll_back()
+            try:
+                self._commit()  # a rollback would undo settings that the caller has made, such as `search_path`
+            except OutcomeUnknown as error:
+                raise EngineUnavailable(str(error)) from error  # nothing was written
         return row
 
     def _read_state(self, cursor: Any) -> Any:

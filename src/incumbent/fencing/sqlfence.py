@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
 from incumbent.fencing.connection import ConnectionSource, opened_before_fork
@@ -42,6 +42,7 @@ class SqlFence(ABC, Generic[C]):
     """The fence of one election in one database. The block of `write` gets a cursor of the driver."""
 
     exclusive: bool = True
+    _keeps_connection: ClassVar[bool] = True  # between calls, if the fence opened it
 
     def __init__(self, check: TokenCheck, connection: Any, wait_s: float) -> None:
         self._check = check
@@ -154,10 +155,13 @@ class SqlFence(ABC, Generic[C]):
                         raise
                     return
                 finally:
+                    if source.connect is not None and not self._keeps_connection and os.getpid() == pid:
+                        source.close(is_usable=True)
                     turn.release()
 
     def _open(self) -> None:
         assert self._source.connect is not None
+        self._source.check_pool()
         try:
             connection = self._source.connect()
         except Exception as error:  # the driver's error class is known only from a connection
@@ -198,6 +202,10 @@ class SqlFence(ABC, Generic[C]):
             "fenced. Use a savepoint to recover from an error, and one write() for each commit"
         )
 
+    def _is_read_only(self, error: Exception) -> bool:  # noqa: ARG002
+        """Whether the driver's error means that the server accepts no writes."""
+        return False
+
     def _finish(self, cursor: C) -> None:
         """Called when a block has ended, in any way."""
 
@@ -220,10 +228,6 @@ class SqlFence(ABC, Generic[C]):
     @abstractmethod
     def _end(self, how: str) -> None:
         """`how` is "commit" or "rollback". Raises the driver's errors."""
-
-    @abstractmethod
-    def _is_read_only(self, error: Exception) -> bool:
-        """Whether the driver's error means that this connection can't write."""
 
     @abstractmethod
     def _kept(self) -> Any:

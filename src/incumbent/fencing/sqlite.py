@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final
 
 from incumbent.errors import EngineUnavailable, InvalidInput, OutcomeUnknown, Unsupported
@@ -16,7 +17,7 @@ from incumbent.fencing.lock_holder import describe, reader_of, writer_of
 from incumbent.fencing.refusals import OnRefused
 from incumbent.fencing.sql import TABLE, Check
 from incumbent.fencing.sqlfence import SqlFence
-from incumbent.fencing.sqlite_fork import take_inherited_locks
+from incumbent.fencing.sqlite_fork import reject_deleted_index, take_inherited_locks
 from incumbent.fencing.turn import WAIT_S
 
 SQLITE_LEAST: Final = (3, 35)
@@ -27,14 +28,14 @@ _ENDINGS: Final = "a commit, a rollback, executescript() or an ignored error"
 class Fence(SqlFence[sqlite3.Cursor]):
     """Protects an SQLite database from the former leaders of one election.
 
-    Threads can share the fence if the connection was opened with ``check_same_thread=False``. To check the
+    Threads can share a connection that was opened with ``check_same_thread=False``. To check the
     token in a transaction of your own, use `incumbent.fencing.sql`.
 
     Args:
         connection: A connection in autocommit mode (``isolation_level=None``, or ``autocommit=True`` from
             Python 3.12), because `write` manages the transaction. Its ``timeout`` limits how long a write
-            waits for another one. You can also pass a function that opens one. The fence then connects on
-            first use and again after a fork, and you must call `close`.
+            waits for another one. You can also pass a function that opens a new one. The fence then opens
+            and closes a connection in each call, so that threads and forked children can use it.
         name: The election's name.
         table: The table that stores the tokens, created if necessary. The default is ``incumbent_fence``.
         on_refused: A function to call for each rejected write.
@@ -44,6 +45,8 @@ class Fence(SqlFence[sqlite3.Cursor]):
         Unsupported: SQLite is older than 3.35.
         EngineUnavailable: Another writer didn't finish in time, or the file is not a database.
     """
+
+    _keeps_connection = False  # a child can't safely open a database that was open during its fork
 
     def __init__(
         self,
@@ -66,6 +69,10 @@ class Fence(SqlFence[sqlite3.Cursor]):
             self._prepare()
 
     def _open(self) -> None:
+        if self._source.was_open_at_fork:  # SQLite would wait forever for its copy of the parent's locks
+            raise InvalidInput(
+                "connection", "was in use during a fork", "fork while no thread is in a write() block"
+            )
         super()._open()
         try:
             self._prepare()
@@ -88,6 +95,7 @@ class Fence(SqlFence[sqlite3.Cursor]):
         self._read("select count(*) from sqlite_master")
         if self._read("pragma locking_mode")[0] != "exclusive":  # a shared lock would replace that one
             take_inherited_locks(self._path)
+            reject_deleted_index(self._path)
         turn = self._source.connection_turn()
         turn.acquire(self.name, self._wait_s)
         try:
@@ -111,15 +119,15 @@ class Fence(SqlFence[sqlite3.Cursor]):
             raise self._unavailable(error) from error
 
     def _kept(self) -> Any:
-        """This takes neither the write lock nor a turn, so it also works inside a block."""
-        source = self._source
-        if source.connect is not None:
-            source.check_process()
-        if source.current is None:
-            with source.fence_turn.taken(self._wait_s):
-                if source.current is None:
-                    self._open()
-        return self._read(*self._state)
+        if self._source.connect is None:
+            return self._read(*self._state)  # without a turn, so that it also works inside a block
+        with self._transaction(lambda _: self._read(*self._state)) as (_, row):
+            return row
+
+    def _finish(self, cursor: sqlite3.Cursor) -> None:
+        if self._source.connect is not None:
+            with suppress(sqlite3.ProgrammingError):  # the block may have closed the connection
+                cursor.close()  # unread rows would keep the file open
 
     def _read(self, statement: str, parameters: Any = ()) -> Any:
         """The first row, or None."""
@@ -167,9 +175,6 @@ class Fence(SqlFence[sqlite3.Cursor]):
     def _end(self, how: str) -> None:
         if self._connection.in_transaction:
             self._connection.execute(how)  # with autocommit=True, commit() and rollback() do nothing
-
-    def _is_read_only(self, error: Exception) -> bool:
-        return _code(error) == sqlite3.SQLITE_READONLY
 
     def _unavailable(self, error: Exception) -> EngineUnavailable:
         return EngineUnavailable(f"{self.name}: the database is not available: {self._why(error)}")

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from incumbent.errors import InvalidInput
 from incumbent.fencing.lock_holder import SHARED_FIRST, SHARED_SIZE, own_descriptors
 from incumbent.system.linux import fcntl
 
@@ -28,6 +29,24 @@ def take_inherited_locks(database: str) -> None:
         if descriptors and not _has_locks(path):
             with suppress(OSError):  # another process is recovering the log; SQLite waits for that by itself
                 fcntl.lockf(descriptors[0], fcntl.LOCK_SH | fcntl.LOCK_NB, size, start)
+
+
+def reject_deleted_index(database: str) -> None:
+    """Raises InvalidInput if it was too late for those locks: the log was deleted, and SQLite still uses its inherited index.
+
+    Its writes would miss those of other processes, and corrupt the database. Only Linux shows this.
+    """
+    index = f"{database}-shm"
+    if not database or own_descriptors(index):
+        return
+    for link in Path("/proc/self/fd").glob("*"):
+        with suppress(OSError):  # closed meanwhile
+            if str(link.readlink()) == f"{index} (deleted)":
+                raise InvalidInput(
+                    "connection",
+                    f"shares a deleted write-ahead log with a connection to {database} from before a fork",
+                    "close all connections to it before you fork",
+                )
 
 
 def _has_locks(path: str) -> bool:

@@ -421,8 +421,8 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "any failed Redis script passes for one that wrote nothing",
         "fencing/redisscript.py",
-        "and 0 or 1, problem",
-        "and 0 or 0, problem",
+        "return {2, 1, problem}",
+        "return {2, 0, problem}",
         OF_REDIS,
     ),
     Mutant(
@@ -431,5 +431,33 @@ FENCES: Final[tuple[Mutant, ...]] = (
         "error = sys.exception()",
         "error = None",
         OF_HTTP,
+    ),
+    Mutant(
+        "an SQLite fence keeps its connection open for a fork",
+        SQLITE,
+        "_keeps_connection = False",
+        "_keeps_connection = True",
+        of_connections("test_a_worker_is_fenced_on_sqlite_after_its_parent_has_closed_the_fence"),
+    ),
+    Mutant(
+        "a child writes to SQLite through a deleted log",
+        SQLITE,
+        "            reject_deleted_index(self._path)\n",
+        "",
+        of_connections("test_a_child_is_rejected_if_sqlite_would_use_its_parents_deleted_log"),
+    ),
+    Mutant(
+        "a child takes its parent's connection from a pool",
+        SQL_FENCE,
+        "        self._source.check_pool()\n",
+        "",
+        of_connections("test_a_child_only_uses_a_sqlalchemy_pool_after_disposing_of_its_parents"),
+    ),
+    Mutant(
+        "reading a fence undoes the connection's search path",
+        "fencing/server.py",
+        "self._commit()  # a rollback",
+        "self._roll_back()  # a rollback",
+        of_connections("test_reading_the_fence_keeps_the_settings_of_a_wrapped_connection"),
     ),
 )
