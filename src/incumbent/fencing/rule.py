@@ -71,7 +71,7 @@ def parse_token(text: str) -> int:
 
 def check_holder(holder: str) -> str:
     """Check the name of the candidate that writes; "" if it is not known. Raises InvalidInput."""
-    if len(_encoded("holder", holder)) > HOLDER_BYTES_MAX:
+    if holder != "" and len(_encoded("holder", holder)) > HOLDER_BYTES_MAX:
         raise InvalidInput("holder", "is too long", f"use at most {HOLDER_BYTES_MAX} bytes of UTF-8")
     return holder
 

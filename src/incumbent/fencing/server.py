@@ -103,6 +103,9 @@ class ServerFence(SqlFence[Any]):
         )
 
     @abstractmethod
+    def _check_still_open(self) -> None: ...
+
+    @abstractmethod
     def _start_on_server(self) -> Any:
         """Begin a transaction, and return a cursor. Raises InvalidInput and the driver's errors."""
 

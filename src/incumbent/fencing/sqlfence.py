@@ -206,6 +206,9 @@ class SqlFence(ABC, Generic[C]):
         """Whether the driver's error means that the server accepts no writes."""
         return False
 
+    def _check_still_open(self) -> None:
+        """Raise unless the current transaction is the one with the check, if `_commit` can't tell."""
+
     def _finish(self, cursor: C) -> None:
         """Called when a block has ended, in any way."""
 
@@ -216,10 +219,6 @@ class SqlFence(ABC, Generic[C]):
     @abstractmethod
     def _ask(self, token: int, holder: str, cursor: C) -> Any:
         """Return the row of the check. Raises InvalidInput, EngineUnavailable."""
-
-    @abstractmethod
-    def _check_still_open(self) -> None:
-        """Raise unless the current transaction is the one with the check."""
 
     @abstractmethod
     def _commit(self) -> None:

@@ -148,19 +148,13 @@ class Fence(SqlFence[sqlite3.Cursor]):
         cursor: sqlite3.Cursor = self._connection.cursor()
         return cursor
 
-    def _check_still_open(self) -> None:
-        """Only the commit finds out whether the open transaction is still the fence's."""
-        try:
-            is_open = self._connection.in_transaction
-        except sqlite3.ProgrammingError as error:
-            raise self._ended_early("a closed connection") from error
-        if not is_open:
-            raise self._ended_early(_ENDINGS)
-
     def _commit(self) -> None:
         try:
             self._connection.execute("release incumbent_fence")
-            self._end("commit")
+            if self._has_attachments:
+                self._end("commit")
+        except sqlite3.ProgrammingError as error:
+            raise self._ended_early("a closed connection") from error
         except sqlite3.IntegrityError:
             raise  # a deferred foreign key of the caller's tables failed
         except sqlite3.Error as error:

@@ -271,7 +271,7 @@ FENCES: Final[tuple[Mutant, ...]] = (
         "an SQLite block continues in another transaction unnoticed",
         SQLITE,
         'self._connection.execute("release incumbent_fence")',
-        "pass",
+        'self._end("commit")',
         leaving("sqlite3"),
         promises=("P33",),
     ),
@@ -407,8 +407,8 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "an SQLite write does not lock attached databases",
         SQLITE,
-        "if self._has_attachments:",
-        "if False:",
+        'cursor.execute("begin immediate")',
+        'cursor.execute("begin")',
         OF_SQLITE,
     ),
     Mutant(
