@@ -205,7 +205,7 @@ def ask_fastapi(fence, handler, *, is_outermost=True, **options):
 @pytest.mark.parametrize("is_outermost", [True, False])
 @pytest.mark.parametrize("exclusive", [False, True])
 def test_a_stale_token_of_a_fastapi_handler_gives_412(fence, exclusive, is_outermost):
-    def handler():
+    async def handler():
         raise StaleToken("scheduler", 7, 9)
 
     status, body = ask_fastapi(fence, handler, is_outermost=is_outermost, exclusive=exclusive)
@@ -213,22 +213,28 @@ def test_a_stale_token_of_a_fastapi_handler_gives_412(fence, exclusive, is_outer
 
 
 def test_a_stale_token_at_the_end_of_a_dependency_with_the_scope_function_gives_412(fence):
-    def batch():
+    async def batch():
         yield
         raise StaleToken("scheduler", 7, 9)
 
     dependency = Depends(batch, scope="function")
 
-    def handler(_=dependency):
+    async def handler(_=dependency):
         return "saved"
 
     assert ask_fastapi(fence, handler)[0] == 412
 
 
 def test_other_server_errors_of_a_fastapi_handler_stay_its_own(fence):
-    assert ask_fastapi(fence, lambda: Response("own", 500)) == (500, b"own")
+    async def responds():
+        return Response("own", 500)
+
+    async def raises():
+        raise ZeroDivisionError
+
+    assert ask_fastapi(fence, responds) == (500, b"own")
     with pytest.raises(ZeroDivisionError):
-        ask_fastapi(fence, lambda: 1 / 0)
+        ask_fastapi(fence, raises)
 
 
 def test_the_token_goes_on_to_the_handlers_own_transaction(kind: str, fence: Fence, tmp_path: Path) -> None:

@@ -70,7 +70,7 @@ def cells_of(driver, login):
         paths.append(installed(mysql.CONNECTOR))
     elif driver == "mysqlclient":
         if mysql.VERSION == mysql.MARIADB:
-            pytest.skip("conda-forge's mysqlclient lacks the plugin for MariaDB's passwords")
+            pytest.skip("does not apply: conda-forge's mysqlclient can't log in to MariaDB")
         python = str(mysql.mysqlclient())
         paths.append(installed(CORE, python))
     done = subprocess.run(
