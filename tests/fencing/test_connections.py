@@ -386,6 +386,7 @@ def test_a_child_is_rejected_on_sqlite_if_a_block_ran_during_its_fork(database):
 
 
 @only_sqlite
+@pytest.mark.linux
 def test_rows_that_a_block_left_unread_do_not_keep_sqlite_open(database):
     with database.fence(database.connect, "e").write(1) as cursor:
         cursor.execute("select 1 from sqlite_master").fetchone()
@@ -407,6 +408,28 @@ def test_a_child_only_uses_a_sqlalchemy_pool_after_disposing_of_its_parents(data
     assert in_a_child(lambda: write(fence, "on the parent's connection")) is InvalidInput
     assert in_a_child(dispose_and_write) is None
     assert database.notes() == ["child"]
+
+
+DISPOSING_IN_A_HOOK = """
+import os, sys, sqlalchemy
+
+engine = sqlalchemy.create_engine(sys.argv[1])
+os.register_at_fork(after_in_child=lambda: engine.dispose(close=False))
+from incumbent.fencing.postgres import Fence
+
+fence = Fence(engine.raw_connection, "e")
+fence.prime(1)
+if os.fork() == 0:
+    fence.prime(2)
+    os._exit(0)
+os.wait()
+print(fence.highest())
+"""
+
+
+@only_postgresql
+def test_a_child_may_dispose_of_the_pool_in_a_hook_that_runs_before_ours(database):
+    assert subprocess.check_output([sys.executable, "-c", DISPOSING_IN_A_HOOK, database.url]) == b"2\n"
 
 
 @only_postgresql

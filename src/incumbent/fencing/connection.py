@@ -90,6 +90,7 @@ class ConnectionSource:
         self.current: Any = source if is_given else None
         self.fence_turn = Turn(name)
         self.was_open_at_fork = False
+        self._pool = pool_of(self.connect)  # in `on_forked`, the child may already have replaced it
         self._parents_pool: object = None
         self._name = name
         self.pid = os.getpid()
@@ -101,7 +102,7 @@ class ConnectionSource:
             _known.inherit(self.current)
         if self.connect is not None:
             self.was_open_at_fork |= self.current is not None
-            self._parents_pool = pool_of(self.connect)
+            self._parents_pool = self._pool
             self.current = None
             self.fence_turn = Turn(self._name)
             self.pid = os.getpid()
@@ -142,6 +143,7 @@ class ConnectionSource:
             problem = f"the function returned a {type(connection).__name__}, which has no cursor()"
             raise InvalidInput("connection", problem, ACCEPTED)
         self.current = connection
+        self._pool = pool_of(self.connect)
 
     def close(self, *, is_usable: bool = False) -> None:
         """Close the connection if the fence opened it, so that the next call opens a new one."""
