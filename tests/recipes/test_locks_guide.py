@@ -77,6 +77,7 @@ async def test_the_fastapi_handler(monkeypatch):
                 await asyncio.to_thread(election.operations.evict, holder.candidate)
                 assert (await request)[0] == 500
 
-            Check("lock/account-1", paramstyle="pyformat").run(db.cursor(), 2**62)
+            with db.transaction():
+                Check("lock/account-1", paramstyle="pyformat").run(db.cursor(), 2**62)
             assert (await deposit(app))[0] == 503
             assert db.execute("select balance from account").fetchone() == (10,)

@@ -148,13 +148,20 @@ NO_DETECTION = {'/engine", tmp_path': '/engine?detect_death=no", tmp_path'}
 FAILING_COMMIT = {"fencing/test_sqlite.py": {'statement == "commit"': 'statement.startswith("release")'}}
 # A test ends by expecting the limit that a fence with a function can't be used in a forked child.
 AFTER_A_FORK = {"fencing/test_mysql.py": {"fence.prime(6)) is InvalidInput": "fence.prime(6)) is None"}}
+# A test raises a fence outside a transaction. That now warns, and warnings are errors in the tests.
+WITH_A_TRANSACTION = {
+    "recipes/test_locks_guide.py": {
+        'Check("lock/account-1", ': 'with db.transaction(): Check("lock/account-1", '
+    }
+}
+FENCES = {**FAILING_COMMIT, **AFTER_A_FORK, **WITH_A_TRANSACTION}
 SET_UPS = {
     "0.3.0": FAILING_COMMIT,
     # The sidecar's tests need an engine that doesn't notice a killed container, and `local://` now does.
-    "0.4.0": {"sidecar/conftest.py": NO_DETECTION, **FAILING_COMMIT, **AFTER_A_FORK},
-    "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FAILING_COMMIT, **AFTER_A_FORK},
-    "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FAILING_COMMIT, **AFTER_A_FORK},
-    "0.7.0": {**FAILING_COMMIT, **AFTER_A_FORK},
+    "0.4.0": {"sidecar/conftest.py": NO_DETECTION, **FENCES},
+    "0.5.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FENCES},
+    "0.6.0": {"guardian/sidecar/conftest.py": NO_DETECTION, **FENCES},
+    "0.7.0": FENCES,
 }
 """Like REWORDED, for a test that relied on an internal detail, or on a limit which no longer exists."""
 
