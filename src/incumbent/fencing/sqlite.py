@@ -95,7 +95,8 @@ class Fence(SqlFence[sqlite3.Cursor]):
         self._read("select count(*) from sqlite_master")
         if self._read("pragma locking_mode")[0] != "exclusive":  # a shared lock would replace that one
             take_inherited_locks(self._path)
-            reject_deleted_index(self._path)
+            if self._read("pragma journal_mode")[0] == "wal":
+                reject_deleted_index(self._path)
         turn = self._source.connection_turn()
         turn.acquire(self.name, self._wait_s)
         try:

@@ -37,9 +37,13 @@ def reject_deleted_index(database: str) -> None:
     Its writes would miss those of other processes, and corrupt the database. Only Linux shows this.
     """
     index = f"{database}-shm"
-    if not database or own_descriptors(index):
+    if own_descriptors(index):
         return
-    for link in Path("/proc/self/fd").glob("*"):
+    try:
+        links = list(Path("/proc/self/fd").iterdir())
+    except OSError:
+        return
+    for link in links:
         with suppress(OSError):  # closed meanwhile
             if str(link.readlink()) == f"{index} (deleted)":
                 raise InvalidInput(

@@ -442,8 +442,8 @@ FENCES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a child writes to SQLite through a deleted log",
         SQLITE,
-        "            reject_deleted_index(self._path)\n",
-        "",
+        "reject_deleted_index(self._path)",
+        "pass",
         of_connections("test_a_child_is_rejected_if_sqlite_would_use_its_parents_deleted_log"),
     ),
     Mutant(
