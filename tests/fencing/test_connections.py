@@ -228,6 +228,19 @@ def test_the_wait_for_another_fence_on_the_connection_is_limited(database):
     assert database.notes() == ["kept"]
 
 
+@only_sqlite
+def test_a_new_sqlite_fence_leaves_the_files_alone_during_another_threads_block(database):
+    """Reading the journal mode counts as a write, which can make the block's commit fail."""
+    connection = database.connect()
+    connection.execute("pragma busy_timeout = 50")
+    statements = []
+    with database.fence(connection, "first").write(1), ThreadPoolExecutor(1) as thread:
+        connection.set_trace_callback(statements.append)
+        with pytest.raises(EngineUnavailable, match="another fence on this connection"):
+            thread.submit(database.fence, connection, "second").result()
+        assert [each for each in statements if "busy_timeout" not in each] == []
+
+
 @only_postgresql
 def test_fences_on_a_proxy_for_each_threads_connection_do_not_wait_for_each_other(database):
     """Like `django.db.connection`."""

@@ -89,6 +89,16 @@ class Fence(SqlFence[sqlite3.Cursor]):
                 "open it with isolation_level=None, or autocommit=True",
             )
         self._wait_s = self._read("pragma busy_timeout")[0] / 1000
+        turn = self._source.connection_turn()  # some pragmas would disturb another thread's transaction
+        turn.acquire(self.name, self._wait_s)
+        try:
+            self._reject_open_transaction()
+            self._inspect_files()
+            self._read(self._check.schema)
+        finally:
+            turn.release()
+
+    def _inspect_files(self) -> None:
         self._path = str(self._read("pragma database_list")[2] or "")
         databases = "select 1 from pragma_database_list where name not in ('main', 'temp')"
         self._has_attachments = self._read(databases) is not None
@@ -97,13 +107,6 @@ class Fence(SqlFence[sqlite3.Cursor]):
             take_inherited_locks(self._path)
             if self._read("pragma journal_mode")[0] == "wal":
                 reject_deleted_index(self._path)
-        turn = self._source.connection_turn()
-        turn.acquire(self.name, self._wait_s)
-        try:
-            self._reject_open_transaction()
-            self._read(self._check.schema)
-        finally:
-            turn.release()
 
     def _ask(self, token: int, holder: str, cursor: sqlite3.Cursor) -> Any:
         """Begin the transaction as a savepoint, whose name tells it from one that the block begins.
