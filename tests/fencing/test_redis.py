@@ -228,6 +228,15 @@ def test_a_demoted_server_is_unavailable_and_the_next_write_connects_again(serve
     assert max(int(each["id"]) for each in connect().client_list() if each["name"] == "fenced") > int(before)
 
 
+def test_on_refused_can_use_the_clients_only_connection(connect):
+    client = connect(max_connections=1)
+    fence = Fence(client, "scheduler", on_refused=lambda _: client.incr("rejected"))
+    fence.prime(5)
+    with pytest.raises(StaleToken):
+        fence.prime(4)
+    assert client.get("rejected") == b"1"
+
+
 def test_a_server_that_forgot_its_scripts_is_told_them_again(connect: Connect, fence: Fence) -> None:
     fence.prime(5)
     connect().script_flush()

@@ -223,13 +223,16 @@ class Fence:
     def _execute(self, words: Sequence[Value], token: int, holder: str) -> Any:
         connection = self._reached(self._get_connection)
         try:
-            return self._check.read(self._once(connection, words), token, holder)
+            reply = self._once(connection, words)
+            if int(reply[0]) != REFUSED:
+                return self._check.read(reply, token, holder)
         except EngineUnavailable as error:
             if "read only" in str(error):  # redis-py drops the code READONLY from some errors
                 connection.disconnect()  # after a switchover, the address leads to the new primary
             raise
         finally:
             self._pool.release(connection)
+        return self._check.read(reply, token, holder)  # calls `on_refused`, which may need the connection
 
     def _once(self, connection: Any, words: Sequence[Value]) -> Any:
         """Run the script by its digest, and send its text only if the server does not know it."""
