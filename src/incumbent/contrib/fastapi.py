@@ -39,6 +39,7 @@ from incumbent.leadership.term import Term
 from incumbent.recipes import blocking
 from incumbent.recipes.schedule import Schedule, policy_of, ticks_of
 from incumbent.recipes.ticks import Missed, Tick, Ticks
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 __all__ = ["leader_lifespan", "schedule_lifespan"]
@@ -221,7 +222,7 @@ def _lifespan(
                         return
                     started.set_result(None)
                 logger.exception("%s: this worker campaigns again in %s s", election, STAND_AGAIN_S)
-            await asyncio.sleep(STAND_AGAIN_S)
+            await sleep(STAND_AGAIN_S)
 
     @asynccontextmanager
     async def lifespan(_app: object) -> AsyncIterator[None]:

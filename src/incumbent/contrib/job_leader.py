@@ -46,6 +46,7 @@ from incumbent.leadership.term import Term
 from incumbent.system.backoff import Backoff
 from incumbent.system.portal import Job
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import Thread, daemon_thread, sleep
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -137,7 +138,7 @@ class JobLeader:
         self._step: tuple[int, float] | None = None  # the thread in `acting`, and when it last made progress
         self._resigned = ("", 0.0)  # why, and until when
 
-        self._thread: threading.Thread | None = None
+        self._thread: Thread | None = None
         self._pid = os.getpid()
         self._campaign: Job[None] | None = None
         self._stopped = threading.Event()
@@ -165,7 +166,7 @@ class JobLeader:
         # Not the client's name, or a scheduler would overlook the running jobs of an earlier one on that client.
         self._candidate = new_candidate()
         declare_election(self._name)
-        self._thread = threading.Thread(target=self._run, name=f"incumbent-jobs-{self._name}", daemon=True)
+        self._thread = daemon_thread(f"incumbent-jobs-{self._name}", self._run)
         self._thread.start()
         atexit.register(self._close_at_exit)
         if not wait:
@@ -452,8 +453,8 @@ class JobLeader:
     async def _stand_by(self, election: Election) -> None:
         reporting = start_task(self._report_leaders(election))
         try:
-            while not (self._stopped.is_set() or self._problem()):  # noqa: ASYNC110  - callbacks must be polled
-                await asyncio.sleep(STANDBY_LOOK_S)
+            while not (self._stopped.is_set() or self._problem()):
+                await sleep(STANDBY_LOOK_S)
             raise _Withdrawn
         finally:
             reporting.cancel()

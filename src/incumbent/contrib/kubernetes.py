@@ -36,6 +36,7 @@ from incumbent.errors import (
 from incumbent.leadership.support.environment import until_answered
 from incumbent.leadership.term import Term
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 __all__ = ["leader_endpoint"]
@@ -101,7 +102,7 @@ class _Endpoints:
     async def repair(self, address: str, term: Term) -> None:
         """Restore the address whenever something else removes it. Runs until cancelled."""
         while True:
-            await asyncio.sleep(REPAIR_INTERVAL_S)
+            await sleep(REPAIR_INTERVAL_S)
             try:
                 if term.is_valid and await self.write(address):
                     logger.warning("EndpointSlice %s was overwritten; restored %s", self._name, address)

@@ -26,6 +26,7 @@ from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.term import Term
 from incumbent.leadership.watch import follow_group
 from incumbent.recipes.lasting_member import LastingMember
+from incumbent.system.unmocked import sleep
 
 POLL_S: Final = 0.1
 """How often a former leader checks whether its jobs have finished."""
@@ -116,11 +117,11 @@ class RunningJobs:
                         self._stored = self._stored & runs
                         await member.say(_value(candidate, runs))
                         self._stored = runs
-                    await asyncio.sleep(POLL_S)
+                    await sleep(POLL_S)
             except IncumbentError as error:
                 about = f"{self._election}: cannot publish the running jobs, so a handover waits for them: "
                 attempts.failed(error, lasting_s=0.0, about=about)
-                await asyncio.sleep(RETRY_S)
+                await sleep(RETRY_S)
             finally:
                 self._stored = Counter()
                 await member.end()

@@ -15,6 +15,7 @@ import msgspec
 from incumbent.dashboard.reader import SharedReader
 from incumbent.recipes.tasks import first_end
 from incumbent.system.clock import wall_ms
+from incumbent.system.unmocked import sleep
 
 HEARTBEAT_S: Final = 1.0
 EVENT_PAUSE_S: Final = 0.05
@@ -86,7 +87,7 @@ class EventFeed:
                     message = {"status": status, "view": msgspec.Raw(view) if view != sent_view else None}
                     sent_view, sent_state, due_s = view, state, monotonic() + HEARTBEAT_S
                     yield b"data: " + msgspec.json.encode(message) + b"\n\n"
-                await asyncio.sleep(EVENT_PAUSE_S)
+                await sleep(EVENT_PAUSE_S)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(due_s - monotonic()):
                         await changed.wait()
@@ -135,7 +136,7 @@ class EventFeed:
         while self.sources.voters is not None:
             self._voters = await self.sources.voters()
             self.reader.index.notify()
-            await asyncio.sleep(VOTERS_S)
+            await sleep(VOTERS_S)
         await asyncio.Future()
 
     async def _examine(self) -> None:
@@ -150,4 +151,4 @@ class EventFeed:
             if faults != self._faults:
                 self._faults = faults
                 self.reader.index.notify()
-            await asyncio.sleep(HEARTBEAT_S)
+            await sleep(HEARTBEAT_S)

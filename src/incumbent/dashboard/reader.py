@@ -36,6 +36,7 @@ from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.recipes.tasks import first_end
 from incumbent.system.clock import wall_ms
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.dashboard")
@@ -117,7 +118,7 @@ class SharedReader:
                 if state != self._health.state:
                     logger.warning("cannot read the engine: %s", in_words(error))
                 self._set_health(EngineHealth(state, in_words(error)))
-            await asyncio.sleep(POLL_S)
+            await sleep(POLL_S)
 
     async def _follow(self) -> None:
         async with asyncio.timeout(REQUEST_S_MAX):
@@ -140,7 +141,7 @@ class SharedReader:
             listing_s = await self._list_once(engine)
             self._set_health(EngineHealth("live"))
             self._answered()
-            await asyncio.sleep(max(POLL_S, LIST_PAUSE_FACTOR * listing_s if self._tracked else 0))
+            await sleep(max(POLL_S, LIST_PAUSE_FACTOR * listing_s if self._tracked else 0))
             # With nothing to sweep, only listing shows that the engine still responds.
             until_s = monotonic() + ANNOUNCED_LIST_S
             while self.announced and self._tracked and not self._list_now.is_set() and monotonic() < until_s:
@@ -191,7 +192,7 @@ class SharedReader:
                     "falling back to polling, because the engine does not report changes: %s", error
                 )
                 self.announced = False
-            await asyncio.sleep(TICK_S)
+            await sleep(TICK_S)
         self._list_now.set()
         await asyncio.Future()
 
@@ -209,7 +210,7 @@ class SharedReader:
             if not self._pending:
                 self._has_pending.clear()
             await for_each_group(self._groups(names), read)
-            await asyncio.sleep(len(names) / ANNOUNCED_RATE_MAX)
+            await sleep(len(names) / ANNOUNCED_RATE_MAX)
 
     async def _sweep(self) -> None:
         count = max(2, round(self._poll_rate * TICK_S))
@@ -224,7 +225,7 @@ class SharedReader:
             )
             due = [name for name in names if self._tracked[name].read_s <= due_s]
             await self._read_all(self._groups(due[:count]))
-            await asyncio.sleep(next_s - monotonic())
+            await sleep(next_s - monotonic())
 
     def _groups(self, names: Sequence[str]) -> list[StoredGroup]:
         return [

@@ -18,6 +18,7 @@ from incumbent.dashboard.reader import SharedReader
 from incumbent.dashboard.security import RequestGate
 from incumbent.errors import InvalidInput
 from incumbent.net.address import Address, is_loopback, show_address
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.dashboard")
@@ -97,8 +98,8 @@ async def serve(
         finally:
             feed.close()
             feeding.cancel()
-            while not server.started and not serving.done():  # noqa: ASYNC110
-                await asyncio.sleep(0)  # uvicorn skips its shutdown if told to exit during its start
+            while not server.started and not serving.done():
+                await sleep(0)  # uvicorn skips its shutdown if told to exit during its start
             server.should_exit = True
             await asyncio.wait((serving, feeding))
 

@@ -17,6 +17,7 @@ from incumbent.demo.ports import reserve_port
 from incumbent.system.helper_call import call_of
 from incumbent.system.parent_death import die_with
 from incumbent.system.process_control import CONTINUE, STOP, send
+from incumbent.system.unmocked import sleep
 
 POLL_S: Final = 0.02
 LEAVE_TIMEOUT_S: Final = 5.0
@@ -46,7 +47,7 @@ class ExampleProcesses:
             try:
                 _, writer = await asyncio.open_connection(host, int(port))
             except OSError:
-                await asyncio.sleep(POLL_S)
+                await sleep(POLL_S)
             else:
                 writer.close()
                 return

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from abc import ABC, abstractmethod
 from typing import ClassVar, Generic, TypeVar
 
 from incumbent.engines.api import Ref
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
+from incumbent.system.unmocked import sleep
 
 R = TypeVar("R")
 C = TypeVar("C")
@@ -44,7 +44,7 @@ class BaseEnder(ABC, Generic[R, C]):
                     perhaps_ended = True
                 except self.retried:
                     pass
-            await asyncio.sleep(self.retry_pause_s)
+            await sleep(self.retry_pause_s)
 
     def server_of(self, ref: Ref) -> object:
         """Return a value that is equal for all sessions that one ender can end at the same time. Raises InvalidInput."""

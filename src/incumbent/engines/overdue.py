@@ -12,6 +12,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 from incumbent.engines.expiry import Sightings, Silence, WallTimes
 from incumbent.errors import IncumbentError, NotAllowed
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -105,7 +106,7 @@ class OverdueMarks(Generic[K]):
         while self.is_enabled:
             if self._due_s is None:
                 self._due_s = now_s() + rng.uniform(LOOK_EVERY_S / 2, LOOK_EVERY_S) * slowdown
-            await asyncio.sleep(self._due_s - now_s())
+            await sleep(self._due_s - now_s())
             self._due_s = None
             try:
                 sessions, is_watching = await look()

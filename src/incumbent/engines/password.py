@@ -11,7 +11,6 @@ The guardian is another process, so it can read a file but can't call a function
 
 from __future__ import annotations
 
-import asyncio
 import re
 import time
 from collections.abc import Awaitable, Callable
@@ -29,6 +28,7 @@ from incumbent.net.resolver import POLL_S, SLOW_S
 from incumbent.system import callbacks
 from incumbent.system.textfile import read_text
 from incumbent.system.threads import DaemonExecutor
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 T = TypeVar("T")
@@ -118,7 +118,7 @@ class PasswordFunction(Password):
         while not call.done() or call.cancelled():
             if time.monotonic() > end_s:
                 raise EngineUnavailable(f"the password function did not return within {within_s:g} s")
-            await asyncio.sleep(POLL_S)
+            await sleep(POLL_S)
         call.result()
 
     async def log_in(self, connect: Callable[[], Awaitable[T]]) -> T:

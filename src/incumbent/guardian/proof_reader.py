@@ -9,6 +9,7 @@ from typing import Final
 from incumbent.guardian.tree_proofs import MESSAGE, TreeState
 from incumbent.system.cgroup import Cgroup
 from incumbent.system.linux import os
+from incumbent.system.unmocked import sleep
 
 READ_MESSAGES: Final = 1024
 LOOK_EVERY_S: Final = 0.01
@@ -37,7 +38,7 @@ class ProofReader:
         while not all(cgroup.is_empty() for cgroup in cgroups):
             for cgroup in cgroups:
                 cgroup.kill()
-            await asyncio.sleep(LOOK_EVERY_S)
+            await sleep(LOOK_EVERY_S)
         for cgroup in cgroups:
             cgroup.remove()
         return True

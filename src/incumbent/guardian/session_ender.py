@@ -48,6 +48,7 @@ from incumbent.net.framing import FrameReader
 from incumbent.system.backoff import Backoff
 from incumbent.system.helper_link import ByteChannel
 from incumbent.system.process_watch import PidfdWatch, ProcessWatch, watch_process
+from incumbent.system.unmocked import sleep
 
 HELLO_TIMEOUT_S: Final = 10.0
 READ_BYTES: Final = 65536
@@ -207,7 +208,7 @@ async def end_session(one: Ender, ref: bytes, release_delay_s: float, timeout_s:
     """End a dead process's session after its release delay. Returns "" once it has ended, or else why it hasn't."""
     if release_delay_s:
         connecting = asyncio.wait_for(one.prepare(ref), release_delay_s + LOGIN_S_MAX)
-        await asyncio.gather(asyncio.sleep(release_delay_s), connecting, return_exceptions=True)
+        await asyncio.gather(sleep(release_delay_s), connecting, return_exceptions=True)
     backoff = Backoff(min_s=RETRY_MIN_S, max_s=RETRY_MAX_S)
     problem = f"the engine did not respond within {timeout_s:g} s"
     with suppress(TimeoutError):

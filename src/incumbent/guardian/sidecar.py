@@ -42,6 +42,7 @@ from incumbent.system.clock import boot_id
 from incumbent.system.linux import fcntl, os
 from incumbent.system.mounts import refuse_network_file_system
 from incumbent.system.threads import DaemonExecutor
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.guard")
@@ -121,7 +122,7 @@ class Sidecar:
                     if state != seen or loop.time() - scanned_s >= SCAN_S:
                         seen, scanned_s = state, loop.time()
                         self._scan(directory, scanned_s)
-                    await asyncio.sleep(POLL_S)
+                    await sleep(POLL_S)
             finally:
                 await asyncio.gather(*self._endings, return_exceptions=True)
                 for task in self._tasks:

@@ -20,6 +20,7 @@ from incumbent.system.fork import call_in_child
 from incumbent.system.linux import os
 from incumbent.system.process import process_start_ticks
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -107,7 +108,7 @@ class WatchdogClient:
         for _ in range(QUIT_LOOKS):
             if process.poll() is not None:
                 return
-            await asyncio.sleep(QUIT_TIMEOUT_S / QUIT_LOOKS)
+            await sleep(QUIT_TIMEOUT_S / QUIT_LOOKS)
         process.kill()
         process.wait()
 
@@ -165,7 +166,7 @@ class WatchdogClient:
                     break
                 except Unsupported as error:
                     logger.error("the watchdog was not replaced: %s", error)
-                    await asyncio.sleep(RESTART_PAUSE_S)
+                    await sleep(RESTART_PAUSE_S)
             else:
                 logger.critical(
                     "no watchdog process could be started again; on_stuck='kill' now works only while Python code runs"

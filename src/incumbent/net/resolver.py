@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import socket
 import time
@@ -14,6 +13,7 @@ from typing import Final
 
 from incumbent.system import native
 from incumbent.system.threads import DaemonExecutor
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 NAMES_MAX: Final = 256
@@ -65,7 +65,7 @@ async def resolve(host: str) -> list[str]:
     lookup, slow_s = name.refresh()
     pause_s = 0.0  # enough on a busy loop, where any other wait takes two turns
     while not lookup.done() and (not name.addresses or time.monotonic() < slow_s):
-        await asyncio.sleep(pause_s)
+        await sleep(pause_s)
         pause_s = POLL_S
     if not name.addresses:
         lookup.result()

@@ -16,6 +16,7 @@ from typing import Final, Generic, TypeVar
 from incumbent.errors import EngineUnavailable
 from incumbent.net.pool import ConnectionPool
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -102,7 +103,7 @@ class SharedConnections(Generic[C]):
         if urgent:
             self._owed_until_s = 0.0
         elif self._waiting[False]:
-            await asyncio.sleep(0)  # those that were woken go first
+            await sleep(0)  # those that were woken go first
         try:
             if connection := self._take_idle(urgent) or await self._wait(urgent):
                 return connection

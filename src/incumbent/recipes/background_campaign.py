@@ -17,6 +17,7 @@ from incumbent.leadership.support.environment import log
 from incumbent.leadership.term import Term
 from incumbent.system.backoff import Backoff
 from incumbent.system.portal import Job
+from incumbent.system.unmocked import sleep
 
 # ruff: noqa: SLF001  - runs on the election's own event loop
 
@@ -113,4 +114,4 @@ class BackgroundCampaign:
                 return
             except Exception as error:
                 log.error("%s: cannot campaign, retrying in %g s: %r", election.name, REJECTED_S, error)
-                await asyncio.sleep(REJECTED_S)
+                await sleep(REJECTED_S)

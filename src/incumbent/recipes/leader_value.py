@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 from typing import Final
@@ -15,6 +14,7 @@ from incumbent.leadership.context import ClientContext
 from incumbent.leadership.reports.listing import stored_groups
 from incumbent.leadership.term import Term
 from incumbent.recipes.planned_cell import PlannedCell
+from incumbent.system.unmocked import sleep
 
 VALUE_CELLS: Final = "incumbent-value/"
 LOSS_CHECK_S: Final = 0.1
@@ -89,6 +89,6 @@ async def change_as_leader(
         # It may only notice with its next renewal, so the wait depends on its own lease.
         wait_s = LOSS_TTLS_MAX * max(term.remaining(), context.outage_s)
         for _ in range(round(wait_s / LOSS_CHECK_S)):
-            await asyncio.sleep(LOSS_CHECK_S)
+            await sleep(LOSS_CHECK_S)
             term.check()
         raise

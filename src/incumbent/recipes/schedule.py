@@ -52,6 +52,7 @@ from incumbent.recipes.ticks import (
 )
 from incumbent.system import callbacks
 from incumbent.system.clock import wall_ms
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -204,7 +205,7 @@ class Schedule:
             cell = await self._read()
             if cell.value is None:
                 if await self._write(term, cell.version, self._record(term, self._wall(), ran=False)) is None:
-                    await asyncio.sleep(RETRY_S)
+                    await sleep(RETRY_S)
                 return
         last = decode(cell.value).at
         self._report.resume(cell.value, last)
@@ -232,7 +233,7 @@ class Schedule:
                 recorded = await self._record_and_run(work, tick, term, cell, is_stopping)
             if recorded is None:
                 with between_runs(term):
-                    await asyncio.sleep(RETRY_S)
+                    await sleep(RETRY_S)
                 return
             last = tick.at
             cell = recorded

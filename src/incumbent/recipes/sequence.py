@@ -23,6 +23,7 @@ from incumbent.leadership.term import Term
 from incumbent.recipes.engine_needs import check_guarantees
 from incumbent.recipes.leader_value import change_as_leader
 from incumbent.system import native
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -129,4 +130,4 @@ class Sequence:
                 "them; check the clocks of all hosts", self._name, ahead_us // 10**6,
             )  # fmt: skip
         if ahead_us > 0:
-            await asyncio.sleep(min(ahead_us, self._block) / 1e6)
+            await sleep(min(ahead_us, self._block) / 1e6)

@@ -19,6 +19,7 @@ from incumbent.system.cgroup import Cgroup
 from incumbent.system.helper_call import call_of
 from incumbent.system.linux import socket
 from incumbent.system.syscalls import memfd_create
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")
@@ -246,7 +247,7 @@ class CommandTree:
             if told_s is not None and self._loop.time() >= told_s:
                 told_s = None
                 self._on_report(TreeReport.UNDEAD, left[0] if left else 0)
-            await asyncio.sleep(LOOK_EVERY_S)
+            await sleep(LOOK_EVERY_S)
         if cgroup is not None:
             cgroup.remove()
         say(self._proofs.writing, TreeState.DEAD, self._plan.id)

@@ -29,6 +29,7 @@ from incumbent.errors import (
 from incumbent.leadership.context import ClientContext
 from incumbent.leadership.reports.scheduled import ONCE_PER_CELL
 from incumbent.leadership.term import Term
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")
@@ -152,7 +153,7 @@ class OncePer:
                         )
                         break
                     problem = "no other host has started it. `incumbent why` shows what holds up the election"
-                    await asyncio.sleep(POLL_S)
+                    await sleep(POLL_S)
         logger.error("%s: a run is due but was not started here, and %s", self._election, problem)
 
     def _has_run(self, record: RunRecord) -> bool:

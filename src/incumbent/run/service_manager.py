@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import Mapping
 from contextlib import suppress
 
 from incumbent.system.linux import socket
+from incumbent.system.unmocked import sleep
 
 
 class ServiceManager:
@@ -31,4 +31,4 @@ class ServiceManager:
         """From the event loop, without which no lease is renewed: systemd restarts a supervisor that hangs."""
         while self._every_s:
             self.say("WATCHDOG=1")
-            await asyncio.sleep(self._every_s)
+            await sleep(self._every_s)

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from incumbent.system.linux import os, signal, signals_named
+from incumbent.system.unmocked import daemon_thread
 
 ENDING: Final = signals_named("TERM", "INT", "HUP", "QUIT")
 """These can end a supervisor while COMMAND is not running."""
@@ -68,7 +69,7 @@ def watch(on_signal: OnSignal) -> None:
                     partial(on_signal, info.si_signo, from_terminal=_is_from_terminal(info))
                 )
 
-    threading.Thread(target=wait, name="incumbent-signals", daemon=True).start()
+    daemon_thread("incumbent-signals", wait).start()
 
 
 def _is_from_terminal(info: signal.struct_siginfo) -> bool:

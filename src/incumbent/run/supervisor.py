@@ -47,6 +47,7 @@ from incumbent.server.http import TEXT, PageAnswer, StatusServer
 from incumbent.server.terms import pages
 from incumbent.system.backoff import Backoff
 from incumbent.system.linux import signal
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.run")
@@ -291,7 +292,7 @@ class Supervisor:
                     raise
                 logger.warning("%s; campaigning again", lost)
             self._manager.say("STATUS=waiting to be elected")
-            await asyncio.sleep(STAND_AGAIN_S)
+            await sleep(STAND_AGAIN_S)
             await self._prepare()
 
     @asynccontextmanager
@@ -300,8 +301,8 @@ class Supervisor:
 
         async def follow() -> None:
             assert self._cluster is not None
-            while self._cluster.last_error is None or self._source.refresh() == self._url:  # noqa: ASYNC110
-                await asyncio.sleep(URL_LOOK_S)
+            while self._cluster.last_error is None or self._source.refresh() == self._url:
+                await sleep(URL_LOOK_S)
             logger.warning("the URL has changed; connecting again")
             self._url_changed = True
             campaign.end(Reason.CLOSED)
@@ -332,7 +333,7 @@ class Supervisor:
                     raise
                 logger.warning("%s; trying again", error)
                 self._manager.say("READY=1", "STATUS=waiting for the engine")
-                await asyncio.sleep(STAND_AGAIN_S)
+                await sleep(STAND_AGAIN_S)
                 self._source.refresh()
 
     async def _prepared_health(self, stack: AsyncExitStack) -> HealthCommand | None:
@@ -396,7 +397,7 @@ class Supervisor:
                 history = context_of(self._cluster).history_writer
                 history.restarted(term.election, term.token, _exit_error(end.code))
                 await self._prepare()
-                await asyncio.sleep(pause_s)
+                await sleep(pause_s)
 
     def _report_outcome(self, term: Term, code: int) -> None:
         """Tell the history whether COMMAND finished, failed or was stopped."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import socket
 import sys
-import threading
 import time
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
@@ -20,6 +19,7 @@ from incumbent.errors import InvalidInput
 from incumbent.net.address import is_loopback
 from incumbent.net.connection_slots import ConnectionSlots
 from incumbent.system import callbacks
+from incumbent.system.unmocked import daemon_thread
 from incumbent.text import get_logger
 
 logger: Final = get_logger("incumbent")
@@ -64,7 +64,7 @@ class StatusServer:
             raise InvalidInput(
                 "listen", f"{listen[0]}:{listen[1]} cannot be bound: {error}", "use a free address"
             ) from error
-        self._thread = threading.Thread(target=self._server.serve_forever, name="incumbent-http", daemon=True)
+        self._thread = daemon_thread("incumbent-http", self._server.serve_forever)
 
     @property
     def address(self) -> tuple[str, int]:

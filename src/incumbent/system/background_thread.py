@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import queue
-import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from incumbent.system import native
+from incumbent.system.unmocked import Thread, daemon_thread
 
 T = TypeVar("T")
 
@@ -43,12 +43,12 @@ class BackgroundThread:
         self._id: int | None = None  # while it runs
         self._has_ended = False
         self._joiners: list[Inbox[None]] = []
-        self._thread: threading.Thread | None = None
+        self._thread: Thread | None = None
         run = partial(self._run, target)
         if native.is_patched():
             native.start_thread(name, run)
         else:
-            self._thread = threading.Thread(target=native.survive_patch, args=(run,), name=name, daemon=True)
+            self._thread = daemon_thread(name, partial(native.survive_patch, run))
             vars(self._thread).update(pydev_do_not_trace=keeps_leases, is_pydev_daemon_thread=keeps_leases)
             self._thread.start()
 

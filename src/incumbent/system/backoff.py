@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from incumbent.system.unmocked import sleep
+
 if TYPE_CHECKING:
     from random import Random
 
@@ -33,9 +35,8 @@ class Backoff:
         return pause_s if self._rng is None else self._rng.uniform(pause_s / 2, pause_s)
 
     async def pause(self) -> None:
-        import asyncio  # slow to import, and blocking callers never need it
 
-        await asyncio.sleep(self.next_s())
+        await sleep(self.next_s())
 
     def reset(self) -> None:
         self._pause_s = self._min_s

@@ -6,10 +6,12 @@ import ctypes
 import os
 import signal
 import sys
-import threading
 import time
 from contextlib import suppress
+from functools import partial
 from typing import Final
+
+from incumbent.system.unmocked import daemon_thread
 
 _PR_SET_PDEATHSIG: Final = 1  # linux/prctl.h
 
@@ -21,7 +23,7 @@ def die_with(parent_pid: int) -> None:
         if os.getppid() != parent_pid:  # it died before that
             os._exit(1)
     else:
-        threading.Thread(target=_exit_after, args=(parent_pid,), name="incumbent-parent", daemon=True).start()
+        daemon_thread("incumbent-parent", partial(_exit_after, parent_pid)).start()
 
 
 def _exit_after(pid: int) -> None:

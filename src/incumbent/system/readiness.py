@@ -17,6 +17,8 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any, Final, TypeVar
 
+from incumbent.system.unmocked import daemon_thread
+
 T = TypeVar("T")
 
 SOCKETS_MAX: Final = 500
@@ -62,7 +64,7 @@ async def on_selector_loop(work: Coroutine[Any, Any, T]) -> T:
 @cache
 def _selector_loop() -> asyncio.AbstractEventLoop:
     loop = asyncio.SelectorEventLoop()
-    threading.Thread(target=loop.run_forever, name="incumbent-selector-loop", daemon=True).start()
+    daemon_thread("incumbent-selector-loop", loop.run_forever).start()
     return loop
 
 
@@ -81,7 +83,7 @@ class SelectorThread:
         self._waits: dict[tuple[int, bool], _SocketWait] = {}
         self._woken, self._waking = socket.socketpair()
         self._waking.setblocking(False)
-        threading.Thread(target=self._run, name="incumbent-selector", daemon=True).start()
+        daemon_thread("incumbent-selector", self._run).start()
 
     def add(self, fd: int, callback: Callable[[], object], *, writing: bool) -> None:
         with self._lock:

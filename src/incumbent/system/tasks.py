@@ -9,6 +9,7 @@ from contextvars import Context, copy_context
 from typing import Any, TypeVar
 
 from incumbent.errors import Unsupported
+from incumbent.system.unmocked import sleep
 
 T = TypeVar("T")
 
@@ -53,5 +54,5 @@ def background_context() -> Context:
 
 
 async def _after_yielding(work: Coroutine[Any, Any, T]) -> T:
-    await asyncio.sleep(0)
+    await sleep(0)
     return await work

@@ -33,6 +33,7 @@ from incumbent.kv.api import (
 from incumbent.kv.machine import Machine
 from incumbent.ports import Clock
 from incumbent.system.clock import BoottimeClock, Deadlines
+from incumbent.system.unmocked import sleep
 from incumbent.voter.loop.watches import Watches
 
 SCHEME: Final = "memory"
@@ -187,7 +188,7 @@ class _MemoryLink:
             self._loop.call_soon_threadsafe(self._watches.wake_all)
 
     async def _arrive(self) -> None:
-        await asyncio.sleep(0)
+        await sleep(0)
         if self.cut:
             raise EngineUnavailable("the test has cut off this client")
         self._service.expire_due()

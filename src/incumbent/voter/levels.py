@@ -6,12 +6,12 @@ over an open connection.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from incumbent.ids import NodeId, name_of
 from incumbent.kv.api import FIRST_LEVEL, LEVEL
+from incumbent.system.unmocked import sleep
 from incumbent.voter.loop.driver import Driver
 from incumbent.voter.transport.formation import id_of
 from incumbent.voter.transport.frames import Hello
@@ -36,7 +36,7 @@ def level_of_all(me: NodeId, members: Iterable[NodeId], heard: Mapping[str, Hell
 async def keep_level(driver: Driver, heard: Callable[[], Mapping[str, Hello]]) -> None:
     """Raise the level in the log when all members can read more. Runs until it is cancelled."""
     while True:
-        await asyncio.sleep(LOOK_S)
+        await sleep(LOOK_S)
         level = level_of_all(driver.me, driver.summary().membership.everyone, heard())
         if driver.leadership.serving and level > FIRST_LEVEL:
             driver.raise_level(level)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from typing import Final
 
 from incumbent.errors import IncumbentError
 from incumbent.kv.api import GROUP_PREFIX, Range, prefix_end
+from incumbent.system.unmocked import sleep
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.loop.notes import logger
 from incumbent.voter.transport.access import AccessRule, rules_for
@@ -47,7 +47,7 @@ def covered_by(rules: Sequence[AccessRule], elections: Sequence[str]) -> dict[st
 async def warn_of_unused_rules(client: ClusterClient, rules: Sequence[AccessRule], node: str) -> None:
     """Log, once, which rules cover no election. A node that may not read them all tries again later: it may lead by then."""
     while True:
-        await asyncio.sleep(CHECK_AFTER_S)
+        await sleep(CHECK_AFTER_S)
         try:
             elections = await list_elections(client)
         except IncumbentError:

@@ -509,7 +509,7 @@ REPLICATION: Final[tuple[Mutant, ...]] = (
     Mutant(
         "a leader reads the cell after a lost write, and believes it",
         "recipes/standby/standby.py",
-        "                await asyncio.sleep(RETRY_S)\n                continue\n",
+        "                await sleep(RETRY_S)\n                continue\n",
         "                await self._context.ask(self._read_set)\n                return self._known\n",
         (suite("tests/recipes/standby/test_faults.py::test_a_write_of_the_set_that_lands_late_is_refused"),),
         promises=("P62",),

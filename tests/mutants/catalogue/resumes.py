@@ -100,8 +100,8 @@ RESUMES: Final[tuple[Mutant, ...]] = (
     Mutant(
         "what a dead process sent is not waited out when it is resumed",
         RESUME,
-        "        await asyncio.sleep(max(0, left_ns) / NS_PER_S)\n",
-        "        await asyncio.sleep(left_ns * 0)\n",
+        "        await sleep(max(0, left_ns) / NS_PER_S)\n",
+        "        await sleep(left_ns * 0)\n",
         (suite(OF_RESUME),),
         promises=("P44",),
     ),

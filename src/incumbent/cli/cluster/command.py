@@ -25,6 +25,7 @@ from incumbent.engines.url import read_url
 from incumbent.errors import EngineUnavailable, InvalidInput
 from incumbent.ids import ClusterName, NodeId, name_of
 from incumbent.net.tls import Tls, TlsFiles
+from incumbent.system.unmocked import sleep
 from incumbent.text import join_lines
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.client.operator import NodeReport, Operator
@@ -116,7 +117,7 @@ async def _digest(operator: Operator, _: argparse.Namespace) -> Output:
         loop = asyncio.get_running_loop()
         if len(by_index) <= 1 or loop.time() + DIGEST_PAUSE_S > operator.deadline:
             break
-        await asyncio.sleep(DIGEST_PAUSE_S)
+        await sleep(DIGEST_PAUSE_S)
     nodes = {
         name: {key: report[key] for key in ("index", "digest", "agreed", "split")}
         if isinstance(report, dict)

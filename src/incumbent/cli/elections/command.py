@@ -44,6 +44,7 @@ from incumbent.leadership.support.engine_status import RetryReport, in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.recipes.leader_value import read_values
 from incumbent.system import linux
+from incumbent.system.unmocked import sleep
 from incumbent.text import join_lines, one_line
 
 EXIT_NOT_SO: Final = 1
@@ -215,7 +216,7 @@ async def _until_stepped_down(election: Election, outcome: Outcome, timeout_s: f
                     return replace(outcome, code=ResultCode.FOREIGN)
                 if possible_holder(queue) not in drained:  # the history may lack a busy holder
                     return outcome
-                await asyncio.sleep(STEPPED_DOWN_POLL_S)
+                await sleep(STEPPED_DOWN_POLL_S)
     return replace(outcome, code=ResultCode.NOT_YET)
 
 

@@ -17,6 +17,7 @@ from incumbent.leadership.state.queue import QueueEntry
 from incumbent.recipes.cache_ring.node import SLOTS_CELL
 from incumbent.recipes.cache_ring.slots import decode_slots
 from incumbent.recipes.partitions.admin import read_overview, remove_node
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -43,10 +44,10 @@ async def until_drained(election: Election, outcome: Outcome, node: str, timeout
     """Return `outcome` once the node, or every node of that host, leads no partition."""
     try:
         async with asyncio.timeout(timeout_s):
-            while (found := await read_overview(_context(election), election.name)) and any(  # noqa: ASYNC110
+            while (found := await read_overview(_context(election), election.name)) and any(
                 is_called(one.leader, node) for one in found.sets
             ):
-                await asyncio.sleep(DRAINED_POLL_S)
+                await sleep(DRAINED_POLL_S)
     except TimeoutError:
         return Outcome(code=ResultCode.NOT_YET, candidate=node)
     if found and not any(is_called(name, node) for name in found.nodes):  # allowed: it may join later

@@ -28,6 +28,7 @@ from incumbent.leadership.reports.summary import ElectionKind, ElectionSummary
 from incumbent.leadership.support.engine_status import in_words
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.system.clock import wall_ms
+from incumbent.system.unmocked import sleep
 from incumbent.text import one_line
 
 COLUMNS: Final = ("NAME", "KIND", "LEADER", "TOKEN", "SINCE", "CANDIDATES", "STATE")
@@ -71,7 +72,7 @@ async def _list(url: str, arguments: argparse.Namespace) -> None:
                 shown = text
             if not arguments.watch:
                 return
-            await asyncio.sleep(interval_s)
+            await sleep(interval_s)
 
 
 async def _summaries(cluster: Cluster, prefix: str) -> list[ElectionSummary]:

@@ -48,6 +48,7 @@ from incumbent.leadership.hosts.body import error_of
 from incumbent.leadership.reasons import Reason
 from incumbent.leadership.term import Term
 from incumbent.system import callbacks, native
+from incumbent.system.unmocked import daemon_thread
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -215,7 +216,7 @@ class DispatchingScheduler(BaseScheduler):
             self._campaign = None
         if self._campaign is not None:
             self._started_s, self._starts_paused, self._is_looping = time.monotonic(), False, False
-            self._thread = threading.Thread(target=self._run_in_child, name="APScheduler", daemon=True)
+            self._thread = daemon_thread("APScheduler", self._run_in_child)
             self._thread.start()
 
     def _run_in_child(self) -> None:

@@ -24,6 +24,7 @@ from apscheduler.util import iscoroutinefunction_partial
 
 from incumbent.contrib.apscheduler.dispatch import POLL_S, DispatchingScheduler
 from incumbent.contrib.job_leader import STEP_S_MAX
+from incumbent.system.unmocked import daemon_thread
 
 
 class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
@@ -42,7 +43,7 @@ class LoopScheduler(DispatchingScheduler, AsyncIOScheduler):
         super().start(paused)
         # Jobs inherit the caller's context variables, as they do in APScheduler.
         run = partial(contextvars.copy_context().run, self._make_passes, self._event)
-        self._thread = threading.Thread(target=run, name="APScheduler", daemon=True)
+        self._thread = daemon_thread("APScheduler", run)
         self._thread.start()
 
     def _may_block(self) -> bool:

@@ -27,6 +27,7 @@ from incumbent.demo.time_limit import exit_code_of, waiting_for
 from incumbent.recipes.cache_ring import CacheRing
 from incumbent.recipes.cache_ring.slots import SLOTS, SlotView
 from incumbent.system.interrupt import run_interruptibly
+from incumbent.system.unmocked import sleep
 
 NODES: Final = "abc"
 SPARE: Final = "d"
@@ -61,7 +62,7 @@ class CacheRun:
             for number in range(CLIENTS):
                 playing = self.traffic.play(f"client-{number}", Random(rng.random()))
                 self._tasks.append(asyncio.create_task(playing))
-            await asyncio.sleep(QUIET_S)  # the first reads fill the cache
+            await sleep(QUIET_S)  # the first reads fill the cache
             yield
         finally:
             for task in self._tasks:
@@ -76,7 +77,7 @@ class CacheRun:
         await act()
         await self.settled(owners, SETTLED_TIMEOUT_S)
         moved = sum(map(str.__ne__, _names(before), _names(self._view))) / SLOTS
-        await asyncio.sleep(QUIET_S)
+        await sleep(QUIET_S)
         seen = self.traffic
         hits = seen.hits / max(1, seen.reads)
         print(
@@ -94,7 +95,7 @@ class CacheRun:
     async def settled(self, names: str, timeout_s: float) -> None:
         async with waiting_for(f"the nodes {', '.join(names)} to share the keys", timeout_s):
             while set(_names(self._view)) != set(names) or any(one.next for one in self._view.owners):
-                await asyncio.sleep(POLL_S)
+                await sleep(POLL_S)
                 for task in self._tasks:
                     if task.done():
                         task.result()  # why a client ended before its time

@@ -8,6 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
+from incumbent.system.unmocked import sleep
+
 DELAY_S: Final = 0.01
 
 SCHEMA: Final = (
@@ -36,7 +38,7 @@ class SlowStore:
         self._thread = ThreadPoolExecutor(1)
 
     async def read(self, key: str) -> str | None:
-        await asyncio.sleep(DELAY_S)
+        await sleep(DELAY_S)
         row = await asyncio.wrap_future(
             self._thread.submit(lambda: self._database.execute(READ, (key,)).fetchone())
         )
@@ -47,7 +49,7 @@ class SlowStore:
 
         Raises LateWrite if a later owner has loaded or written the key: this node slept on the way here.
         """
-        await asyncio.sleep(DELAY_S)
+        await sleep(DELAY_S)
         row = {"key": key, "value": value, "epoch": epoch}
         done = await asyncio.wrap_future(
             self._thread.submit(lambda: self._database.execute(WRITE, row).rowcount)

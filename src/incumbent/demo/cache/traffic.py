@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Iterable
 from random import Random
@@ -12,6 +11,7 @@ from incumbent.check.models import UNKNOWN, Operation
 from incumbent.demo.cache.client import CacheClient
 from incumbent.demo.cache.judge import ABSENT_VALUE, STORED, AskedOfCache
 from incumbent.errors import OutcomeUnknown
+from incumbent.system.unmocked import sleep
 
 KEYS: Final = 400
 WRITES: Final = 0.1
@@ -41,7 +41,7 @@ class CacheTraffic:
                     await self._write(client, name, key, f"{name}-{number}")
                 else:
                     await self._read(client, name, key)
-                await asyncio.sleep(self.pause_s * rng.random())
+                await sleep(self.pause_s * rng.random())
         finally:
             client.close()
 

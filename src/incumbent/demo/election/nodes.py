@@ -18,6 +18,7 @@ from incumbent.leadership.reports.recorder import CLOCK, Recorder
 from incumbent.system.helper_call import call_of
 from incumbent.system.helper_link import DETACHED
 from incumbent.system.process_control import KILL, STOP, send
+from incumbent.system.unmocked import sleep
 
 WAIT_S_MAX: Final = 30.0
 """Timeout of every single step of the demo."""
@@ -215,7 +216,7 @@ class DemoNodes:
                         (leader,) = leaders
                         if leader in alive:
                             return str(leader)
-                    await asyncio.sleep(POLL_S)
+                    await sleep(POLL_S)
         except TimeoutError as error:
             raise DemoFailed(
                 f"nodes {', '.join(alive)} did not agree on a Raft leader and on the candidates in {WAIT_S_MAX} s; they report "

@@ -18,6 +18,7 @@ import socket
 import sys
 import threading
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final, cast
 
 from incumbent.demo.election.partition import PartitionableLoop
@@ -30,6 +31,7 @@ from incumbent.leadership.reports.recorder import CLOCK, Recorder
 from incumbent.leadership.state.member_value import candidate_of
 from incumbent.leadership.term import Term
 from incumbent.system.parent_death import die_with
+from incumbent.system.unmocked import daemon_thread, sleep
 
 WRITE_EVERY_S: Final = 0.02
 HOLD_S_MAX: Final = 60.0
@@ -71,7 +73,7 @@ class DemoWorker:
         while True:
             self._recorder.check(term)
             self._resource.write(term.token, self._name)
-            await asyncio.sleep(WRITE_EVERY_S)
+            await sleep(WRITE_EVERY_S)
 
     def _write_late(self) -> None:
         """Write late: the process is stopped between the check and the write. Without `await`, so that the event loop does not run, and the
@@ -129,9 +131,7 @@ class DemoWorker:
     async def run(self) -> None:
         """Campaign and execute commands until standard input ends."""
         reader = asyncio.StreamReader()
-        threading.Thread(
-            target=self._read_input, args=(asyncio.get_running_loop(), reader), daemon=True
-        ).start()
+        daemon_thread("input", partial(self._read_input, asyncio.get_running_loop(), reader)).start()
         async with asyncio.TaskGroup() as tasks:
             candidacy = tasks.create_task(self._election.run(self.work))
             while line := await reader.readline():

@@ -22,6 +22,7 @@ from incumbent.demo.processes import POLL_S, ExampleProcesses
 from incumbent.demo.time_limit import exit_code_of, waiting_for
 from incumbent.recipes.standby import ShardedClient
 from incumbent.system.interrupt import run_interruptibly
+from incumbent.system.unmocked import sleep
 
 REPLICAS = "abc"
 TRADERS = "stuv"
@@ -93,17 +94,17 @@ class Exchange:
                 feeds = [tasks.create_task(self.listen(shard)) for shard in self._probes]
                 traders = [tasks.create_task(self.trade(name, Random(rng.random()))) for name in TRADERS]
                 for killed, paused in (rng.sample(REPLICAS, 2) for _ in range(rounds)):
-                    await asyncio.sleep(calm_s)
+                    await sleep(calm_s)
                     await self.nodes.kill(killed)
                     await self.report(f"{killed} is killed")
                     await self.start(killed)
-                    await asyncio.sleep(calm_s)
+                    await sleep(calm_s)
                     self.nodes.stop(paused)
                     reporting = tasks.create_task(self.report(f"{paused} is paused"))
-                    await asyncio.sleep(PAUSE_S)
+                    await sleep(PAUSE_S)
                     self.nodes.resume(paused)
                     await reporting
-                await asyncio.sleep(calm_s)
+                await sleep(calm_s)
                 self._is_closing = True
                 async with waiting_for("the last orders and their market data", STEP_S_MAX):
                     await asyncio.gather(*traders)
@@ -116,7 +117,7 @@ class Exchange:
     async def _until_feeds_are_complete(self) -> None:
         for market in self.markets.values():
             while len(market.feed) < sum(len(outputs) for _, outputs in market.answers):
-                await asyncio.sleep(POLL_S)
+                await sleep(POLL_S)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

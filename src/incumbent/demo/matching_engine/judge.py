@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import time
 from collections import Counter, defaultdict
@@ -11,6 +10,7 @@ from dataclasses import dataclass, field
 from incumbent.demo.matching_engine.book import Book
 from incumbent.demo.matching_engine.feed import MarketData
 from incumbent.recipes.standby import StandbyOutput
+from incumbent.system.unmocked import sleep
 
 
 @dataclass
@@ -25,7 +25,7 @@ class Market:
         """Wait for it, and note how long that took."""
         began = time.monotonic()
         while self.answered_at < began:
-            await asyncio.sleep(0.001)
+            await sleep(0.001)
         self.pauses_ms.append((self.answered_at - began) * 1000)
 
     def data(self) -> MarketData:

@@ -27,6 +27,7 @@ from incumbent.demo.processes import ExampleProcesses
 from incumbent.demo.time_limit import OutOfTime, exit_code_of, waiting_for
 from incumbent.recipes.partition_logs import PartitionClient
 from incumbent.system.interrupt import run_interruptibly
+from incumbent.system.unmocked import sleep
 
 BROKERS: Final = "abc"
 REPLICAS: Final = 3
@@ -71,7 +72,7 @@ class Brokers(ExampleProcesses):
 
 async def watch(client: PartitionClient, load: Load, picture: LeaderPicture) -> None:
     while True:
-        await asyncio.sleep(MOMENT_S)
+        await sleep(MOMENT_S)
         recent = monotonic() - MOMENT_S
         picture.add(
             {
@@ -93,7 +94,7 @@ async def until_calm(client: PartitionClient, brokers: str = BROKERS) -> None:
 
     async with waiting_for("all brokers to be in sync", RECOVERY_S_MAX):
         while not is_calm():
-            await asyncio.sleep(0.01)
+            await sleep(0.01)
 
 
 async def let_fail(brokers: Brokers, client: PartitionClient, load: Load, fault: str, name: str) -> None:
@@ -105,7 +106,7 @@ async def let_fail(brokers: Brokers, client: PartitionClient, load: Load, fault:
     began = monotonic()
     async with waiting_for(f"new leaders after {name} was {fault}", RECOVERY_S_MAX):
         while any(load.accepted.get(number, (0, 0))[0] <= epoch for number, epoch in epochs.items()):
-            await asyncio.sleep(0.001)
+            await sleep(0.001)
     pause_ms = 1000 * (monotonic() - began)
     print(
         f"{name} was {fault:8} its {len(epochs)} partitions had no leader for {pause_ms:6,.0f} ms {load.messages:10,} messages so far",
@@ -131,11 +132,11 @@ async def run(url: str, directory: Path, rounds: int, seed: int) -> MessageLogVe
             try:
                 for _ in range(rounds):
                     for fault in rng.sample(list(FAULTS), len(FAULTS)):
-                        await asyncio.sleep(CALM_S)
+                        await sleep(CALM_S)
                         picture.mark(FAULTS[fault])
                         await let_fail(brokers, client, load, fault, rng.choice(BROKERS))
                         await until_calm(client)
-                await asyncio.sleep(CALM_S)
+                await sleep(CALM_S)
             finally:
                 watching.cancel()
                 is_all_read = await load.end(LAST_READ_S_MAX)

@@ -23,6 +23,7 @@ from incumbent.demo.message_log.requests import (
 )
 from incumbent.errors import InvalidInput
 from incumbent.recipes.partition_logs import LedPartition, PartitionLogs
+from incumbent.system.unmocked import sleep
 
 HEAD: Final = Struct(f"!{PRODUCER_BYTES}sQ")
 """In front of each message: who produced it, and its number."""
@@ -75,7 +76,7 @@ class TopicPartition:
         found, begin = dict[int, int](), produce.after
         while begin < self._led.end:
             if begin > produce.after:
-                await asyncio.sleep(0)  # others get their turn
+                await sleep(0)  # others get their turn
             for offset, record in islice(self._led.appended_since(begin), SEARCHED_AT_ONCE):
                 producer, number = HEAD.unpack_from(record)
                 if producer == produce.producer:

@@ -14,6 +14,7 @@ from incumbent.demo.message_log.consumer import Consumer
 from incumbent.demo.message_log.producer import Producer
 from incumbent.demo.message_log.requests import TOPICS, partitions_of
 from incumbent.recipes.partition_logs import PartitionClient
+from incumbent.system.unmocked import sleep
 
 PRODUCERS: Final = 2
 BATCH_MAX: Final = 10
@@ -87,7 +88,7 @@ class Load:
             self.messages += len(messages)
             self.accepted[partition] = self._client.table.at(partition).epoch, monotonic()
             self._ends[partition] = max(last, self._ends.get(partition, -1))
-            await asyncio.sleep(self._rng.random() * self._pause_s)
+            await sleep(self._rng.random() * self._pause_s)
 
     async def restart_consumers(self) -> None:
         """The next ones continue at their offsets."""

@@ -12,6 +12,7 @@ from incumbent.engines.url import EngineUrl, read_url
 from incumbent.errors import InvalidInput
 from incumbent.net.address import show_address
 from incumbent.net.tls import Tls, expiry_warning
+from incumbent.system.unmocked import sleep
 from incumbent.voter.client.operator import Operator
 
 TIMEOUT_S: Final = 10.0
@@ -79,7 +80,7 @@ async def _settled(operator: Operator) -> dict[str, dict[str, Any] | str]:
         known = any(isinstance(report, dict) and report.get("leader") for report in everyone.values())
         if known or loop.time() > patience:
             return everyone
-        await asyncio.sleep(PAUSE_S)
+        await sleep(PAUSE_S)
 
 
 def findings(everyone: dict[str, dict[str, Any] | str]) -> list[Finding]:

@@ -15,6 +15,7 @@ from incumbent.kv.api import NO_LEASE, Command, Query, Range, Result
 from incumbent.net.dialing import first_to_respond
 from incumbent.net.tls import Tls, TlsFiles
 from incumbent.ports import report_retry
+from incumbent.system.unmocked import sleep
 from incumbent.voter.client.client import ClusterClient
 from incumbent.voter.client.voter_connection import VoterConnection
 from incumbent.voter.transport.access import warn_of_open_secret
@@ -67,7 +68,7 @@ async def open_remote(
                 raise EngineUnavailable(f"could not find a voter of a running cluster: {trouble}")
             if trouble is not None:
                 report_retry(trouble)
-            await asyncio.sleep(PAUSE_S)
+            await sleep(PAUSE_S)
     except asyncio.CancelledError as cancelled:
         raise cancelled from trouble  # a caller with a shorter timeout can read the reason here
 

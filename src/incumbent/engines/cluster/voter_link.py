@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack
 from typing import Final
@@ -11,6 +10,7 @@ from incumbent.engines.cluster.engine import ClusterEngine
 from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import NO_LEASE, Command, Query, Range, Result
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 from incumbent.voter.config import VoterConfig, warn_of_own_address
 from incumbent.voter.transport.changed_keys import ChangedKeys
@@ -48,7 +48,7 @@ async def _report_death(voter: Voter, node: str) -> None:
                 type(error).__name__,
                 error,
             )
-            await asyncio.sleep(REMINDER_S)
+            await sleep(REMINDER_S)
 
 
 class VoterLink:

@@ -16,6 +16,7 @@ from incumbent.engines.conformance.harness import (
     waiting,
 )
 from incumbent.errors import InvalidInput, NotFirst, VersionConflict
+from incumbent.system.unmocked import sleep
 
 
 async def check_cell_versions_rise(lab: Lab) -> None:
@@ -146,7 +147,7 @@ async def check_a_guard_is_atomic_with_the_write(lab: Lab) -> None:
 
         writing = asyncio.create_task(keep_writing())
         for _ in range(4):
-            await asyncio.sleep(0)
+            await sleep(0)
         await bob.remove(group, one.id, one.revision)
         heir = await lab.until_first(bob, two)
         (cell,) = await bob.write_cells(group, [CellWrite("cell", b"%d" % heir.token, None)], heir)

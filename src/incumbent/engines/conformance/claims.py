@@ -22,6 +22,7 @@ from incumbent.engines.conformance.harness import (
     waiting,
 )
 from incumbent.errors import InvalidInput, MemberGone, SessionGone
+from incumbent.system.unmocked import sleep
 
 TOKEN_LIMIT = 1 << 63
 CANDIDATES = 4
@@ -198,7 +199,7 @@ async def _race(lab: Lab, arena: _Arena, rng: random.Random, number: int) -> Non
         arena.enter(claimed)
         arena.inside.append(claimed.token)
         for _ in range(rng.randrange(4)):
-            await asyncio.sleep(0)
+            await sleep(0)
         await engine.write_cells(arena.group, [CellWrite("last", b"%d" % claimed.token, None)], claimed)
         arena.inside.remove(claimed.token)
         match exit_by:
@@ -231,7 +232,7 @@ async def check_waiting_leaves_no_gap(lab: Lab) -> None:
         one, two = await lab.join(alice, group), await lab.join(bob, group)
         answer = await waiting(bob, two)
         await alice.leave(one)
-        await asyncio.sleep(0)
+        await sleep(0)
         async with lab.watching(bob, group, answer.cursor) as pump:
             await pump.woken_since(0, "what happened before it began but after its cursor")
         await first(bob, two)

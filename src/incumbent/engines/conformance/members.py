@@ -20,6 +20,7 @@ from incumbent.engines.conformance.harness import (
 )
 from incumbent.engines.conformance.odd_names import REFUSED, odd_names
 from incumbent.errors import InvalidInput
+from incumbent.system.unmocked import sleep
 
 
 async def check_join_is_idempotent(lab: Lab) -> None:
@@ -225,7 +226,7 @@ async def _cancel_after(steps: int, call: Coroutine[object, object, object]) -> 
     """Start a call, let the event loop run `steps` times, and cancel the call."""
     task = asyncio.ensure_future(call)
     for _ in range(steps):
-        await asyncio.sleep(0)
+        await sleep(0)
     task.cancel()
     with suppress(asyncio.CancelledError):
         await task

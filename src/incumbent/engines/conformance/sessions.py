@@ -20,6 +20,7 @@ from incumbent.engines.conformance.harness import (
     request_id,
 )
 from incumbent.errors import EngineUnavailable, InvalidInput, SessionGone
+from incumbent.system.unmocked import sleep
 
 CLOCKS = ("monotonic", "wall", "observer")
 WRITES = ("one", "per election")
@@ -239,7 +240,7 @@ async def check_all_groups_of_a_session_end_together(lab: Lab) -> None:
         for group in groups:
             await alice.join(session, group, request_id(), b"")
         reading = asyncio.create_task(_read_until_gone(bob, groups))
-        await asyncio.sleep(0)
+        await sleep(0)
         await alice.end_session(session.ref)
         await reading
         for group in groups:
@@ -250,7 +251,7 @@ async def _read_until_gone(engine: Engine, groups: list[str]) -> None:
     """If one group is seen empty, every group that is read later must be empty."""
     gone = False
     while not gone:
-        await asyncio.sleep(0)  # let other tasks run: an engine in memory may never suspend
+        await sleep(0)  # let other tasks run: an engine in memory may never suspend
         for group in groups:
             empty = not (await engine.roster(group)).members
             expect(empty or not gone, "all members of a session leave in one step")

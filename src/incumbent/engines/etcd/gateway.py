@@ -35,6 +35,7 @@ from incumbent.net.http import LOST, HttpClient, HttpConnection, ResponseHead
 from incumbent.net.sockets import configure_socket
 from incumbent.ports import report_retry
 from incumbent.system.response_timeout import ResponseTimeout
+from incumbent.system.unmocked import sleep
 
 ATTEMPT_S: Final = 1.0
 """How long one endpoint may take to answer, before the next one is asked."""
@@ -113,7 +114,7 @@ class Gateway:
             if tried % len(self.settings.endpoints) == 0:
                 if _now_s() + 2 * PAUSE_S >= deadline:
                     raise trouble
-                await asyncio.sleep(PAUSE_S)
+                await sleep(PAUSE_S)
 
     async def read(self, path: str, body: Json, *, timeout_s: float, linearizable: bool = True) -> Json:
         """As `ask`, for requests that change nothing: they are repeated when an answer was lost. Never raises OutcomeUnknown."""
@@ -125,7 +126,7 @@ class Gateway:
                 if _now_s() + PAUSE_S >= deadline:
                     raise EngineUnavailable(str(error)) from error
                 report_retry(error)
-                await asyncio.sleep(PAUSE_S)
+                await sleep(PAUSE_S)
 
     async def ask_at(
         self,

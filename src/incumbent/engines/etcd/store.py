@@ -28,6 +28,7 @@ from incumbent.errors import EngineUnavailable, OutcomeUnknown, Overloaded
 from incumbent.ids import LeaseId, Revision
 from incumbent.kv.api import DeleteRange, KvResultCode, Result, Txn
 from incumbent.ports import report_retry
+from incumbent.system.unmocked import sleep
 
 TXN: Final = "/v3/kv/txn"
 KEEP_ALIVE: Final = "/v3/lease/keepalive"
@@ -189,7 +190,7 @@ class EtcdStore:
             if _now_s() + PAUSE_S >= deadline:
                 raise EngineUnavailable(trouble)
             report_retry(EngineUnavailable(trouble))
-            await asyncio.sleep(PAUSE_S)
+            await sleep(PAUSE_S)
 
     async def _renew_once(
         self, lease: LeaseId, ttl_s: float, proof: Txn, idle: DeleteRange, timeout_s: float

@@ -31,6 +31,7 @@ from incumbent.ids import Revision
 from incumbent.kv.api import Range, Txn
 from incumbent.net.http import LOST, HttpConnection, ResponseHead
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 
 OWN_STREAMS_MAX: Final = 64
 """Watches with a connection of their own. Further ones share a stream, if the user may read everything below the root."""
@@ -206,7 +207,7 @@ class EtcdWatches:
 
     async def _pulse(self, endpoint: Address) -> None:
         while True:
-            await asyncio.sleep(PULSE_S)
+            await sleep(PULSE_S)
             if not self._streams[endpoint] or self._gateway.closed:
                 return
             try:

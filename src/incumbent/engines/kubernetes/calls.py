@@ -16,6 +16,7 @@ from incumbent.ports import report_retry
 from incumbent.system.backoff import Backoff
 from incumbent.system.fork import OwningProcess
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 
 T = TypeVar("T")
 CONFLICT_PAUSE_S_MIN: Final = 0.002
@@ -123,7 +124,7 @@ class Calls:
                         "each attempt to finish it"
                     )
                 raise unknown or EngineUnavailable("other clients changed the same Lease during each attempt")
-            await asyncio.sleep(wait_s)
+            await sleep(wait_s)
 
     def spawn(self, act: Callable[[], Awaitable[T]]) -> asyncio.Task[T]:
         """Run `act` in the background, until it is done or this is closed."""

@@ -39,6 +39,7 @@ from incumbent.errors import (
 )
 from incumbent.net.http import HttpClient, HttpResponse, ResponseHead, parse_retry_after
 from incumbent.system.clock import BoottimeClock
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 __all__ = ["ApiServer", "Conflict", "Exists", "Gone", "Leases", "Listed", "NotThere"]
@@ -100,7 +101,7 @@ class ApiServer:
         if self._runner is not None:
             await self._runner.close()
         # A TLS connection closes one turn of the event loop later, and the loop may end right after this.
-        await asyncio.sleep(0)
+        await sleep(0)
 
     def path(self, name: str = "", query: Mapping[str, str] | None = None) -> str:
         return self._path + (f"/{name}" if name else "") + (f"?{urlencode(query)}" if query else "")
@@ -439,4 +440,4 @@ class Leases:
         """Wait, or raise at once when that would exceed the deadline."""
         if asyncio.get_running_loop().time() + seconds >= self._deadline_s:
             raise refused
-        await asyncio.sleep(seconds)
+        await sleep(seconds)

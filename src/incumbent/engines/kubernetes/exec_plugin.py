@@ -31,6 +31,7 @@ from incumbent.system.helper_call import helper_mark
 from incumbent.system.process_control import kill_group
 from incumbent.system.tasks import start_task
 from incumbent.system.threads import in_thread
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 API_VERSIONS: Final = ("client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1")
@@ -257,5 +258,5 @@ class PluginRunner:
         with suppress(TimeoutError):
             async with asyncio.timeout(None if math.isinf(due_s) else due_s):
                 await self._rejected.wait()
-        while not self._stop.is_set() and loop.time() < earliest_s:  # noqa: ASYNC110  - a thread's event
-            await asyncio.sleep(STOP_WITHIN_S)
+        while not self._stop.is_set() and loop.time() < earliest_s:
+            await sleep(STOP_WITHIN_S)

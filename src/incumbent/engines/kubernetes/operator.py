@@ -12,6 +12,7 @@ from incumbent.engines.kubernetes.leases import COMMON, IN, INCARNATION, KIND, N
 from incumbent.engines.kubernetes.snapshot import number_of
 from incumbent.errors import EngineUnavailable, Unsupported
 from incumbent.ids import TOKEN_INCARNATION_MAX
+from incumbent.system.unmocked import sleep
 
 PAUSE_S: Final = 0.02
 ATTEMPTS_MAX: Final = 20
@@ -32,7 +33,7 @@ async def bump(url: str) -> int:
             try:
                 return await _bump(leases)
             except (Conflict, Exists):
-                await asyncio.sleep(PAUSE_S)
+                await sleep(PAUSE_S)
         raise EngineUnavailable("other clients changed the incarnation during each attempt")
     finally:
         await server.close()

@@ -43,6 +43,7 @@ from incumbent.system.clock import BoottimeClock
 from incumbent.system.fork import OwningProcess
 from incumbent.system.tasks import start_task
 from incumbent.system.threads import DaemonExecutor
+from incumbent.system.unmocked import sleep
 
 T = TypeVar("T")
 INBOX_MAX: Final = 65_536
@@ -107,7 +108,7 @@ class LocalEngine:
         try:
             await engine._call(lambda _: None)
             # If the thread was quick, Python 3.13 returns its result before the loop has run `_take_wakeup_socket`.
-            await asyncio.sleep(0)
+            await sleep(0)
         except BaseException:
             await engine.close()
             raise

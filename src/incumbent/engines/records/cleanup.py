@@ -27,6 +27,7 @@ from incumbent.engines.records.sessions import RecordSessions
 from incumbent.engines.records.store import VersionedRecord
 from incumbent.errors import EngineUnavailable, IncumbentError, OutcomeUnknown
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -124,7 +125,7 @@ class RecordCleanup:
             if self._patrol_s is None:
                 pause_s = self._store.host.rng.uniform(PATROL_EVERY_S / 2, PATROL_EVERY_S)
                 self._patrol_s = now_s() + pause_s * max(1, self._live / PATROLLERS_MAX)
-            await asyncio.sleep(self._patrol_s - now_s())
+            await sleep(self._patrol_s - now_s())
             self._patrol_s = None
             try:
                 await self.patrol()

@@ -20,6 +20,7 @@ from incumbent.errors import (
     Overloaded,
 )
 from incumbent.system.recent import Recent
+from incumbent.system.unmocked import sleep
 
 CACHED_MAX: Final = 1024
 CACHED_BYTES_MAX: Final = 16 * 1024
@@ -117,7 +118,7 @@ class RecordGroups:
                 pause_s = backoff.next_s()
                 if len(after.places) > length:
                     pause_s += self._join_pause_s(arrivals, (now_ns() - tried_ns) / 1e9)
-                await asyncio.sleep(pause_s)
+                await sleep(pause_s)
             tried_ns = now_ns()
             expected, (stored, _) = stored.version, await self.read(name, to_write=True)
             is_same_place = stored.view.place == written.view.place

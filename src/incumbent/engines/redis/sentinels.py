@@ -18,6 +18,7 @@ from incumbent.net.address import Address, show_address
 from incumbent.net.pool import ConnectionPool
 from incumbent.system.response_timeout import ResponseTimeout
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger: Final = get_logger(__name__)
@@ -83,7 +84,7 @@ class Sentinels:
     async def _follow(self) -> None:
         is_failing = False
         while self._links:
-            await asyncio.sleep(FOLLOW_EVERY_S)
+            await sleep(FOLLOW_EVERY_S)
             try:
                 await self._find_primary()
                 is_failing = False

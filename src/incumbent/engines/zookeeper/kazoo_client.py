@@ -25,6 +25,7 @@ from incumbent.engines.zookeeper.settings import ZooKeeperSettings
 from incumbent.errors import InvalidInput
 from incumbent.net.resolver import POLL_S, host_name
 from incumbent.system import native
+from incumbent.system.unmocked import daemon_thread
 from incumbent.text import get_logger
 
 log: Final = get_logger("incumbent.zookeeper")
@@ -100,7 +101,10 @@ class _KazooHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo 
         atexit.unregister(self.stop)
 
     def spawn(self, func: Callable[..., object], *arguments: Any, **options: Any) -> Any:
-        return super().spawn(native.survive_patch, partial(func, *arguments, **options))
+        run = partial(func, *arguments, **options)
+        thread = daemon_thread("incumbent-kazoo", partial(native.survive_patch, run))
+        thread.start()
+        return thread
 
     def create_connection(self, address: tuple[str, int], hostname: str, **_: Any) -> Any:
         """kazoo's own TLS would trust the system's authorities besides `tls_ca`, and leave a failed socket open."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -31,6 +30,7 @@ from incumbent.errors import (
     WatchLost,
 )
 from incumbent.ports import report_retry
+from incumbent.system.unmocked import daemon_thread
 from incumbent.text import get_logger
 
 SESSION_S: Final = 4.0
@@ -101,7 +101,7 @@ class KazooConnection:
         self._callbacks.clear()
         self._new_client()
         try:
-            threading.Thread(target=self._stop, args=(former, asyncio.Event()), daemon=True).start()
+            daemon_thread("incumbent-kazoo-stop", partial(self._stop, former, asyncio.Event())).start()
         except RuntimeError as error:
             log.warning("an unused connection to ZooKeeper may stay open: %s", error)
 
@@ -301,7 +301,7 @@ class KazooConnection:
         for watcher in self._watchers:
             watcher.lose()
         stopped = asyncio.Event()
-        threading.Thread(target=self._stop, args=(self._client, stopped), daemon=True).start()
+        daemon_thread("incumbent-kazoo-stop", partial(self._stop, self._client, stopped)).start()
         try:
             async with asyncio.timeout(STOP_TIMEOUT_S):
                 await stopped.wait()

@@ -21,6 +21,7 @@ from incumbent.engines.zookeeper.reference import ZooKeeperReference
 from incumbent.engines.zookeeper.session_connection import SessionConnection
 from incumbent.engines.zookeeper.settings import Address, ZooKeeperSettings
 from incumbent.errors import EngineUnavailable, OutcomeUnknown, SessionGone
+from incumbent.system.unmocked import sleep
 
 ROOM_TRIES: Final = 50
 ROOM_PAUSE_S: Final = 0.01
@@ -113,7 +114,7 @@ async def _attach_instead(
 
     Raises EngineUnavailable, SessionGone."""
     for _ in range(ROOM_TRIES):
-        await asyncio.sleep(ROOM_PAUSE_S)
+        await sleep(ROOM_PAUSE_S)
         with suppress(EngineUnavailable):
             return await session_connection.attach(
                 settings, address, reference.timeout_ms, reference.session, reference.password, xids

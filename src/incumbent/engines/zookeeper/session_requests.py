@@ -25,6 +25,7 @@ from incumbent.ports import report_retry
 from incumbent.system.portal import Portal
 from incumbent.system.response_timeout import ResponseTimeout
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 BATCH_MAX: Final = 256
@@ -230,7 +231,7 @@ class SessionRequests:
                 self._was_slow = now_s() - began_s > self._host_timeout_s
                 return made
             self._hosts.failed(address)
-            await asyncio.sleep(PAUSE_S)
+            await sleep(PAUSE_S)
         raise EngineUnavailable(f"no server responded: {str(trouble) or 'timed out'}")
 
     def _fail(self, calls: deque[_SessionCall] | list[_SessionCall], error: IncumbentError) -> None:

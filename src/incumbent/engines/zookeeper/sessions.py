@@ -29,6 +29,7 @@ from incumbent.errors import (
     Unsupported,
 )
 from incumbent.ports import report_retry
+from incumbent.system.unmocked import sleep
 
 RETRY_PAUSE_S: Final = 0.02
 ATTACHED_MAX: Final = 1024
@@ -170,7 +171,7 @@ class ZooKeeperSessions:
             store.hosts.failed(address)
             if store.now_s() >= deadline_s:
                 raise EngineUnavailable(f"no server responded: {trouble}")
-            await asyncio.sleep(RETRY_PAUSE_S)
+            await sleep(RETRY_PAUSE_S)
 
     # --- living ---------------------------------------------------------------------------------------------------
 
@@ -215,7 +216,7 @@ class ZooKeeperSessions:
                 if unknown is not None:
                     raise OutcomeUnknown(f"no server responded: {unknown}")
                 raise EngineUnavailable(f"no server could be reached: {trouble}")
-            await asyncio.sleep(RETRY_PAUSE_S)
+            await sleep(RETRY_PAUSE_S)
 
     @property
     def _host_timeout_s(self) -> float:

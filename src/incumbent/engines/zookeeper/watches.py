@@ -11,6 +11,7 @@ from typing import Any, Final
 from incumbent.engines.wakeups import SECOND_S
 from incumbent.engines.zookeeper.store import NoNode, ZooKeeperStore, unexpected
 from incumbent.errors import EngineUnavailable, WatchLost
+from incumbent.system.unmocked import sleep
 
 PAUSE_S: Final = 0.005
 """Pause between a wake-up and the next read, so that many changes need one read."""
@@ -62,7 +63,7 @@ async def watch_group(store: ZooKeeperStore, group: str, after: GroupCursor) -> 
             await watcher.changed()
             watcher.arm()
             yield None  # for the first change; the next read shows whether there were more
-            await asyncio.sleep(PAUSE_S)
+            await sleep(PAUSE_S)
             told = 0 if watcher.has_news else 1  # kazoo may report late what the read has shown already
     finally:
         watcher.close()

@@ -27,6 +27,7 @@ from incumbent.leadership.state.member_value import CandidateInfo, member_value
 from incumbent.leadership.state.queue import DecisionReason, QueueEntry, named
 from incumbent.leadership.support.environment import log
 from incumbent.leadership.support.turns import Lane
+from incumbent.system.unmocked import sleep
 
 ROOM_S: Final = 1.0
 """A leader that makes room for a named successor waits this long for the candidates between them to step back. A candidate that
@@ -157,7 +158,7 @@ class LeaderPolicy:
         led_ns = environment.clock.now_ns() - self._elected_ns
         # Only locks have no history, and their members have no preference or other value to keep.
         info = CandidateInfo(since_ms=environment.wall_ms() - led_ns // NS_PER_MS)
-        await asyncio.sleep(PUBLISH_START_S - led_ns / NS_PER_S)
+        await sleep(PUBLISH_START_S - led_ns / NS_PER_S)
         value = member_value(candidacy.candidate, candidacy.value, info)
         try:
             await context.ask_in(self._lane, lambda: context.engine.update(self._claimed.member, value))

@@ -28,6 +28,7 @@ from incumbent.leadership.support.environment import log, log_aside
 from incumbent.leadership.support.turns import Lane
 from incumbent.leadership.watch import GroupWatch, renewed_watch
 from incumbent.system.backoff import BACKOFF_MAX_S, Backoff
+from incumbent.system.unmocked import sleep
 
 UNCLEAR_PARTS: Final = 3
 """A leader that checks whether it is still first, and gets only errors, leads on for at most TTL/3."""
@@ -114,7 +115,7 @@ class TermMonitor:
                     due = await leader_policy.look(woken=woken)
                     if isinstance(due, Reason):
                         return due
-                    await asyncio.sleep(LOOK_AGAIN_S_MIN)
+                    await sleep(LOOK_AGAIN_S_MIN)
                     woken = await watch.wait(min(claim_again_s(rng), math.inf if due is None else due))
                 # A lost session ends the term by itself, with its own reason.
                 except (MemberGone, SessionGone):
@@ -163,7 +164,7 @@ class TermMonitor:
                 log.error("%s: stepping down, because the `healthy` check %s", self._election, complaint)
                 self._term_state.end(Reason.UNHEALTHY)
                 return
-            await asyncio.sleep(self._supervision.probe_interval)
+            await sleep(self._supervision.probe_interval)
 
     # --- progress: checked on the alarm's thread, because a stuck body may block the event loop ----------------------
 

@@ -5,7 +5,6 @@ That is all that a lock's waiter does while its queue moves. `election_wait` add
 
 from __future__ import annotations
 
-import asyncio
 import math
 from collections.abc import Callable
 from contextlib import suppress
@@ -23,6 +22,7 @@ from incumbent.leadership.support.engine_status import RetryReport
 from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.leadership.watch import GroupWatch, renewed_watch
 from incumbent.system.backoff import Backoff
+from incumbent.system.unmocked import sleep
 
 CLAIM_AGAIN_S: Final = 30.0
 """A candidate claims again, and a leader checks again that it is first, at least this often. Servers can lose wake-ups, and a
@@ -122,7 +122,7 @@ class QueueWait:
             await keepalive.renew_now(self._context.outage_s)
         if (keepalive.disturbed_ns or 0) > renewed_ns:  # or only one request failed
             spread_s = min(RETURN_S_EACH * self.queue_length, RETURN_S_MAX)
-            await asyncio.sleep(self._context.environment.rng.uniform(0, spread_s))
+            await sleep(self._context.environment.rng.uniform(0, spread_s))
         return await own.claim(changed=self.changed)
 
     async def watch_predecessor(self, answer: Waiting) -> None:

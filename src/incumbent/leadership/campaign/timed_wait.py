@@ -19,7 +19,6 @@ This module only ends waits and reads queues, so a wrong guess costs time and ne
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
@@ -30,6 +29,7 @@ from incumbent.errors import LockTaken, RetryLater
 from incumbent.leadership.campaign.contest import BRIEFLY_S, Contest, no_answer
 from incumbent.leadership.campaign.wait_limit import TimeIsUp, within
 from incumbent.system.timers import Timeout
+from incumbent.system.unmocked import sleep
 
 T = TypeVar("T")
 SOON_S: Final = 2.0
@@ -106,7 +106,7 @@ async def _repeat_past_dead_holder(
         value = await attempt()
         if value is not None or contest.context.dead_holders.expires_in(contest.groups) is None:
             return value
-        await asyncio.sleep(MARGIN_S)
+        await sleep(MARGIN_S)
 
 
 class ClientLimit:

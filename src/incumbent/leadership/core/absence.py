@@ -19,6 +19,7 @@ from incumbent.leadership.core.release import OtherMember, ReleaseReason, releas
 from incumbent.leadership.core.skip_times import ABSENT_S, FOLLOWING_S, NEW_S, RETURN_S_MAX, STALL_S
 from incumbent.leadership.state.member_value import candidate_of, read_member
 from incumbent.leadership.support.environment import log
+from incumbent.system.unmocked import sleep
 
 GUARDS_NOTHING: Final = b"incumbent: waits for a slot"
 """The value of a member of a semaphore's queue. Its term is only the turn to take a slot, so ending it is always safe."""
@@ -91,7 +92,7 @@ class AbsentWaiters:
     def released(self, election: str) -> None:
         """A release only wakes the next two waiters, and they may have died together."""
         if self.can_skip and election not in self._timers:
-            self._start(election, None, lambda: asyncio.sleep(STALL_S, result=True))
+            self._start(election, None, lambda: sleep(STALL_S, result=True))
 
     def forget(self, election: str) -> None:
         self._stalls.pop(election, None)
@@ -129,7 +130,7 @@ class AbsentWaiters:
 
     async def _end_turn(self, target: OtherMember, first: Entry, has_free_slot: HasFreeSlot) -> bool:
         self._stalls[target.group] = Stall(self._context.engine_status.now_s())
-        await asyncio.sleep(STALL_S)  # a busy semaphore has another first member by then
+        await sleep(STALL_S)  # a busy semaphore has another first member by then
         roster = await self._read(target.group)
         if not _is_first(target, roster):
             return bool(roster.members) and self.may_be_absent(roster.members[0])
@@ -138,8 +139,8 @@ class AbsentWaiters:
         return await self._remove(target, first, ReleaseReason.GUARDS_NOTHING, ABSENT_S)
 
     async def _remove(self, target: OtherMember, first: Entry, reason: ReleaseReason, wait_s: float) -> bool:
-        await asyncio.sleep(wait_s)
-        await asyncio.sleep(self.grace_s)
+        await sleep(wait_s)
+        await sleep(self.grace_s)
         if await self._context.ask(lambda: release(self._context.engine, target, reason)):
             self._stall(target.group).skips += 1
             log.warning("%s: skipped %s, which did not take its turn", target.group, candidate_of(first))

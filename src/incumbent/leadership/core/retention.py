@@ -18,6 +18,7 @@ from incumbent.leadership.support.engine_status import EngineStatus, RetryReport
 from incumbent.leadership.support.environment import CALL_S_MAX, TRANSIENT, Environment, Tasks, log
 from incumbent.system.backoff import Backoff
 from incumbent.system.response_timeout import ResponseTimeout
+from incumbent.system.unmocked import sleep
 
 
 def has_work(keepalive: SessionKeepalive) -> bool:
@@ -64,7 +65,7 @@ class Retention:
                 await self._until_done(
                     renew, self._ttl / FRESH_PARTS, "cannot renew the session of running work: "
                 )
-                await asyncio.sleep(self._ttl / LEADING_PARTS)
+                await sleep(self._ttl / LEADING_PARTS)
         except SessionGone as error:
             log.warning("work is still running, but others can now take its place: %s", error)
 

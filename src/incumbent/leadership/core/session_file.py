@@ -46,6 +46,7 @@ from incumbent.system.linux import os
 from incumbent.system.machine_id import machine_id
 from incumbent.system.mounts import kind_of, may_be_shared
 from incumbent.system.process_lock import ProcessLock, holder_of
+from incumbent.system.unmocked import sleep
 
 LOOK_EVERY_S: Final = 0.02
 LOOKS_MAX: Final = 50
@@ -114,7 +115,7 @@ class SessionFile:
 
     async def _end(self, held: SavedSession, engine: Engine, environment: Environment) -> None:
         left_ns = self._proven_ns + round(held.release_delay * NS_PER_S) - environment.clock.now_ns()
-        await asyncio.sleep(max(0, left_ns) / NS_PER_S)
+        await sleep(max(0, left_ns) / NS_PER_S)
         try:
             # After this time the session has expired by itself.
             async with asyncio.timeout(held.ttl + held.release_delay):
@@ -169,7 +170,7 @@ async def _locked(path: Path) -> ProcessLock:
             lock = ProcessLock.take(at)
             if lock is not None:
                 return lock
-            await asyncio.sleep(LOOK_EVERY_S)
+            await sleep(LOOK_EVERY_S)
     except OSError as error:
         raise InvalidInput(
             "resume",

@@ -11,6 +11,7 @@ from typing import Any, Final, Generic, TypeVar
 from incumbent.leadership.hosts.body import BlockFailed, error_of
 from incumbent.system import callbacks, native
 from incumbent.system.portal import Job, Outlasted, Portal, Work
+from incumbent.system.unmocked import daemon_thread
 
 T = TypeVar("T")
 _serving: Final = dict["CallingThread", Job[Any]]()
@@ -106,7 +107,7 @@ async def run_until_cancelled(
     call = _ThreadCall(portal, lambda: callbacks.call("standby", standby, stop), bool)
     call.outlasted.on_cancelled = lambda: here.thread.dispatch(stop.set)
     # Under gevent this is a greenlet, which must belong to the application's thread and not to ours.
-    here.thread.dispatch(threading.Thread(target=call.run, name="incumbent-standby", daemon=True).start)
+    here.thread.dispatch(daemon_thread("incumbent-standby", call.run).start)
     await call.result()
 
 

@@ -7,7 +7,6 @@ for the lock. A collection stops the whole process, so one is forced only after 
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import math
 from collections.abc import AsyncGenerator
@@ -19,6 +18,7 @@ from incumbent.leadership.hosts.body import Body, body_in
 from incumbent.system.background import BackgroundThread
 from incumbent.system.clock import BoottimeClock, thread_cpu_s
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 
 T = TypeVar("T")
 
@@ -45,7 +45,7 @@ async def collecting(manager: AbstractAsyncContextManager[T]) -> AsyncGenerator[
 
 async def collect_on_demand(body: Body | None) -> None:
     while body is not None:
-        await asyncio.sleep(INTERVAL_S)
+        await sleep(INTERVAL_S)
         has_ended = body.cancellation.sent or body.cancellation.is_withdrawn
         # Once the term has ended, the queue is no longer watched, and only the block delays the next holder.
         if BoottimeClock().now_ns() >= _next_ns and (has_ended or await body.is_wanted()):

@@ -15,6 +15,7 @@ from typing import Any, Final
 from weakref import WeakSet
 
 from incumbent.leadership.hosts.frames import context_of_task, module_of_task
+from incumbent.system.unmocked import Thread
 
 POOL_MODULES: Final = ("concurrent.futures.", "anyio.")
 """Their threads are shared by the whole program, and stay when they are idle."""
@@ -63,6 +64,6 @@ def _is_our_task(task: asyncio.Task[Any]) -> bool:
     return task.get_name().startswith("incumbent") or is_our_module(module) or module == "asyncio.locks"
 
 
-def _is_shared(thread: threading.Thread) -> bool:
+def _is_shared(thread: Thread) -> bool:
     module = str(getattr(getattr(thread, "_target", None) or thread, "__module__", ""))
     return thread.name.startswith("incumbent") or is_our_module(module) or module.startswith(POOL_MODULES)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
@@ -10,6 +9,7 @@ from incumbent.engines.api import Roster
 from incumbent.errors import IncumbentError
 from incumbent.leadership.state.dead_members import all_expire_in, before_first_live, poll_interval
 from incumbent.leadership.support.environment import Tasks, log
+from incumbent.system.unmocked import sleep
 
 WATCHED_MAX: Final = 256
 """With more queues than this, the others' holders are reported as taken, and only advance with each caller's read."""
@@ -40,7 +40,7 @@ class DeadHolders:
     async def _watch(self, group: str) -> None:
         try:
             while (at_s := self._expiry_s[group]) is not None:
-                await asyncio.sleep(poll_interval(at_s - self._now_s()))
+                await sleep(poll_interval(at_s - self._now_s()))
                 self.saw(group, await self._read(group))
         except IncumbentError as error:
             log.warning("%s: cannot watch a holder that may be dead: %s", group, error)

@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 
 from incumbent.engines.api import Entry
 from incumbent.leadership.support.environment import log
+from incumbent.system.unmocked import sleep
 
 T = TypeVar("T")
 
@@ -63,7 +64,7 @@ async def read_without_dead(
     loop = asyncio.get_running_loop()
     deadline = loop.time() + max(suspects.values()) + SLACK_S
     while suspects and loop.time() < deadline:
-        await asyncio.sleep(poll_interval(min(suspects.values())))
+        await sleep(poll_interval(min(suspects.values())))
         found = await read()
         suspects = {key: left for key, left in suspects_in(found).items() if key in suspects}
     return found

@@ -36,6 +36,7 @@ from incumbent.recipes.partition_logs.frames import (
 from incumbent.recipes.partition_logs.leading import NodeStream
 from incumbent.recipes.partitions.table import PARTITIONS_MAX, PartitionTable, are_related, decode_partitions
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
@@ -186,7 +187,7 @@ class PartitionClient:
     async def _warn_without_leader(self) -> None:
         before, is_reported = set[int](), False
         while True:
-            await asyncio.sleep(NO_LEADER_S)
+            await sleep(NO_LEADER_S)
             unsent = {
                 one.partition for one in self._asked.values() if not one.sent or one.sent[0].closed.is_set()
             }
@@ -234,7 +235,7 @@ class PartitionClient:
                     self._strangers.discard(address)
             self._fail_if_rejected()
             is_unwanted = stream.refusal or self._failures.is_rejected(target)
-            await asyncio.sleep(REFUSED_S if is_unwanted else CONNECT_RETRY_S)
+            await sleep(REFUSED_S if is_unwanted else CONNECT_RETRY_S)
 
     def _permanent_error(self) -> InvalidInput | None:
         """None while any node accepts this client, which may be one that it has learned of."""

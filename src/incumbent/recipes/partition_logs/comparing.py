@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import Callable, Mapping
 from itertools import islice
@@ -18,6 +17,7 @@ from incumbent.recipes.partition_logs.recovery import DiskReport, plan_with_disk
 from incumbent.recipes.partitions.node import Partitions
 from incumbent.recipes.partitions.plan import PartitionMember
 from incumbent.recipes.partitions.table import PartitionTable
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
@@ -108,7 +108,7 @@ class CheckedPartitions(Partitions):
     async def collect_outlines(self, followers: Mapping[str, NodeStream]) -> None:
         """Request the outlines that a comparison still needs, until cancelled."""
         while True:
-            await asyncio.sleep(COLLECT_S)
+            await sleep(COLLECT_S)
             numbers = list(to_compare(self.table)) if self.coordinates else []
             live = {one.id for one in self.table.nodes.values()} if numbers else set()
             self._reports = {member: one for member, one in self._reports.items() if member in live}

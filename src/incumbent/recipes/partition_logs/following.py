@@ -28,6 +28,7 @@ from incumbent.recipes.partition_logs.frames import (
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import NodeStream
 from incumbent.recipes.partitions.table import decode_partitions
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
@@ -234,12 +235,12 @@ class FollowedPartitions:
                 for name in self._partitions.table.nodes.keys() - known:
                     known.add(name)
                     tasks.create_task(self._connect(name))
-                await asyncio.sleep(LOOK_S)
+                await sleep(LOOK_S)
 
     async def replace_quiet_connections(self, ttl_s: float) -> None:
         """Until cancelled. TCP does not notice a proxy that accepts data and forwards nothing."""
         while True:
-            await asyncio.sleep(QUIET_TTLS * ttl_s)
+            await sleep(QUIET_TTLS * ttl_s)
             for name, stream in self._streams.items():
                 if stream.refusal or (stream.is_quiet and name in self._probing):
                     stream.close()
@@ -263,7 +264,7 @@ class FollowedPartitions:
             if stream.refusal not in ("", refusal):
                 logger.warning("%s cannot follow %s: %s", self._node, name, stream.refusal)
             refusal = stream.refusal
-            await asyncio.sleep(REFUSED_S if stream.refusal else DIAL_RETRY_S)
+            await sleep(REFUSED_S if stream.refusal else DIAL_RETRY_S)
 
     def _address_of(self, name: str) -> str:
         """Empty if the node is unknown, or is down and a running node has taken its address."""

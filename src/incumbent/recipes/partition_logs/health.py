@@ -16,6 +16,7 @@ from incumbent.recipes.partition_logs.frames import LinkProbe
 from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import LedPartitions
 from incumbent.recipes.partition_logs.led import LedPartition
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
@@ -52,7 +53,7 @@ class NodeHealth:
         """Until cancelled."""
         loop, probed_at = asyncio.get_running_loop(), 0.0
         while True:
-            await asyncio.sleep(CHECK_S)
+            await sleep(CHECK_S)
             now = loop.time()
             if now - probed_at >= self._ttl_s / PROBES_PER_TTL:
                 probed_at = now

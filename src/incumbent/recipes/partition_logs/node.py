@@ -51,6 +51,7 @@ from incumbent.recipes.partition_logs.status import PartitionNodeStatus
 from incumbent.recipes.partitions.table import PartitionRules
 from incumbent.recipes.tasks import first_end
 from incumbent.system.threads import in_thread
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
@@ -337,7 +338,7 @@ class PartitionLogs:
             until = 0.0
             async for change in changes:
                 if loop.time() > until:
-                    await asyncio.sleep(0)
+                    await sleep(0)
                     until = loop.time() + ROLES_S
                 self._requests.tell_clients()
                 has_copy = self._node in change.replicas or self._node in change.in_sync

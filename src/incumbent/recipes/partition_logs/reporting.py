@@ -12,6 +12,7 @@ from incumbent.recipes.partition_logs.leading import LedPartitions
 from incumbent.recipes.partition_logs.led import LedPartition
 from incumbent.recipes.partitions.node import Partitions
 from incumbent.recipes.partitions.table import EXCEPTIONS_MAX
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
@@ -37,7 +38,7 @@ class FollowerReports:
         """Report those that have caught up, and those that hold records back for too long. Until cancelled."""
         seen = self._partitions.table
         while True:
-            await asyncio.sleep(SETS_LOOK_S)
+            await sleep(SETS_LOOK_S)
             if (
                 seen is not self._partitions.table
             ):  # `changes` may skip a set that was changed and changed back

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Final
 
@@ -10,6 +9,7 @@ from incumbent.recipes.partition_logs.journal import SharedJournal
 from incumbent.recipes.partition_logs.leading import LedPartitions
 from incumbent.recipes.partitions.node import Partitions
 from incumbent.recipes.partitions.table import PartitionTable
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.partitions")
@@ -23,7 +23,7 @@ async def apply_retention(
 ) -> None:
     """Until cancelled. The leader decides, and its followers delete the same records."""
     while True:
-        await asyncio.sleep(RETENTION_S)
+        await sleep(RETENTION_S)
         if size is not None or age_s is not None:
             for number, offset in (await journal.first_retained(size, age_s)).items():
                 if (led := leading.led.get(number)) is not None:
@@ -35,7 +35,7 @@ async def drop_moved_copies(
 ) -> None:
     """Until cancelled."""
     while True:
-        await asyncio.sleep(RETENTION_S)
+        await sleep(RETENTION_S)
         table = partitions.table
         for number, local in journal.logs.items():
             if local.log.end and has_moved(table, number, node):

@@ -39,6 +39,7 @@ from incumbent.recipes.partitions.table import (
 )
 from incumbent.recipes.planned_cell import PlannedCell
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger(__name__)
@@ -348,7 +349,7 @@ class Partitions:
         """An update that timed out may still arrive after a later one, and would hide a report permanently."""
         context = self._context
         while True:
-            await asyncio.sleep(context.lease_ttl)
+            await sleep(context.lease_ttl)
             roster = await read_or_give_up(context, self._group, lambda: context.engine.roster(self._group))
             for entry in roster.members if roster else ():
                 if membership_id(entry.order, entry.id) == self.id and entry.value != self._value():
@@ -361,7 +362,7 @@ class Partitions:
     async def _obey_operator(self) -> None:
         """Polls, because a watch would cost a read at every change of the table, during a failover."""
         while True:
-            await asyncio.sleep(DRAIN_POLL_S)
+            await sleep(DRAIN_POLL_S)
             await self._read_drained()
 
     async def _read_drained(self) -> None:
@@ -377,7 +378,7 @@ class Partitions:
         """Log each reason once, when it has lasted for a TTL."""
         why = logged = ""
         while True:
-            await asyncio.sleep(self._context.lease_ttl)
+            await sleep(self._context.lease_ttl)
             table = self.table
             up = [name for name, one in table.nodes.items() if one.id]
             before, why = why, table.why_blocked(up) if table.groups and table.blocked else ""
@@ -392,7 +393,7 @@ class Partitions:
         """Say once why this node leads nothing, when that lasts."""
         before = why = ""
         while not why or why != before:
-            await asyncio.sleep(self._context.lease_ttl)
+            await sleep(self._context.lease_ttl)
             before, why = why, self._why_idle()
         logger.warning("%s: %s leads no partitions: %s", self._election.name, self._node, why)
 

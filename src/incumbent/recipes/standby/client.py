@@ -46,6 +46,7 @@ from incumbent.recipes.standby.sequencer import (
 from incumbent.recipes.standby.streams import FrameStream
 from incumbent.system.backoff import Backoff
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")
@@ -113,7 +114,7 @@ class ActiveFinder:
         """Connect to the learned addresses while the active replica is missing, and give up retired ones."""
         misses = 0
         while True:
-            await asyncio.sleep(SEARCH_S)
+            await sleep(SEARCH_S)
             misses = misses + 1 if self.stream is None or self._reported > self._newest else 0
             in_use = self._group.addresses.in_use()
             for address in self._tasks.keys() - in_use:

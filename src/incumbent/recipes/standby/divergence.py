@@ -11,7 +11,6 @@ It no longer applies records or leads. Then the first of these that holds decide
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -28,6 +27,7 @@ from incumbent.recipes.standby.cell import CELL, StandbyCell, decode_cell
 from incumbent.recipes.standby.digests import machine_dump_in
 from incumbent.recipes.standby.replica import ReplicaState
 from incumbent.recipes.standby.stop_snapshot import FoundSnapshot
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")
@@ -120,7 +120,7 @@ class DivergenceHandler:
         message = f"standby {self._name}: after {state.outputs.differs} records, {OUTPUTS_DIFFER}"
         logger.error("%s", message)
         while state.outputs.differs:
-            await asyncio.sleep(COMPARE_S)
+            await sleep(COMPARE_S)
             can_stop = all([await one.is_dispensable() for one in siblings])
             for one in siblings:
                 if state.outputs.differs:
@@ -172,7 +172,7 @@ async def _is_not_deterministic(state: ReplicaState) -> bool:
         return False
     async with state.trying_replays():
         first = await _replay(state, end)
-        await asyncio.sleep(REPLAYS_APART_S)
+        await sleep(REPLAYS_APART_S)
         second = await _replay(state, end)
     return first.loaded == second.loaded and first.outputs != second.outputs  # `load` may leave old state
 
@@ -204,5 +204,5 @@ async def _replay(state: ReplicaState, end: int) -> _Replay:
     crc = 0
     for offset in range(state.applied, end):
         crc = crc32(b"".join(state.try_record(offset)), crc)
-        await asyncio.sleep(0)
+        await sleep(0)
     return _Replay(loaded, crc)

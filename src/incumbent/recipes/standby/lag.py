@@ -5,7 +5,6 @@ A replica in the set lacks none, so a healthy standby never writes this cell. No
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
@@ -14,6 +13,7 @@ import msgspec
 
 from incumbent.engines.api import CellWrite, Claimed, Engine
 from incumbent.errors import IncumbentError
+from incumbent.system.unmocked import sleep
 
 LAG_CELL: Final = "lag"
 PUBLISH_S: Final = 2.0
@@ -28,7 +28,7 @@ async def publish_lag(engine: Engine, claimed: Claimed, measure: Callable[[], di
     """Write the lag whenever it has changed, until cancelled."""
     published: dict[str, int] | None = {}
     while True:
-        await asyncio.sleep(PUBLISH_S)
+        await sleep(PUBLISH_S)
         if (lag := measure()) != published:
             write = CellWrite(LAG_CELL, msgspec.json.encode(_LagCell(claimed.token, lag)), None)
             published = None

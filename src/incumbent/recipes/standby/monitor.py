@@ -12,6 +12,7 @@ from incumbent.leadership.support.environment import TRANSIENT
 from incumbent.recipes.log.stall import RETRY_TTLS, StallWatch
 from incumbent.recipes.standby.active import ActiveReplica
 from incumbent.recipes.standby.replica import ReplicaState
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")
@@ -37,7 +38,7 @@ class CommitMonitor:
         It yields once for each dump, so that leadership does not circle while all replicas are dumping.
         """
         while True:
-            await asyncio.sleep(self._ttl_s / STALL_CHECKS)
+            await sleep(self._ttl_s / STALL_CHECKS)
             since_s = state.dumping_since_s
             if since_s is None or since_s == self._yielded_dump_s:
                 continue
@@ -55,7 +56,7 @@ class CommitMonitor:
         node, ttl_s = self._election.candidate, self._ttl_s
         while True:
             end = state.log.end
-            await asyncio.sleep(ttl_s / STALL_CHECKS)
+            await sleep(ttl_s / STALL_CHECKS)
             now_s, committed = asyncio.get_running_loop().time(), state.committed
             disk_hangs = state.writing_since_s is not None and now_s - state.writing_since_s > ttl_s / 2
             outpaced = disk_hangs and bool(active.followers_with(state.journal.stored + 1))

@@ -32,6 +32,7 @@ from incumbent.recipes.standby.frames import (
 from incumbent.recipes.standby.host import ReplicaListener, StandbyHost
 from incumbent.recipes.standby.streams import FrameStream
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")
@@ -156,7 +157,7 @@ class ReplicaServer:
                     "standby %s: cannot connect to %s at %s, so it only leads if no other replica can; check its "
                     "`address` and the firewall", self._name, follower.follower, address,
                 )  # fmt: skip
-            await asyncio.sleep(DIAL_S)
+            await sleep(DIAL_S)
 
     def _serve_client(
         self, stream: FrameStream, frame: SessionOpens | SessionCloses | Orders | Subscribes

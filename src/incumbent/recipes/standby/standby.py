@@ -63,6 +63,7 @@ from incumbent.recipes.standby.stop_snapshot import StopSnapshot
 from incumbent.recipes.tasks import first_end
 from incumbent.system import callbacks
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.text import get_logger
 
 logger = get_logger("incumbent.standby")
@@ -381,7 +382,7 @@ class Standby:
                 (cell,) = await self._engine.write_cells(self._election.name, [write], term.claimed)
             except TRANSIENT:
                 term.check()
-                await asyncio.sleep(RETRY_S)
+                await sleep(RETRY_S)
                 continue
             except VersionConflict:
                 await self._context.ask(self._read_set)
@@ -425,7 +426,7 @@ class Standby:
                 try:
                     await self._report()
                 except IncarnationChanged:  # until an operator runs `engine bump`
-                    await asyncio.sleep(REFUSED_S)
+                    await sleep(REFUSED_S)
                     continue
             await changed.wait()
 
@@ -438,8 +439,8 @@ class Standby:
             self._tell()
         try:
             # Not `async with self._role`: if the comparison ends first, that would wait for a whole term.
-            while self._is_comparing and (self._role.locked() or not self._is_flushed()):  # noqa: ASYNC110
-                await asyncio.sleep(RETRY_S)
+            while self._is_comparing and (self._role.locked() or not self._is_flushed()):
+                await sleep(RETRY_S)
             while self._known.reports or (self._disputes and self._contradicts_cell()):
                 if self._role.locked() or (wanted := self._with_own_report()) == self._known:
                     return
@@ -481,8 +482,8 @@ class Standby:
 
     async def _lead(self) -> None:
         """Stand for election for as long as this replica has every committed order."""
-        while not all(one._has_replayed for one in self._siblings):  # noqa: ASYNC110, SLF001
-            await asyncio.sleep(RETRY_S)
+        while not all(one._has_replayed for one in self._siblings):  # noqa: SLF001
+            await sleep(RETRY_S)
         if self._force:
             await self._begin_history()
         tags = {RULES_TAG: str(self._state.sequencer.rules_known)}
@@ -576,7 +577,7 @@ class Standby:
             before = self._or_new(self._known)
             if term.token <= before.epoch:
                 await self._write(term, replace(before, problem=BUMP_NEEDED))
-                await asyncio.sleep(REFUSED_S)
+                await sleep(REFUSED_S)
                 return None
             if journal.head.torn and before.members.get(self.node) in journal.head.processes:
                 if self._is_flushed():
@@ -611,14 +612,14 @@ class Standby:
                     await remember_replicas(self._engine, self._election.name, known.in_sync)
                 if sequencer.rules_known > sequencer.rules_version:
                     active.listed = await read_replicas(self._engine, self._election.name)
-                    await asyncio.sleep(REFUSED_S)  # an operator may remove one
+                    await sleep(REFUSED_S)  # an operator may remove one
                     continue
             except (IncumbentError, *TRANSIENT) as error:
                 # The term's own requests report an outage.
                 if not is_reported and not isinstance(error, TRANSIENT):
                     is_reported = True
                     logger.warning("standby %s: cannot record its replicas; retrying: %s", self.name, error)
-                await asyncio.sleep(REFUSED_S)
+                await sleep(REFUSED_S)
             else:
                 await changed.wait()
 

@@ -15,6 +15,7 @@ from typing import Any, Final, Self
 
 from aiohttp import web
 
+from incumbent.system.unmocked import sleep
 from incumbent.testing.kubernetes.faults import Fault, Harm
 from incumbent.testing.kubernetes.selectors import Matches, selector
 from incumbent.testing.kubernetes.store import Lease, LeaseEvent, Store
@@ -221,7 +222,7 @@ class KubernetesFake:
             if not limit.removeprefix("-").isdecimal():
                 raise bad_request(f"limit: {limit!r} is not a number")
             if query.get("resourceVersion", "") == "":
-                await asyncio.sleep(random.uniform(0, self.list_delay_s))
+                await sleep(random.uniform(0, self.list_delay_s))
             return self.store.list_leases(
                 namespace,
                 selector(query.get("labelSelector", ""), query.get("fieldSelector", "")),
@@ -267,7 +268,7 @@ class KubernetesFake:
             case Harm.REFUSE:
                 _hang_up(request)
             case Harm.DELAY:
-                await asyncio.sleep(fault.seconds)
+                await sleep(fault.seconds)
             case Harm.STATUS:
                 raise _planted(fault)
             case _:
@@ -276,10 +277,10 @@ class KubernetesFake:
     async def _after(self, request: web.Request, fault: Fault) -> None:
         match fault.harm:
             case Harm.DROP_REPLY:
-                await asyncio.sleep(fault.seconds)
+                await sleep(fault.seconds)
                 _hang_up(request)
             case Harm.DELAY_REPLY:
-                await asyncio.sleep(fault.seconds)
+                await sleep(fault.seconds)
             case Harm.STATUS_AFTER:
                 raise _planted(fault)
             case _:

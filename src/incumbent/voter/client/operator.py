@@ -25,6 +25,7 @@ from incumbent.ids import DiskId, NodeId, make_node_id, name_of
 from incumbent.net.address import Address
 from incumbent.net.dialing import first_to_respond
 from incumbent.net.tls import Tls
+from incumbent.system.unmocked import sleep
 from incumbent.voter.transport.connection import LIMITS, FrameConnection, NetworkLimits
 from incumbent.voter.transport.frames import Bye, Frame, Hello, Refuse
 from incumbent.voter.transport.greeting import VoterGreeting
@@ -229,7 +230,7 @@ class Operator:
                     _report(told)  # raises the problem
                     return told
                 trouble = told.problem
-            await asyncio.sleep(RETRY_S)
+            await sleep(RETRY_S)
         raise EngineUnavailable(f"gave up: {trouble}")
 
     async def _try_leader(self, verb: Verb) -> OperatorAnswer:
@@ -280,7 +281,7 @@ class Operator:
             except EngineUnavailable:
                 if asyncio.get_running_loop().time() >= self.deadline:
                     raise
-                await asyncio.sleep(RETRY_S)
+                await sleep(RETRY_S)
 
     # verbs
 
@@ -440,4 +441,4 @@ class Operator:
                 raise OutcomeUnknown(
                     "the change has started but not finished; follow it with `incumbent cluster status`"
                 )
-            await asyncio.sleep(RETRY_S)
+            await sleep(RETRY_S)

@@ -45,6 +45,7 @@ from incumbent.node.machine_snapshots import load_state
 from incumbent.node.node import Node
 from incumbent.ports import Clock, Storage, Transport
 from incumbent.system.threads import DaemonExecutor
+from incumbent.system.unmocked import sleep
 from incumbent.voter.loop.metrics import DriverMetrics
 from incumbent.voter.loop.notes import Notes
 from incumbent.voter.loop.watches import WATCHES_MAX, Watches
@@ -288,7 +289,7 @@ class Driver:
             if self._node.snapshot_due:
                 self._begin_snapshot()
             if ready.record is None:
-                await asyncio.sleep(0)  # let the event loop handle sockets, however much there is to do here
+                await sleep(0)  # let the event loop handle sockets, however much there is to do here
             elif ready.record.snapshot is not None:
                 self._announce_snapshot()
 
@@ -346,7 +347,7 @@ class Driver:
             if self._woken_early:
                 self._woken_early = False
                 for _ in range(WAKING_TURNS):
-                    await asyncio.sleep(0)
+                    await sleep(0)
             took_ns = self._write(record)
             if took_ns >= STALL_NS:
                 self._step_all()  # handle messages before this write counts: a leader with a slow disk must learn that it was replaced (P56)

@@ -15,6 +15,7 @@ from incumbent.consensus.quorum import majority
 from incumbent.ids import NodeId, name_of
 from incumbent.kv.api import Txn
 from incumbent.node.api import RefusedReason, RequestRefused
+from incumbent.system.unmocked import sleep
 from incumbent.voter.loop.driver import Driver
 
 RESPONSE_TIMEOUT_S: Final = 5.0
@@ -41,7 +42,7 @@ async def check_removal(driver: Driver, change: MembershipChange) -> RequestRefu
             return None
         if loop.time() >= deadline:
             return _explain(change.voters - live)
-        await asyncio.sleep(POLL_S)
+        await sleep(POLL_S)
 
 
 def is_live(voter: NodeId, before: Status, now: Status) -> bool:

@@ -31,6 +31,7 @@ from incumbent.system import readiness
 from incumbent.system.backoff import Backoff
 from incumbent.system.open_files import descriptors_max
 from incumbent.system.tasks import start_task
+from incumbent.system.unmocked import sleep
 from incumbent.voter.transport.certificates import examine_certificate
 from incumbent.voter.transport.connection import LIMITS, FrameConnection, NetworkLimits
 from incumbent.voter.transport.formation import examine, id_of
@@ -266,7 +267,7 @@ class Network:
                 async with asyncio.timeout(backoff.next_s()):
                     await link.wake.wait()
                     # Without this pause, a peer that dials and refuses this node would cause a tight loop.
-                    await asyncio.sleep(self._limits.backoff_min_s)
+                    await sleep(self._limits.backoff_min_s)
             except TimeoutError:
                 pass
 
@@ -276,7 +277,7 @@ class Network:
             connection = await self._connect(link, bulk=True)
             if connection is not None:
                 await connection.closed.wait()
-            await asyncio.sleep(self._random.uniform(self._limits.backoff_min_s, self._limits.backoff_max_s))
+            await sleep(self._random.uniform(self._limits.backoff_min_s, self._limits.backoff_max_s))
 
     async def _connect(self, link: PeerLink, *, bulk: bool = False) -> FrameConnection | None:
         connection = FrameConnection(
