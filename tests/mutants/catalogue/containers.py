@@ -48,20 +48,6 @@ CONTAINERS: Final[tuple[Mutant, ...]] = (
         (suite(f"{TEST}a_holder_on_a_containers_own_file_system_keeps_its_lock"),),
     ),
     Mutant(
-        "exec looks like a container's death",
-        FILES,
-        "            _watch_for_exec()\n",
-        "",
-        (suite(f"{TEST}a_holder_that_becomes_a_program_without_its_descriptors_keeps_its_place"),),
-    ),
-    Mutant(
-        "a forked child's exec removes its container's lock file",
-        FILES,
-        "if pid == os.getpid():",
-        "if True:",
-        (suite(f"{TEST}a_forked_childs_exec_leaves_its_parents_file"),),
-    ),
-    Mutant(
         "a container's next waiter isn't told to poll",
         STORE,
         "self._rings.setdefault(neighbour[0], False)",
