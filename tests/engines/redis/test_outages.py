@@ -10,11 +10,15 @@ import pytest
 
 from incumbent.engines import registry
 from incumbent.engines.api import Claimed, Waiting
+from incumbent.engines.expiry import OUTAGES_MAX
 from incumbent.errors import EngineUnavailable, NotAllowed
 from tests.engines.kubernetes.lab import Clock
 from tests.engines.leading import lead, opened, until_reached
 from tests.engines.redis.test_refusals import full_disk
 from tests.engines.redis.test_restarts import server, url  # noqa: F401 - fixtures
+from tests.releases import holders
+from tests.releases.processes import worker
+from tests.releases.trees import released_env
 from tests.servers.write_faults import redis_paused_writes, redis_revoked_writes, redis_without_its_replica
 
 pytestmark = pytest.mark.slow
@@ -90,6 +94,51 @@ async def test_a_dead_holder_is_extended_once_and_then_replaced(lab):
     assert await holders_time_s(lab) == 60
     lab.server.ask("DEL", lab.key)
     assert isinstance(await lab.waiter.claim(lab.member), Claimed)
+
+
+async def test_a_dead_holder_is_replaced_although_each_caller_has_noticed_an_outage(lab):
+    for _ in range(OUTAGES_MAX):
+        await outage(lab)
+        assert await holders_time_s(lab) == TTL_S
+    await outage(lab)
+    assert isinstance(await lab.waiter.claim(lab.member), Claimed)
+
+
+async def test_a_live_holder_is_revived_after_any_number_of_outages(lab):
+    for _ in range(OUTAGES_MAX + 2):
+        await outage(lab)
+        assert await holders_time_s(lab) == TTL_S
+        await lab.holder.renew(lab.held)
+
+
+@pytest.mark.parametrize(
+    ("seen_by", "outages"),
+    [("nobody", OUTAGES_MAX), ("a waiter", OUTAGES_MAX + 2), ("a revival", OUTAGES_MAX + 2)],
+)
+@pytest.mark.parametrize("version", ["0.5.0", "0.7.0"])
+async def test_a_live_holder_of_an_earlier_release_keeps_its_lock_through_separate_outages(
+    server,  # noqa: F811
+    url,  # noqa: F811
+    version,
+    seen_by,
+    outages,
+):
+    async with worker(released_env(version)) as old, opened(url) as waiter:
+        await old(holders.hold, url, "g", TTL_S)
+        (key,) = server.ask("KEYS", "*}s:*")
+        clock = Clock()
+        waiter._outages.now_ns = clock.now_ns
+        session = await waiter.open_session(3600, "waiter")
+        member = await waiter.join(session, "g", "r", b"")
+        lab = SimpleNamespace(
+            server=server, key=key, clock=clock, waiter=waiter, session=session, member=member
+        )
+        for _ in range(outages):
+            await outage(lab, left_s=60 if seen_by == "a revival" else 0)
+            assert await holders_time_s(lab) == TTL_S
+            await old(holders.renew)
+            if seen_by == "a waiter":
+                await waiter.claim(member)
 
 
 async def test_a_holder_that_another_client_has_removed_stays_gone(lab):

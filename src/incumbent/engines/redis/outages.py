@@ -9,6 +9,10 @@ The server records the outage, so that of the many clients that have noticed it,
 A client can't tell a timeout from its own bad connection, so those failures must last for a third of a lease. A revived
 session isn't extended again until it was renewed or has expired, and its waiters remove it as soon as it expires on a
 working server.
+
+Callers that each have a bad connection could still revive a dead session in turn. So its field in `meta`, which outlasts its
+key, ends with the number of revivals since it was last known to renew. A holder of an earlier release doesn't reset that
+number, but the next script that finds its key without the flag `revived` does: a revival, or the claim of a waiter.
 """
 
 from __future__ import annotations
@@ -18,7 +22,7 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Any, Final, NamedTuple
 
-from incumbent.engines.expiry import OUTAGE_PARTS, QUIET_SHARE
+from incumbent.engines.expiry import OUTAGE_PARTS, OUTAGES_MAX, QUIET_SHARE
 from incumbent.engines.redis.pool import Argument, RedisHeader, RedisPool
 from incumbent.engines.redis.scripts import HELLO, LIST, PRELUDE, RENEW, Script
 from incumbent.errors import EngineUnavailable, NotAllowed, OutcomeUnknown
@@ -49,9 +53,13 @@ local function revive_after_outage()
     if fresh or not run or time < tonumber(meta[9]) or is_recorded(time, began) then return end
     local created = {{}}
     sessions(function(name, ttl, lasts, opened_in)
+        forget_revivals(name)
         if outage_age * {OUTAGE_PARTS} < tonumber(lasts) then return end
         local has_missed_renewal = call('PTTL', P .. name) < lasts * (1 - {QUIET_SHARE})
         if not has_missed_renewal or call('HGET', P .. name, 'revived') then return end
+        local field, revivals = revivals_of(name)
+        if revivals >= {OUTAGES_MAX} then return end
+        call('HSET', KEYS[1], name, field .. ' ' .. revivals + 1)
         if call('PEXPIRE', P .. name, lasts) == 1 then return call('HSET', P .. name, 'revived', 1) end
         create_again(name, ttl, lasts, opened_in)
         created[name] = true

@@ -69,6 +69,7 @@ local function claim(group, mine, cell)
         if wait then return 'failover', wait end
         return 'first', beside(group, cell)
     end
+    forget_revivals('s:' .. string.sub(front, 21))
     local near, before
     while true do
         local at = call('ZRANK', P .. 'm:' .. group, mine)

@@ -58,6 +58,16 @@ local function sessions(act)
         if string.sub(fields[at], 1, 2) == 's:' then act(fields[at], string.match(fields[at + 1], '(%S+) (%S+) (%S+)')) end
     end
 end
+local function revivals_of(name)  -- returns a session's field without that number, and the number
+    local field, revivals = string.match(call('HGET', KEYS[1], name) or '', '(%S+ %S+ %S+) ?(%d*)')
+    return field, tonumber(revivals or '') or 0
+end
+local function forget_revivals(name)  -- if the session has been renewed since the last one
+    local field, revivals = revivals_of(name)
+    if revivals == 0 then return end
+    local key = call('HMGET', P .. name, 'ttl', 'revived')
+    if key[1] and not key[2] then redis.pcall('HSET', KEYS[1], name, field) end
+end
 local function create_again(name, ttl, lasts, opened_in)
     call('HSET', P .. name, 'ttl', ttl, 'lasts', lasts, 'incarnation', opened_in, 'left', meta[4], 'revived', 1)
     call('PEXPIRE', P .. name, lasts)

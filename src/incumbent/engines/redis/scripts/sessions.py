@@ -71,7 +71,10 @@ if not fields[1] then
 end
 if fields[2] ~= incarnation then return answer('incarnation') end
 extend(key, fields[1])
-if fields[3] then call('HDEL', key, 'revived') end
+if fields[3] then
+    call('HDEL', key, 'revived')
+    forget_revivals('s:' .. ARGV[2])
+end
 return answer('ok', replicas())
 """,
     "s",
